@@ -209,9 +209,9 @@ def _() -> AbstractContextManager[Any]:
 def _() -> AbstractContextManager[Any]:
     tick, apply = StateMachine.tick, StateMachine.apply
 
-    def count(self: StateMachine) -> None:
-        self.__dict__["ticks"] = self.__dict__.get("ticks", 0) + 1
-        tick(self)
+    def count(self: StateMachine, passed: int) -> None:
+        self.__dict__["ticks"] = self.__dict__.get("ticks", 0) + passed
+        tick(self, passed)
 
     def expire(self: StateMachine, segment: Segment, first: int, last: int, results: Any) -> int:
         if self.__dict__.get("ticks", 0) % 64 >= 48:        # by now all that are open are too old
