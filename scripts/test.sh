@@ -47,6 +47,8 @@ install_fastkv dev
 
 cd "$ROOT"
 export PATH="$VENV/bin:$PATH"
+# The tests start thousands of processes. Without bytecode, each would first translate the sources.
+unset PYTHONDONTWRITEBYTECODE
 failed=()
 
 # step NAME COMMAND...: run one part; go on where it fails, so that one run says all there is to say.
