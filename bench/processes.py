@@ -50,6 +50,15 @@ class Servers:
     def _log(self, name: str) -> Path:
         return self._directory / f"{name}.log"
 
+    def output(self, name: str) -> str:
+        """What a server has printed."""
+        return self._log(name).read_text()
+
+    @property
+    def pids(self) -> dict[str, int]:
+        """The process id of each server."""
+        return {name: process.pid for name, process in self._processes.items()}
+
     def terminate(self, name: str) -> int:
         """SIGTERM one server; its exit status."""
         process = self._processes.pop(name)
@@ -68,7 +77,7 @@ class Servers:
         while not ready():
             ended = [name for name, process in self._processes.items() if process.poll() is not None]
             if ended or time.monotonic() > deadline:
-                logs = "\n".join(f"--- {name}\n{self._log(name).read_text()[-1500:]}" for name in self._processes)
+                logs = "\n".join(f"--- {name}\n{self.output(name)[-1500:]}" for name in self._processes)
                 raise TimeoutError(f"{', '.join(ended) or 'the servers'}: not ready\n{logs}")
             time.sleep(POLL_S)
 

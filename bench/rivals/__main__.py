@@ -17,11 +17,12 @@ from bench.rivals import h2load, report, wrk
 from bench.rivals.etcd import Etcd
 from bench.rivals.fastkv import FastKV
 from bench.rivals.fastkv_resp import FastKVResp
+from bench.rivals.floor import Floor
 from bench.rivals.loads import Data, Load
 from bench.rivals.redis import Redis
 from bench.rivals.rival import Measurement, Rival, RivalError
 
-RIVALS: dict[str, type[Rival]] = {"etcd": Etcd, "redis": Redis, "fastkv": FastKV, "fastkv-resp": FastKVResp}
+RIVALS: dict[str, type[Rival]] = {rival.name: rival for rival in (Etcd, Redis, Floor, FastKV, FastKVResp)}
 BUSY = 0.25
 """The load average for each core above which something else is running."""
 DEFAULT_LOADS = (
@@ -35,6 +36,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     """The command line, checked."""
     parser = argparse.ArgumentParser(prog="python -m bench.rivals", description=__doc__)
     parser.add_argument("--rivals", default="etcd,redis,fastkv", help=f"of {', '.join(RIVALS)} (default: %(default)s)")
+    parser.add_argument("--floor", action="store_true", help="and the floor, for puts with one in flight")
     parser.add_argument("--loads", default=DEFAULT_LOADS, help="as put-c64x16, http-get-c64 (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=5.0, help="of each load in each round (default: %(default)s)")
@@ -43,6 +45,8 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
     parser.add_argument("--output", type=Path, help="write everything that was measured as JSON")
     options = parser.parse_args(arguments)
+    if options.floor and Floor.name not in options.rivals:
+        options.rivals += f",{Floor.name}"
     unknown = set(options.rivals.split(",")) - set(RIVALS)
     if unknown:
         parser.error(f"--rivals knows {', '.join(RIVALS)}, not {', '.join(sorted(unknown))}")

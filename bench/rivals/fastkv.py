@@ -45,6 +45,10 @@ class FastKV:
         if result["ok"] != data.keys:
             raise RivalError(f"fastkv refused the fill: {result}")
 
+    def leader(self) -> str:
+        """The name of the leader's process."""
+        return self._nodes.wait_for_leader()
+
     def supports(self, load: Load) -> bool:
         return True
 

@@ -1,0 +1,76 @@
+"""The floor: the programs of `bench/floor/`, which do the least there is to do for a replicated, synced write."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+from bench.processes import Servers
+from bench.rivals.loads import Data, Load
+from bench.rivals.rival import Measurement, RivalError
+from fastkv.chaos.ports import free_ports
+
+SOURCES = Path(__file__).parents[1] / "floor"
+
+
+class Floor:
+    """A leader and two followers on 127.0.0.1. They keep no keys, hold no elections and check nothing."""
+
+    name = "floor"
+
+    def missing(self) -> str | None:
+        return None if shutil.which("cc") else "a C compiler (Debian: gcc)"
+
+    def version(self) -> str:
+        return _output_of("cc", "--version").splitlines()[0]
+
+    def start(self, directory: Path, servers: Servers) -> None:
+        self._directory, self._servers = directory, servers
+        for program in ("client", "leader", "follower"):
+            _output_of("cc", "-O2", "-pthread", "-o", directory / program, SOURCES / f"{program}.c")
+        self._port, *self._follower_ports = free_ports(3)
+        for number, port in enumerate(self._follower_ports, 1):
+            self._serve(f"follower-{number}", "follower", port)
+
+    def fill(self, data: Data) -> None:
+        """Start the leader: all that it knows of the data is the size of a request."""
+        self._serve("leader", "leader", self._port, _request_bytes(data), *self._follower_ports)
+
+    def _serve(self, name: str, program: str, port: int, *more: int) -> None:
+        self._servers.start(name, [f"./{program}", str(port), f"{name}.wal", *map(str, more)])
+        self._servers.until(lambda: "listening" in self._servers.output(name))
+
+    def leader(self) -> str:
+        """The name of the leader's process."""
+        return "leader"
+
+    def supports(self, load: Load) -> bool:
+        return load.operation == "put" and load.depth == 1
+
+    def run(self, load: Load, data: Data, seconds: float) -> Measurement:
+        cpu = self._servers.cpu_seconds()
+        said = _output_of(self._directory / "client", self._port, _request_bytes(data), load.connections, seconds)
+        answers, took_s, tool_s, p50_us, p99_us, p999_us = map(float, said.split())
+        return Measurement(
+            throughput=answers / took_s,
+            p50_us=p50_us,
+            p99_us=p99_us,
+            p999_us=p999_us,
+            failed=0,
+            operations=int(answers),
+            seconds=took_s,
+            tool_cpu_seconds=tool_s,
+            server_cpu_seconds={name: now - cpu[name] for name, now in self._servers.cpu_seconds().items()},
+        )
+
+
+def _request_bytes(data: Data) -> int:
+    return len(data.key(0)) + data.value_bytes
+
+
+def _output_of(*command: object) -> str:
+    done = subprocess.run([str(part) for part in command], capture_output=True, text=True)
+    if done.returncode:
+        raise RivalError(f"{command[0]} ended with status {done.returncode}: {done.stderr.strip()}")
+    return done.stdout
