@@ -71,6 +71,7 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 @given(
     st.lists(st.one_of(arguments.map(twin.encode), typed, nonsense), max_size=5).map(b"".join), st.booleans(), st.data()
 )
+@example(b"SET k 'HTTP/1.1'\nSET k HTTP/1.1\nGET k\n", False, None)
 @example(b"*01\r\n", False, None)
 @example(b"*1\r\n$-1\r\n", False, None)
 @example(b"*1\r\n$9\r\n", False, None)

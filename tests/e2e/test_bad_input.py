@@ -219,13 +219,14 @@ def test_hostile_bytes_get_an_error_and_a_close(single: Node, sent: bytes, text:
 
 
 def test_http_at_the_wrong_port_is_told_an_error_and_closed(single: Node) -> None:
-    """It begins like a command of Redis, so it is answered like one; what follows is never taken for commands."""
+    """It begins like a command of Redis, but none of its lines is taken for one."""
     with socket.create_connection(("127.0.0.1", single.raft_port), timeout=60) as connection:
         connection.sendall(b"GET / HTTP/1.1\r\nHost: x\r\nSET http yes\r\n\r\n")
         answer = b""
         while part := connection.recv(1000):
             answer += part
-    assert answer == b"-ERR wrong number of arguments for 'get' command\r\n"
+    assert answer.startswith(b"HTTP/1.1 400 ")
+    assert answer.endswith(b"this node's port for that is %d\n" % single.http_port)
     assert single.get("http")[0] == 404
 
 

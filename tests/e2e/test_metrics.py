@@ -136,15 +136,18 @@ def test_requests_over_http_count_with_the_others(cluster: Cluster) -> None:
     assert timed[1] - timed[0] == 5
 
 
-def test_who_does_not_speak_the_protocol_is_counted(cluster: Cluster) -> None:
+@pytest.mark.parametrize(
+    ("said", "code"), [(b"GET / HTTP/1.1\r\n\r\n", "INVALID_REQUEST"), (b"\xff" * 16, "FRAME_TOO_LARGE")]
+)
+def test_who_does_not_speak_the_protocol_is_counted(cluster: Cluster, said: bytes, code: str) -> None:
     node = cluster.leader()
     before = Scrape(node)
     with socket.create_connection(("127.0.0.1", node.raft_port), timeout=WITHIN_S) as plain:
-        plain.sendall(b"GET / HTTP/1.1\r\n\r\n")
+        plain.sendall(said)
         while plain.recv(4096):
             continue
     after = Scrape(node)
-    assert requests(after, "other", "FRAME_TOO_LARGE") - requests(before, "other", "FRAME_TOO_LARGE") == 1
+    assert requests(after, "other", code) - requests(before, "other", code) == 1
 
 
 def test_connections(cluster: Cluster) -> None:

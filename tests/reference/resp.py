@@ -8,6 +8,7 @@ NUMBER = re.compile(rb"0|-?[1-9][0-9]{0,17}")
 WORD = re.compile(rb"[^ \t\r\n\"']*")
 QUOTED = re.compile(rb"\"((?:[^\"\\]|\\.)*)\"(?=[ \t-\r]|\Z)|'((?:[^'\\]|\\'|\\(?!'))*)'(?=[ \t-\r]|\Z)", re.DOTALL)
 ESCAPE = re.compile(rb"\\x([0-9a-fA-F]{2})|\\(.)", re.DOTALL)
+HTTP = re.compile(rb" HTTP/.\.\S\s*\Z")
 LETTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
 
 MOST_ARGUMENTS = 1 << 20
@@ -89,6 +90,8 @@ def typed(stream: bytes) -> tuple[list[bytes], bytes] | None:
         if len(stream) > LONGEST_LINE:
             raise Broken("too big inline request")
         return None
+    if HTTP.search(line):
+        raise Broken("this port does not speak HTTP")
     line = line.partition(b"\0")[0]
     words = []
     while line := line.lstrip(b" \t\n\v\f\r"):

@@ -2,6 +2,8 @@ from typing import final
 
 from fastkv._core.door.received import Received
 
+SPEAKS_HTTP: str
+
 class ProtocolBroken(ValueError):
     """The bytes are no request: the text is what Redis says then."""
 

@@ -3,12 +3,15 @@
 A request is an array of texts, `*2\\r\\n$3\\r\\nGET\\r\\n$1\\r\\nk\\r\\n`, or a line as somebody types it: `GET k`. The
 reader goes on where it stopped, so that a request of many arguments is looked at once, however it arrives. What is
 wrong is told in Redis' own words.
+
+HTTP looks like typed lines, and a page on the web can make a browser send it, with commands in its body. So nothing is
+read from the line on that begins a request of HTTP.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, realloc
-from libc.string cimport memchr, memcpy
+from libc.string cimport memchr, memcmp, memcpy
 
 from fastkv._core.door.received cimport GROWTH, READ_BYTES, Received
 
@@ -18,6 +21,9 @@ cdef enum:
     MOST_DIGITS = 18
     ZERO = 0x30                     # the digit
     LETTER_A = 0x61
+    HTTP_VERSION_BYTES = 9          # " HTTP/1.1"
+
+SPEAKS_HTTP = "this port does not speak HTTP"
 
 
 class ProtocolBroken(ValueError):
@@ -158,6 +164,8 @@ cdef class RequestReader(Received):
             if left > LONGEST_LINE:
                 raise ProtocolBroken("too big inline request")
             return False
+        if begins_http(line, end - line):
+            raise ProtocolBroken(SPEAKS_HTTP)
         self.seen = end + 1 - line
         nul = <uint8_t*>memchr(line, 0, end - line)
         self.split(line, end if nul == NULL else nul)      # which is where Redis sees the end
@@ -225,6 +233,15 @@ cdef class RequestReader(Received):
             at += part
             requests += self.requests()
         return requests
+
+
+cdef bint begins_http(const uint8_t* line, Py_ssize_t nbytes) noexcept nogil:
+    """Whether a line ends with a version of HTTP, as the first one of a request does."""
+    while nbytes and is_space(line[nbytes - 1]):
+        nbytes -= 1
+    if nbytes < HTTP_VERSION_BYTES:
+        return False
+    return line[nbytes - 2] == b"." and not memcmp(line + nbytes - HTTP_VERSION_BYTES, b" HTTP/", 6)
 
 
 cdef inline bint is_space(uint8_t byte) noexcept nogil:

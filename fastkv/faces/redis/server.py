@@ -7,6 +7,7 @@ import logging
 from collections.abc import Callable, Sequence
 
 from fastkv._core.door.redis import RedisConnection
+from fastkv._core.door.resp import SPEAKS_HTTP
 from fastkv.config import NodeConfig, interfaces
 from fastkv.faces.redis import scripts
 from fastkv.faces.redis.answers import Refused, encode
@@ -21,15 +22,13 @@ from fastkv.net.listening import Listening, listen
 from fastkv.net.machine import from_this_machine
 from fastkv.node import Node
 from fastkv.service.caller import STRANGER, Caller
-from fastkv.service.request_counts import RequestMetrics
+from fastkv.service.request_counts import OTHER, RequestMetrics
 from fastkv.service.service import Service
 
 log = logging.getLogger(__name__)
 
 SIGN_IN_TIMEOUT_S = 5.0
 """How long a connection may be open without having signed in, where that is asked for."""
-BROWSERS = frozenset({b"post", b"host:"})
-"""What begins a line of HTTP. A page on the web can make a browser send that, with commands in the body behind it."""
 FULL = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH this node serves only clients that have a certificate"
 FAILED = "UNCERTAIN this node could not answer; the command may or may not have been done"
@@ -145,10 +144,6 @@ class RedisServer:
 
     def command(self, connection: RedisConnection, arguments: Sequence[bytes]) -> None:
         """Do one command; the next one waits."""
-        if arguments[0].lower() in BROWSERS:
-            log.warning("closing a connection: it speaks HTTP to a port for Redis clients")
-            connection.close()
-            return
         task = asyncio.get_running_loop().create_task(self._do(connection, self.connections[connection], arguments))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -158,8 +153,11 @@ class RedisServer:
         return encode(refused(status, text), 2)
 
     def broken(self, connection: RedisConnection, text: str) -> bytes:
-        """What came is no request."""
-        log.info("closing a connection of a Redis client: %s", text)
+        """The last answer to whoever has sent what is no request."""
+        log.info("closing a connection: %s", text)
+        self.requests.observe(OTHER, "INVALID_REQUEST", 0.0)
+        if text == SPEAKS_HTTP:
+            return _bad_request(f"{text}; this node's port for that is {self._config.server.http_port}\n")
         return encode(Refused(f"ERR Protocol error: {text}"), 2)
 
     # -- helpers -----------------------------------------------------------------------------------------------------
@@ -198,3 +196,9 @@ class RedisServer:
         timer = self._strangers.pop(connection, None)
         if timer is not None:
             timer.cancel()
+
+
+def _bad_request(text: str) -> bytes:
+    """An error in HTTP, which a browser or curl shows."""
+    head = f"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: {len(text)}\r\nConnection: close"
+    return f"{head}\r\n\r\n{text}".encode()

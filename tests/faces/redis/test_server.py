@@ -27,7 +27,7 @@ class Conversation:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.writer = writer
-        self._reader = reader
+        self.reader = reader
         self._parser = hiredis.Reader()
 
     def send(self, *commands: str | bytes) -> None:
@@ -39,7 +39,7 @@ class Conversation:
     async def answer(self) -> object:
         """The next answer; None is Redis' nil. EOFError where the connection ends before."""
         while (answer := self._parser.gets()) is False:
-            data = await self._reader.read(1 << 16)
+            data = await self.reader.read(1 << 16)
             if not data:
                 raise EOFError
             self._parser.feed(data)
@@ -51,7 +51,7 @@ class Conversation:
     async def ended(self) -> bool:
         """Whether the server closes without another word."""
         try:
-            return await self._reader.read(1) == b""
+            return await self.reader.read(1) == b""
         except ConnectionError:
             return True
 
@@ -127,13 +127,15 @@ def test_who_says_all_at_once_and_ends_hears_all_answers():
     run(scenario)
 
 
-def test_a_browser_cannot_be_made_to_send_commands():
+@pytest.mark.parametrize("first", [b"POST / HTTP/1.1", b"GET /it's HTTP/1.0", b"SET k HTTP/1.1", b"PRI * HTTP/2.0"])
+def test_no_line_of_http_is_taken_for_a_command(first: bytes):
     async def scenario():
         async with serving() as served:
-            client = await served.connect()
-            client.send(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL k\r\n")
-            assert await client.ended()
-            assert not served.server.connections
+            browser, client = await served.connect(), await served.connect()
+            browser.send(first + b"\r\n\r\nSET k v\r\n")
+            assert (await browser.reader.read()).startswith(b"HTTP/1.1 400 ")
+            client.send("GET k")
+            assert await client.answer() is None
 
     run(scenario)
 
