@@ -30,7 +30,7 @@ def by_buffer(reader: RequestReader, data: bytes) -> list[list[bytes]]:
         room[:nbytes] = data[:nbytes]
         data = data[nbytes:]
         reader.received(nbytes)
-        cut += reader.requests()
+        cut += reader.frames()
     return cut
 
 

@@ -74,19 +74,6 @@ cdef class FrameReader(Received):
         self.compact()
         return frames
 
-    def feed(self, const uint8_t[::1] data not None):
-        """Take bytes that were received elsewhere; answers as `frames` does."""
-        cdef Py_ssize_t at = 0, part
-        cdef list frames = []
-        while at < data.shape[0]:
-            self.reserve()
-            part = min(self.capacity - self.end, data.shape[0] - at)
-            memcpy(self.data + self.end, &data[at], part)
-            self.end += part
-            at += part
-            frames += self.frames()
-        return frames
-
 
 def encode_frame(uint8_t opcode, uint8_t flags, uint16_t code, uint64_t request_id, bytes body not None=b""):
     """One frame, header and body. ValueError for a body of 4 GiB or more."""

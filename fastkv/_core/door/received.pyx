@@ -62,6 +62,19 @@ cdef class Received:
             self.view = PyMemoryView_FromObject(self.memory)
         return self.view[self.end:] if self.end else self.view
 
+    def feed(self, const uint8_t[::1] data not None):
+        """Take bytes that were received elsewhere; answers as the subclass's `frames` does."""
+        cdef Py_ssize_t at = 0, part
+        cdef list frames = []
+        while at < data.shape[0]:
+            self.reserve()
+            part = min(self.capacity - self.end, data.shape[0] - at)
+            memcpy(self.data + self.end, &data[at], part)
+            self.end += part
+            at += part
+            frames += self.frames()
+        return frames
+
     @property
     def pending_bytes(self):
         """How much has been received that was not taken yet."""

@@ -11,7 +11,7 @@ read from the line on that begins a request of HTTP.
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, realloc
-from libc.string cimport memchr, memcmp, memcpy
+from libc.string cimport memchr, memcmp
 
 from fastkv._core.door.received cimport GROWTH, READ_BYTES, Received
 
@@ -208,7 +208,7 @@ cdef class RequestReader(Received):
             for i in range(self.count)
         ]
 
-    def requests(self):
+    def frames(self):
         """Every whole request, as the list of its arguments.
 
         ProtocolBroken where the bytes are none. The stream is of no use from there on, and requests cut by the same
@@ -219,19 +219,6 @@ cdef class RequestReader(Received):
             requests.append(self.taken())
             self.done()
         self.compact()
-        return requests
-
-    def feed(self, const uint8_t[::1] data not None):
-        """Take bytes that were received elsewhere; answers as `requests` does."""
-        cdef Py_ssize_t at = 0, part
-        cdef list requests = []
-        while at < data.shape[0]:
-            self.reserve()
-            part = min(self.capacity - self.end, data.shape[0] - at)
-            memcpy(self.data + self.end, &data[at], part)
-            self.end += part
-            at += part
-            requests += self.requests()
         return requests
 
 
