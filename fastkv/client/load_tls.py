@@ -35,7 +35,7 @@ def _functions() -> ctypes.CDLL:
     found = ctypes.CDLL(_ssl.__file__)
     for name in ("TLS_client_method", "SSL_CTX_new", "SSL_new"):
         getattr(found, name).restype = ctypes.c_void_p
-    used = (found.SSL_write, found.SSL_read, found.SSL_get_error)
+    used = (found.SSL_write, found.SSL_read, found.SSL_get_error, found.SSL_has_pending)
     openssl.use(*(ctypes.cast(function, ctypes.c_void_p).value or 0 for function in used))
     return found
 
@@ -56,6 +56,7 @@ class SecuredSocket:
         self._secured = ctypes.c_void_p(lib.SSL_new(context))
         lib.SSL_CTX_free(context)
         lib.SSL_ctrl(self._secured, MODE, ctypes.c_long(PARTIAL_AND_MOVING), None)
+        lib.SSL_set_read_ahead(self._secured, 1)    # else the header of each record takes a system call of its own
         lib.SSL_set_fd(self._secured, connected.fileno())
         if min(files) != 1 or lib.SSL_connect(self._secured) != 1:
             self.close()

@@ -28,7 +28,7 @@ from fastkv._core.load.epoll cimport (
     epoll_wait,
 )
 from fastkv._core.load.histogram cimport Histogram
-from fastkv._core.load.openssl cimport recv_by, send_by
+from fastkv._core.load.openssl cimport holds_more, recv_by, send_by
 from fastkv._core.load.schedule cimport Place, Schedule
 from fastkv._core.load.workload cimport (
     WANT_GET, WANT_INSERT, WANT_MODIFY, WANT_PUT, WANT_SCAN, WANT_TRANSACT, Wanted, Workload,
@@ -242,7 +242,7 @@ cdef class _Generator:
             if got > 0:
                 now_ns = clock_ns(CLOCK_MONOTONIC)
                 self.parse(link, self.received, self.received + got, now_ns)
-                if got < RECEIVE_BYTES and link.secured == NULL:    # OpenSSL may have more, which epoll does not see
+                if got < RECEIVE_BYTES and not holds_more(link.secured):
                     return
             elif got < 0 and errno == EINTR:
                 continue

@@ -13,6 +13,7 @@ from fastkv._core.load.epoll cimport MSG_NOSIGNAL, recv, send
 ctypedef int (*Write)(void* secured, const void* data, int nbytes) noexcept nogil
 ctypedef int (*Read)(void* secured, void* room, int nbytes) noexcept nogil
 ctypedef int (*Fault)(const void* secured, int returned) noexcept nogil
+ctypedef int (*Pending)(const void* secured) noexcept nogil
 
 cdef enum:
     WANT_READ = 2                   # SSL_ERROR_…: try again once there is something to read, or room to write
@@ -22,12 +23,13 @@ cdef enum:
 cdef Write ssl_write = NULL
 cdef Read ssl_read = NULL
 cdef Fault ssl_fault = NULL
+cdef Pending ssl_pending = NULL
 
 
-def use(uintptr_t write, uintptr_t read, uintptr_t fault):
-    """Take the addresses of SSL_write, SSL_read and SSL_get_error."""
-    global ssl_write, ssl_read, ssl_fault
-    ssl_write, ssl_read, ssl_fault = <Write>write, <Read>read, <Fault>fault
+def use(uintptr_t write, uintptr_t read, uintptr_t fault, uintptr_t pending):
+    """Take the addresses of SSL_write, SSL_read, SSL_get_error and SSL_has_pending."""
+    global ssl_write, ssl_read, ssl_fault, ssl_pending
+    ssl_write, ssl_read, ssl_fault, ssl_pending = <Write>write, <Read>read, <Fault>fault, <Pending>pending
 
 
 cdef ssize_t outcome(void* secured, int done) noexcept nogil:
@@ -51,3 +53,7 @@ cdef ssize_t recv_by(void* secured, int fd, void* room, size_t nbytes) noexcept 
     if secured == NULL:
         return recv(fd, room, nbytes, 0)
     return outcome(secured, ssl_read(secured, room, <int>nbytes))
+
+
+cdef bint holds_more(void* secured) noexcept nogil:
+    return secured != NULL and ssl_pending(secured) != 0
