@@ -17,7 +17,7 @@ from fastkv.client.connection import Reply
 from fastkv.client.encryption import Proof, Trust, context_of, credentials_of
 from fastkv.client.faults import ClientClosed
 from fastkv.client.feed import Feed
-from fastkv.client.joined import Joined, joined_item, joined_revision
+from fastkv.client.joined import SMALL_BYTES, Joined, joined_item, joined_revision
 from fastkv.client.leases import Leasing
 from fastkv.client.many import Tally, Writes, as_values, delete_range, read_all
 from fastkv.client.recipes.entries import Recipes
@@ -148,7 +148,7 @@ class AsyncClient(Administration, Leasing, Recipes):
         """
         encoded, data = key_bytes(key), text_bytes(value, "a value")
         if if_revision is None and ttl is None and lease is None and timeout is None:
-            joined = self._puts.join((encoded, data))
+            joined = self._puts.join((encoded, data), len(data) <= SMALL_BYTES)
             if joined is not None:
                 return joined_revision(await joined)
         compare, ends = revision_bound(if_revision), lease_field(ttl, lease)
@@ -176,7 +176,7 @@ class AsyncClient(Administration, Leasing, Recipes):
         values, ends = as_values(items), lease_field(ttl, lease)
         tally = Tally()
         puts = Writes(Sender(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT, ends))
-        await puts.carry_out(values.items(), self._part_of(timeout), tally)
+        await puts.carry_out(values, self._part_of(timeout), tally)
         tally.finish()
         return Written(tally.done, tally.created, tally.revision)
 

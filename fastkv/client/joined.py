@@ -26,17 +26,22 @@ Outcome = asyncio.Future[Any]
 A failure travels as a result: a future's unretrieved exception would be logged after a cancellation.
 """
 WORKERS = 4
-"""Batches of one group that are under way at once."""
+"""Batches of one group that are under way at once, whatever is in them."""
+WORKERS_OF_SMALL = 16
+"""The same for puts of small values: then the nodes have work while this process wakes those who have their answers."""
+SMALL_BYTES = 1024
 
 
 class _Group:
     """Requests that were asked for in one turn of the loop, in order: those that are not sent yet."""
 
-    __slots__ = ("asked", "futures")
+    __slots__ = ("asked", "futures", "loop", "workers")
 
     def __init__(self) -> None:
         self.asked: deque[Any] = deque()
         self.futures: deque[Outcome] = deque()
+        self.loop = asyncio.get_running_loop()      # kept, because to ask for it takes a system call
+        self.workers = WORKERS_OF_SMALL
 
     def take(self, most: int) -> tuple[list[Any], list[Outcome]]:
         """The next ones that somebody still waits for."""
@@ -75,10 +80,10 @@ class Joined:
         self._open: _Group | None = None
         self._workers: set[asyncio.Task[None]] = set()
 
-    def join(self, asked: Any) -> Outcome | None:
+    def join(self, asked: Any, small: bool = False) -> Outcome | None:
         """Join the others, and get a future of what comes of it. None if there are none: it goes by itself.
 
-        What is asked is a pair of a key and its value, or the key to read.
+        What is asked is a pair of a key and its value, or the key to read. It is `small` if request and answer are.
         """
         group = self._open
         if group is None:
@@ -86,15 +91,17 @@ class Joined:
                 return None
             self._cluster.deadline(None)        # refuses where the client is closed, or lives on another loop
             group = self._open = _Group()
-            asyncio.get_running_loop().call_soon(self._leave, group)
-        future: Outcome = asyncio.get_running_loop().create_future()
+            group.loop.call_soon(self._leave, group)
+        if not small:
+            group.workers = WORKERS
+        future: Outcome = group.loop.create_future()
         group.asked.append(asked)
         group.futures.append(future)
         return future
 
     def _leave(self, group: _Group) -> None:
         self._open = None
-        for _ in range(min(WORKERS, -(-len(group.asked) // TOGETHER))):
+        for _ in range(min(group.workers, -(-len(group.asked) // TOGETHER))):
             worker = asyncio.create_task(self._work(group))
             self._workers.add(worker)
             worker.add_done_callback(self._workers.discard)

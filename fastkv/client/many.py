@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from fastkv._core.client.pairs import as_bytes
@@ -28,7 +29,7 @@ WRITES_TOGETHER = 1024
 BYTES_TOGETHER = 1 << 20
 """About so many bytes of keys and values are in a batch at most, unless a single one has more."""
 
-Pairing = Collection[tuple[bytes, bytes]]
+Pairing = Mapping[bytes, bytes]
 """Keys, each with the argument of its write."""
 PartS = Callable[[], float | None]
 """Says how many seconds the next request of a call may take; None for the client's own limit."""
@@ -72,6 +73,23 @@ class Tally:
         ) from first
 
 
+class _Left:
+    """The writes that have not begun. Their pairs are made batch by batch, while the nodes work on those before."""
+
+    def __init__(self, pairs: Pairing) -> None:
+        self._pairs: Iterator[tuple[bytes, bytes]] = iter(pairs.items())
+        self._count = len(pairs)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def take(self, most: int) -> list[tuple[bytes, bytes]]:
+        """The next ones."""
+        part = list(islice(self._pairs, most))
+        self._count -= len(part)
+        return part
+
+
 class Writes:
     """Carries out writes of one kind for many keys, in batches.
 
@@ -84,16 +102,16 @@ class Writes:
 
     async def carry_out(self, pairs: Pairing, part_s: PartS, tally: Tally) -> None:
         """Write all pairs of a key and an argument. `part_s` says how long the next batch may take."""
-        left = deque(pairs)
-        nbytes = sum([len(key) + len(argument) for key, argument in left])
+        left = _Left(pairs)
+        nbytes = sum(map(len, pairs)) + sum(map(len, pairs.values()))
         together = max(1, min(WRITES_TOGETHER, BYTES_TOGETHER * len(left) // max(1, nbytes)))
         async with asyncio.TaskGroup() as workers:
             for _ in range(min(WORKERS, -(-len(left) // together))):
                 workers.create_task(self._work(left, together, part_s, tally))
-        for key, _ in left:
+        for key, _ in left.take(len(left)):
             tally.failed[key] = NotDone(f"not begun, because another write failed: {self._stopped}")
 
-    async def _work(self, left: deque[tuple[bytes, bytes]], together: int, part_s: PartS, tally: Tally) -> None:
+    async def _work(self, left: _Left, together: int, part_s: PartS, tally: Tally) -> None:
         part: list[tuple[bytes, bytes]] = []
 
         def told(number: int, outcome: Reply | FastKVError) -> None:
@@ -111,15 +129,14 @@ class Writes:
             try:
                 async with self._sender.room(part_s(), together) as room:
                     if left and self._stopped is None:      # others may have taken all meanwhile
-                        part = [left.popleft() for _ in range(min(room.most, len(left)))]
+                        part = left.take(room.most)
                         batch = await self._sender.send(room, part, told)
                         tally.done += batch.done
                         tally.created += batch.created
                         tally.revision = max(tally.revision, batch.revision)
             except FastKVError as error:
                 self._stopped = error
-                if left and not part:
-                    part = [left.popleft()]
+                part = part or left.take(1)
                 tally.failed.update(dict.fromkeys([key for key, _ in part], error))
 
 
@@ -178,7 +195,7 @@ async def delete_range(kv: AsyncClient, deletes: Writes, prefix: bytes, part_s: 
             return tally.done
         if began_at is None:
             began_at = page.revision or 0
-        there = [(item.key, b"") for item in items if item.create_revision <= began_at]
+        there = {item.key: b"" for item in items if item.create_revision <= began_at}
         await deletes.carry_out(there, part_s, tally)
         tally.finish()
         start = items[-1].key + b"\0"

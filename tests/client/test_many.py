@@ -11,8 +11,9 @@ import fastkv
 from fastkv._core.client.batch import writes
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.client import AsyncClient, Written
+from fastkv.client.joined import SMALL_BYTES, WORKERS
 from fastkv.client.many import Tally, Writes
-from fastkv.client.sender import Room
+from fastkv.client.sender import TOGETHER, Room
 from tests.client.fake_node import FRAME_LIMIT_BYTES, VALUE_LIMIT_BYTES, FakeNode, Request
 
 
@@ -33,6 +34,18 @@ async def test_of_a_key_that_comes_twice_the_last_value_is_stored() -> None:
         assert (await kv.get("k")).value == b"3"
 
 
+@pytest.mark.parametrize(("nbytes", "batches"), [(SMALL_BYTES, WORKERS + 1), (SMALL_BYTES + 1, WORKERS)])
+async def test_more_of_a_gather_is_under_way_where_values_are_small(nbytes: int, batches: int) -> None:
+    async with FakeNode() as node, AsyncClient(node.address, exactly_once=False, timeout=60) as kv:
+        node.on[Opcode.PUT] = lambda request: None
+        keys = [f"k{number}" for number in range(1 + (WORKERS + 1) * TOGETHER)]     # the first goes by itself
+        puts = asyncio.gather(*(kv.put(key, bytes(nbytes)) for key in keys), return_exceptions=True)
+        await node.until_asked(Opcode.PUT, 1 + batches * TOGETHER)
+        await kv.get("behind them")
+        assert len(node.asked(Opcode.PUT)) == 1 + batches * TOGETHER
+    await puts
+
+
 async def test_whoever_comes_too_late_sends_nothing() -> None:
     """An empty batch would have the number of the next request."""
     sent = []
@@ -48,7 +61,7 @@ async def test_whoever_comes_too_late_sends_nothing() -> None:
             return writes(Opcode.PUT, part)
 
     pairs = {b"%d" % number: b"" for number in range(3000)}
-    await Writes(Sender()).carry_out(pairs.items(), lambda: None, Tally())
+    await Writes(Sender()).carry_out(pairs, lambda: None, Tally())
     assert sent == [3000]
 
 
