@@ -21,10 +21,12 @@ from fastkv.client.connection import Connection, Reply
 from fastkv.client.requests import ITEMS, answer_error, key_bytes
 from fastkv.client.results import Item, Text
 from fastkv.errors import ProtocolError, Unavailable
-from fastkv.wire.client import ScanRequest, encode_scan_request
+from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_request
 
 PAGE_ITEMS = 1000
 """Items asked for in one page; the server's byte limit may end a page earlier."""
+TURNS_TO_SEND = 2
+"""Turns of the event loop until the request of a new task has left: one makes it, and the next writes it."""
 
 
 class Scan:
@@ -33,12 +35,13 @@ class Scan:
     def __init__(self, cluster: Cluster, request: ScanRequest, limit: int | None, timeout_s: float | None) -> None:
         self._cluster = cluster
         self._request = request
-        self._left = limit  # items still wanted; None for all
+        self._left = limit  # items that are still to be handed out; None for all
         self._timeout_s = timeout_s
         self._connection: Connection | None = None  # the node that holds the view
-        self._finished = limit == 0
+        self._finished = limit == 0  # whether no page is left to ask for
         self._page: Iterator[Item] = iter(())
         self._ahead: asyncio.Task[Reply] | None = None  # the answer with the next page
+        self._come: bytes | None = None  # a page whose items are not made yet
         self.revision: int | None = None
         """The revision of the view; None until the first page is there."""
 
@@ -49,7 +52,7 @@ class Scan:
         while True:
             for item in self._page:
                 return item
-            if self._finished:
+            if self._finished and self._come is None:
                 raise StopAsyncIteration
             self._page = iter(await self.next_page())
 
@@ -58,16 +61,16 @@ class Scan:
 
         CursorExpired if the view is gone: start the scan again. Otherwise the errors of any read.
         """
-        while not self._finished:
+        if self._come is None and not self._finished:
             reads_on, ahead = self.revision is not None, self._ahead
             self._ahead = None
-            page = self._take(await (self._ask() if ahead is None else ahead))
+            self._take(await (self._ask() if ahead is None else ahead))
             if reads_on and not self._finished:
                 self._ahead = asyncio.create_task(self._ask())
                 self._ahead.add_done_callback(_heard)
-            if page:
-                return page
-        return []
+                for _ in range(TURNS_TO_SEND):      # so the node makes the next page while the items of this are made
+                    await asyncio.sleep(0)
+        return self._items()
 
     async def _ask(self) -> Reply:
         body = encode_scan_request(self._request)
@@ -81,20 +84,32 @@ class Scan:
             self._connection = None     # a balancer may have led there; any other node can fetch the page from it
             return await self._ask()
 
-    def _take(self, reply: Reply) -> list[Item]:
+    def _take(self, reply: Reply) -> None:
+        """Keep the page of an answer, and note where the scan goes on."""
         if reply.status != Status.OK:
             raise answer_error(reply)
         try:
-            self.revision, cursor, items = ITEMS.of_page(reply.body, self._request.keys_only)
+            self.revision, count, cursor = decode_scan_head(reply.body)
         except ValueError as error:
             raise ProtocolError(f"the server's page cannot be read: {error}") from None
-        if not items and cursor:
+        if not count and cursor:
             raise ProtocolError("the server's page is empty and yet not the last")
         self._request = replace(self._request, cursor=cursor)
+        self._finished = not cursor or (self._left is not None and count >= self._left)
+        self._come = reply.body
+
+    def _items(self) -> list[Item]:
+        """Hand out the page that is kept."""
+        if self._come is None:
+            return []
+        try:
+            _, _, items = ITEMS.of_page(self._come, self._request.keys_only)
+        except ValueError as error:
+            raise ProtocolError(f"the server's page cannot be read: {error}") from None
+        self._come = None
         if self._left is not None:
             del items[self._left :]
             self._left -= len(items)
-        self._finished = not cursor or self._left == 0
         return items
 
 

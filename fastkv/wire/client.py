@@ -340,6 +340,13 @@ def encode_scan_page(revision: int, count: int, cursor: bytes, items: bytes) -> 
     return _SCAN_REPLY.pack(revision, count, _length(cursor), 0) + cursor + items
 
 
+def decode_scan_head(body: bytes) -> tuple[int, int, bytes]:
+    """Revision, number of items and cursor of the answer to SCAN. ValueError if the body is too short for them."""
+    reader = _Reader(body)
+    revision, count, cursor_bytes, _ = reader.fields(_SCAN_REPLY)
+    return revision, count, reader.span(cursor_bytes)
+
+
 def decode_scan_page(body: bytes) -> ScanPage:
     """Read the answer to SCAN. ValueError if the body is none."""
     reader = _Reader(body)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 
 import pytest
 
@@ -132,6 +133,23 @@ async def test_the_first_page_is_tried_again_like_any_read() -> None:
 
         node.on[Opcode.SCAN] = cut_once
         assert [item.key async for item in kv.scan(prefix="user:")] == keys
+
+
+async def test_a_wait_for_a_page_that_is_cancelled_at_any_turn_loses_no_item() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        keys = await filled(kv, 45)
+        scan, seen = kv.scan(prefix="user:"), list[Item]()
+        for turns in itertools.cycle(range(30)):
+            waiting = asyncio.create_task(scan.next_page())
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            waiting.cancel()
+            await asyncio.wait([waiting])
+            if not waiting.cancelled():
+                if not waiting.result():
+                    break
+                seen += waiting.result()
+        assert [item.key for item in seen] == keys
 
 
 async def test_a_page_without_an_answer_times_out() -> None:

@@ -1,6 +1,9 @@
 """Bytes as text for people: what a scan prints for each key and value."""
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t
+
+from fastkv._core.buffer cimport WriteBuffer
 
 
 cdef bint is_plain(bytes data) noexcept:
@@ -60,11 +63,22 @@ cpdef str shown(bytes data):
     return "".join(parts)
 
 
+cdef int put_shown(WriteBuffer out, bytes data) except -1:
+    if not is_plain(data):
+        data = shown(data).encode()
+    out.put(<const uint8_t*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
+    return 0
+
+
 def lines(list items not None):
     """A line for each item: its key and, where there is one, a tab and its value."""
-    cdef list found = []
+    cdef WriteBuffer out = WriteBuffer()
     cdef object item, value
     for item in items:
+        put_shown(out, item.key)
         value = item.value
-        found.append(shown(item.key) if value is None else f"{shown(item.key)}\t{shown(value)}")
-    return "\n".join(found)
+        if value is not None:
+            out.put_u8(ord("\t"))
+            put_shown(out, value)
+        out.put_u8(ord("\n"))
+    return (<char*>out.data)[:out.length - 1].decode("utf-8") if items else ""
