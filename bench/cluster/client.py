@@ -4,7 +4,7 @@
 
 Three nodes of this checkout serve; the client is this checkout's and, with --beside, in turn that of another one, whose
 compiled core is built. Each load runs in a process of its own. The processor time that the client uses for an operation
-says most about it, because the nodes share the machine.
+says most about it, because the nodes share the machine. The bare loads are asyncio alone, without fastkv.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from pathlib import Path
 from bench.cluster import program
 from bench.cluster.nodes import CHECKOUT, Nodes, running
 
-LOADS = ("put", "get", "chunks", "gather", "put-many", "get-many", "scan", "sync-scan", "scan-command")
+LOADS = (
+    "put", "get", "chunks", "gather", "bare-chunks", "bare-gather", "put-many", "get-many", "scan", "sync-scan",
+    "scan-command",
+)  # fmt: skip
 PATIENCE_S = 300.0
 
 
@@ -76,14 +79,23 @@ def measure(nodes: Nodes, client: Path, load: str, options: argparse.Namespace) 
     if load == "scan-command":
         before, began = os.times(), time.monotonic()
         command = [sys.executable, "-m", "fastkv", "scan", "--endpoints", nodes.endpoints]
-        printed = subprocess.run(command, env=environ, stdout=subprocess.PIPE, check=True, timeout=PATIENCE_S).stdout
+        lines = lines_of(command, environ)
         seconds, after = time.monotonic() - began, os.times()
         used = after.children_user + after.children_system - before.children_user - before.children_system
-        return Run(load, name, printed.count(b"\n"), seconds, used)
+        return Run(load, name, lines, seconds, used)
     program_path = Path(__file__).with_name("client_loads.py")
     command = [sys.executable, str(program_path), nodes.endpoints, load, str(options.seconds), str(options.keys)]
     found = subprocess.run(command, env=environ, stdout=subprocess.PIPE, check=True, timeout=PATIENCE_S).stdout
     return Run(load, name, **json.loads(found))
+
+
+def lines_of(command: list[str], environ: dict[str, str]) -> int:
+    """What `command | wc -l` says. To keep all that it prints would take this process as long as it takes to print."""
+    with subprocess.Popen(command, env=environ, stdout=subprocess.PIPE) as printing:
+        counted = subprocess.check_output(["wc", "-l"], stdin=printing.stdout, timeout=PATIENCE_S)
+    if printing.returncode:
+        raise subprocess.CalledProcessError(printing.returncode, command)
+    return int(counted)
 
 
 def table(runs: list[Run], *, beside: bool) -> str:

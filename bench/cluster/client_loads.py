@@ -13,6 +13,7 @@ import json
 import resource
 import sys
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable
 
 import uvloop
@@ -50,17 +51,48 @@ async def get(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
     return await in_tasks(seconds, keys, kv.get)
 
 
-async def gather(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
+async def gather(kv: fastkv.AsyncClient | Nothing, seconds: float, keys: list[str]) -> int:
     """All puts in one gather."""
     await asyncio.gather(*(kv.put(key, VALUE) for key in keys))
     return len(keys)
 
 
-async def chunks(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
+async def chunks(kv: fastkv.AsyncClient | Nothing, seconds: float, keys: list[str]) -> int:
     """The same puts, a thousand in a gather."""
     for first in range(0, len(keys), CHUNK):
         await asyncio.gather(*(kv.put(key, VALUE) for key in keys[first : first + CHUNK]))
     return len(keys)
+
+
+class Nothing:
+    """The least that a client can be, to show asyncio's own part: a put waits for a future, and nothing is sent."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._waiting: deque[asyncio.Future[int]] = deque()
+
+    async def put(self, key: str, value: bytes) -> int:
+        """Wait for a later turn of the loop."""
+        if not self._waiting:
+            self._loop.call_soon(self._answer)
+        self._waiting.append(future := self._loop.create_future())
+        return await future
+
+    def _answer(self) -> None:
+        for _ in range(min(CHUNK, len(self._waiting))):
+            self._waiting.popleft().set_result(1)
+        if self._waiting:
+            self._loop.call_soon(self._answer)
+
+
+async def bare_gather(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
+    """One gather, without fastkv."""
+    return await gather(Nothing(), seconds, keys)
+
+
+async def bare_chunks(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
+    """A thousand in a gather, without fastkv."""
+    return await chunks(Nothing(), seconds, keys)
 
 
 async def put_many(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
@@ -78,7 +110,10 @@ async def scan(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
     return len([None async for _ in kv.scan()])
 
 
-LOADS = {load.__name__.replace("_", "-"): load for load in (put, get, gather, chunks, put_many, get_many, scan)}
+LOADS = {
+    load.__name__.replace("_", "-"): load
+    for load in (put, get, gather, chunks, bare_gather, bare_chunks, put_many, get_many, scan)
+}
 
 
 async def measured(endpoints: str, load: str, seconds: float, count: int) -> dict[str, float]:

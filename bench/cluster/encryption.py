@@ -1,9 +1,12 @@
 """What it costs that connections are encrypted, and that clients say who they are.
 
-    python -m bench.cluster.encryption --rounds 3
+    python -m bench.cluster.encryption
 
 Three clusters, measured in turn: an open one, one that asks who its clients are, and one whose clients speak TLS as
 well. In the second, only the links between the nodes are encrypted, so that clients' connections are as in the first.
+
+A ratio is the median of those of the rounds, which are many and short: a shared machine changes its speed within
+seconds. All gets come before the puts, whose checkpoints would go on beside whatever is measured next.
 """
 
 from __future__ import annotations
@@ -13,6 +16,7 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from contextlib import ExitStack
+from operator import truediv
 from pathlib import Path
 from typing import Any
 
@@ -33,8 +37,8 @@ KINDS = ("open", "signed in", "encrypted")
 
 def main() -> int:
     """A line for each load."""
-    parser = program.options_of("encryption", __doc__, rounds=5)
-    parser.add_argument("--seconds", type=float, default=3.0, help="of each load (default: %(default)s)")
+    parser = program.options_of("encryption", __doc__, rounds=15)
+    parser.add_argument("--seconds", type=float, default=0.5, help="of each load (default: %(default)s)")
     options = parser.parse_args()
     with program.measured(options) as said, ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -58,8 +62,8 @@ def main() -> int:
             load.fill(nodes.leader_address(), keys=KEYS, **way)
         found: dict[str, dict[str, list[float]]] = {}
         said["throughput"] = found
-        for number in range(options.rounds):
-            for operation in ("put", "get"):
+        for operation in ("get", "put"):
+            for number in range(options.rounds):
                 for kind in KINDS if number % 2 else reversed(KINDS):
                     speed = _speed(clusters[kind], operation, options.seconds, ways[kind])
                     found.setdefault(operation, {}).setdefault(kind, []).append(speed)
@@ -67,7 +71,7 @@ def main() -> int:
         print("|---|" + "---:|" * 5)
         for operation, speeds in found.items():
             middle = {kind: statistics.median(speeds[kind]) for kind in KINDS}
-            shares = [f"{middle[kind] / middle['open']:.2f}" for kind in KINDS[1:]]
+            shares = [f"{statistics.median(map(truediv, speeds[kind], speeds['open'])):.2f}" for kind in KINDS[1:]]
             print(f"| {operation} | " + " | ".join([*(f"{middle[kind]:,.0f}" for kind in KINDS), *shares]) + " |")
     return 0
 
