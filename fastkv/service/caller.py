@@ -10,7 +10,7 @@ from fastkv._core.door.grants import Grants
 
 @dataclass(eq=False, slots=True)
 class Caller:
-    """Somebody who sends requests. There is one object for each, so that a change of what they may do reaches them."""
+    """Somebody who sends requests: one object for each user and token, so that changes of the rules reach them."""
 
     name: str = ""
     """Empty for one who has not said who it is."""

@@ -8,7 +8,6 @@ recognised by a keyed hash from then on, so that a pool of connections costs tha
 from __future__ import annotations
 
 import asyncio
-import binascii
 import hashlib
 import hmac
 import logging
@@ -22,7 +21,7 @@ from typing import Any, TypeVar
 from fastkv._core.codes import Status
 from fastkv._core.door.grants import Grants
 from fastkv.config import OFF, NodeConfig
-from fastkv.kv.access import ADMIN, Access
+from fastkv.kv.access import ADMIN, Access, Role, Token
 from fastkv.node import Node
 from fastkv.service.allowances import Allowances
 from fastkv.service.caller import NOBODY, Caller
@@ -43,6 +42,8 @@ MOST_CHECKED = 64
 """Passwords that wait to be checked. Each wrong one keeps its place for a while, which limits the guesses."""
 WRONG_COSTS_S = 0.25
 FOUND_AGAIN_S = 0.1
+TOKEN_AGAIN_S = 10.0
+"""How often the end of a token in use is held against the cluster's time, at least: a new leader may set that on."""
 
 
 class Callers:
@@ -57,6 +58,11 @@ class Callers:
         self._founder = Caller("", Grants())
         """Whoever makes the first user of a cluster that has none, and may do nothing else."""
         self._callers: dict[str, Caller] = {}
+        self._bearers: dict[Token, Caller] = {}
+        """Whoever has shown a token is a caller apart from its user, who ends with the token."""
+        self._next_end: asyncio.TimerHandle | None = None
+        self.on_gone: Callable[[Caller], object] = lambda caller: None
+        """Hears of each caller whose user or token is no more."""
         self._secret = os.urandom(32)
         self._right: dict[bytes, str] = {}
         """The password hash that each recognised password belongs to, by its keyed hash."""
@@ -71,14 +77,30 @@ class Callers:
         """Other rules are applied: from now on everybody may do what these say."""
         self.access = Access.decode(self._node.guard.document)
         self._founder.rights = frozenset() if self.access.users else frozenset({"users"})
-        for caller in self._callers.values():
-            self._update(caller)
+        for name in self._callers.keys() - self.access.users.keys():
+            self._dismiss(self._callers.pop(name))
+        for token in self._bearers.keys() - self.access.tokens.values():
+            self._dismiss(self._bearers.pop(token))
+        for caller in (*self._callers.values(), *self._bearers.values()):
+            _allow(caller, self.access.role_of(caller.name))
 
-    def _update(self, caller: Caller) -> None:
-        role = self.access.role_of(caller.name)
-        assert caller.grants is not None, "a user has grants"
-        caller.grants.replace(role.reads, role.writes)
-        caller.rights = role.rights
+    def _dismiss(self, caller: Caller) -> None:
+        """Let the open connections of a caller do nothing any more, also if somebody gets that name later."""
+        _allow(caller, Role())
+        self.on_gone(caller)
+
+    def _end_tokens(self) -> None:
+        """Dismiss the bearers of tokens whose time has come, and look again at the next one's."""
+        if self._next_end is not None:
+            self._next_end.cancel()
+        now_ms = self._node.time.now_ms
+        if ended := [token for token in self._bearers if 0 < token.ends_ms <= now_ms]:
+            for token in ended:
+                self._dismiss(self._bearers.pop(token))
+            self._node.watches.close()      # as at a change of the rules: whoever may still have one goes on
+            self._node.ingress.request_wake()
+        if left_s := [(token.ends_ms - now_ms) / 1000 for token in self._bearers if token.ends_ms > 0]:
+            self._next_end = asyncio.get_running_loop().call_later(min(TOKEN_AGAIN_S, *left_s), self._end_tokens)
 
     def named(self, name: str) -> Caller | None:
         """The caller of that name; None where there is no such user."""
@@ -87,7 +109,7 @@ class Callers:
         caller = self._callers.get(name)
         if caller is None:
             caller = self._callers[name] = Caller(name, Grants(), frozenset(), self._allowances.of(name))
-            self._update(caller)
+            _allow(caller, self.access.role_of(name))
         return caller
 
     def who(self, credentials: str, certified: str, known: Known, *, from_here: bool = False) -> None:
@@ -118,16 +140,19 @@ class Callers:
         right = hmac.compare_digest(sha256_of(secret), token.sha256 if token else "")
         if token is None or not right or 0 < token.ends_ms <= self._node.time.now_ms:
             return None
-        return self.named(token.user)
+        caller = self._bearers.get(token)
+        if caller is None and (user := self.named(token.user)) is not None:
+            caller = self._bearers[token] = Caller(user.name, Grants(), frozenset(), user.allowance)
+            _allow(caller, self.access.role_of(user.name))
+            self._end_tokens()
+        return caller
 
     def _by_password(self, said: str, known: Known) -> None:
-        try:
-            name, colon, password = b64decode(said, validate=True).decode().partition(":")
-        except (binascii.Error, UnicodeDecodeError):
-            name = colon = password = ""
-        if not colon:
+        given = name_and_password(said)
+        if given is None:
             known(None, "`Basic` is followed by the Base64 of NAME:PASSWORD")
             return
+        name, password = given
         user = self.access.users.get(name)
         stored = user.password if user else ""
         mark = hmac.digest(self._secret, f"{name}:{password}".encode(), "sha256")
@@ -143,7 +168,8 @@ class Callers:
             checked.add_done_callback(lambda done: self._checked(name, stored, mark, done))
 
     def _checked(self, name: str, stored: str, mark: bytes, done: asyncio.Future[bool]) -> None:
-        if not done.cancelled() and done.result():
+        user = self.access.users.get(name)      # who may have got another password meanwhile
+        if not done.cancelled() and done.result() and user is not None and user.password == stored:
             self._right[mark] = stored
             self._tell(mark, self.named(name), "")
         else:
@@ -219,9 +245,26 @@ class Callers:
         return asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
 
     def close(self) -> None:
-        """Check no more passwords."""
+        """Check no more passwords and tokens."""
+        if self._next_end is not None:
+            self._next_end.cancel()
         if self._pool is not None:
             self._pool.shutdown(wait=False, cancel_futures=True)
+
+
+def _allow(caller: Caller, role: Role) -> None:
+    assert caller.grants is not None, "a user has grants"
+    caller.grants.replace(role.reads, role.writes)
+    caller.rights = role.rights
+
+
+def name_and_password(said: str) -> tuple[str, str] | None:
+    """What follows `Basic`, taken apart; None where it is not that."""
+    try:
+        name, colon, password = b64decode(said, validate=True).decode().partition(":")
+    except ValueError:      # no ASCII, no Base64, or no UTF-8 within
+        return None
+    return (name, password) if colon else None
 
 
 def example_of_signing_in(config: NodeConfig) -> str:

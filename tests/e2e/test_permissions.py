@@ -10,12 +10,14 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 import pytest
+import redis
 
 import fastkv
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.settings import Settings
 from fastkv.errors import PermissionDenied
+from fastkv.service.callers import sha256_of
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(60)]
@@ -98,6 +100,24 @@ REQUESTS: dict[str, tuple[Needs, str, str, bytes]] = {
     "metrics": (Needs(right="status"), "GET", "/metrics", b""),
     "console": (Needs(right="status"), "GET", "/cluster/overview", b""),
     "status": (Needs(), "GET", "/cluster/status", b""),
+}
+COMMANDS = {
+    "GET a/k": Needs(KEY),
+    "MGET a/k a/l a/m": Needs(RANGE),
+    "EXISTS a/k": Needs(KEY),
+    "TTL a/k": Needs(KEY),
+    "KEYS a/*": Needs(RANGE),
+    "SCAN 0 MATCH a/*": Needs(RANGE),
+    "SET a/k 1": Needs("", KEY),
+    "MSET a/k 1 a/l 2 a/m 3": Needs("", RANGE),
+    "INCR a/k": Needs(KEY, KEY),
+    "APPEND a/k 0": Needs(KEY, KEY),
+    "GETSET a/k 1": Needs(KEY, KEY),
+    "EXPIRE a/k 1000": Needs(KEY, KEY),
+    "GETDEL a/k": Needs(KEY, KEY),
+    "DEL a/k": Needs("", KEY),
+    "EVAL return(redis.call('set','a/k',redis.call('get','a/k'))) 0": Needs(KEY, KEY),
+    "PUBLISH a/k hello": Needs("", KEY),
 }
 
 
@@ -184,6 +204,26 @@ def test_requests_over_http(node: Node, user: str) -> None:
     assert not wrong
 
 
+def as_redis(node: Node, user: str) -> redis.Redis:
+    return redis.Redis("127.0.0.1", node.raft_port, username=user, password=PASSWORD)
+
+
+@pytest.mark.parametrize("user", ROLES)
+def test_commands_of_redis_clients(node: Node, user: str) -> None:
+    wrong = []
+    with as_redis(node, user) as client, connected(node, "admin") as admin:
+        for command, needs in COMMANDS.items():
+            admin.put(KEY, "1")
+            done = True
+            try:
+                client.execute_command(*command.split())
+            except redis.exceptions.NoPermissionError:
+                done = False
+            if done is not allowed(user, needs):
+                wrong.append(f"{command}: {'done' if done else 'refused'}")
+    assert not wrong
+
+
 @pytest.mark.parametrize("user", ["nothing", "everywhere", "operator", "admin"])
 def test_backups(node: Node, user: str) -> None:
     settings = Settings(credentials=authorization(user).encode(), connect_timeout_s=10)
@@ -214,6 +254,43 @@ def test_what_is_taken_away_is_gone_at_once_also_for_open_watches(node: Node) ->
             admin.admin({"do": "rules", "remove": "user", "name": "guest"})
         with pytest.raises(fastkv.Unauthenticated):
             connected(node, "guest")
+
+
+def test_a_token_that_is_removed_is_gone_for_open_connections_and_its_user_is_not(node: Node) -> None:
+    with connected(node, "admin") as admin, connected(node, "reader") as by_password:
+        admin.admin({"do": "rules", "set": "token", "name": "t1", "user": "reader", "sha256": sha256_of("s3cret")})
+        with fastkv.connect(node.endpoint, token="t1.s3cret") as kv, kv.watch(prefix="a/") as watch:
+            admin.admin({"do": "rules", "remove": "token", "name": "t1"})
+            admin.put(KEY, "1")
+            with pytest.raises(PermissionDenied):
+                kv.get(KEY)
+            with pytest.raises((PermissionDenied, fastkv.Unauthenticated)):
+                next(watch)
+        assert by_password.get(KEY).text == "1"
+
+
+def test_a_new_user_is_not_the_former_one_of_that_name(node: Node) -> None:
+    user = {"do": "rules", "set": "user", "name": "former", "roles": ["reader"]}
+    with connected(node, "admin") as admin:
+        admin.admin({**user, "password": PASSWORD})
+        with connected(node, "former") as kv:
+            admin.admin({"do": "rules", "remove": "user", "name": "former"})
+            admin.admin(user)
+            with pytest.raises(PermissionDenied):
+                kv.get(KEY)
+
+
+def test_a_channel_that_is_taken_away_is_not_heard_any_more(node: Node) -> None:
+    user = {"do": "rules", "set": "user", "name": "listener"}
+    with connected(node, "admin") as admin, as_redis(node, "admin") as speaker:
+        admin.admin({**user, "roles": ["reader"], "password": PASSWORD})
+        with as_redis(node, "listener") as client, client.pubsub() as listening:
+            listening.subscribe("a/news")
+            listening.psubscribe("a/*")
+            assert [listening.get_message(timeout=30)["data"] for _ in range(2)] == [1, 2]
+            admin.admin({**user, "roles": ["one-key"]})
+            assert [speaker.publish(channel, channel) for channel in ("a/news", KEY)] == [0, 1]
+            assert listening.get_message(timeout=30)["data"] == KEY.encode()
 
 
 def test_no_secret_is_in_the_log_or_shown(node: Node) -> None:

@@ -15,7 +15,7 @@ from fastkv.kv.access import Access, changed
 from fastkv.service import callers
 from fastkv.service.allowances import Allowances
 from fastkv.service.caller import NOBODY, Caller
-from fastkv.service.callers import BUSY, WRONG, WRONG_TOKEN, Callers, hash_of
+from fastkv.service.callers import BUSY, WRONG, WRONG_TOKEN, Callers, hash_of, sha256_of
 
 PASSWORD = "geheim: ü"
 HASH = hash_of(PASSWORD)
@@ -90,6 +90,37 @@ def test_tokens_end_and_certificates_name_users() -> None:
         assert (await ask(users, certified="mallory"))[0] is None
         assert (await ask(users, "Digest x"))[0] is None
         assert "Base64" in (await ask(users, "Basic ?"))[1]
+        assert "Base64" in (await ask(users, "Basic ü"))[1]
+
+    asyncio.run(scenario())
+
+
+def test_a_token_ends_at_its_time_also_for_whoever_has_signed_in() -> None:
+    token = {"set": "token", "name": "t1", "user": "alice", "sha256": sha256_of("s3cret"), "ends_ms": 1000}
+
+    async def scenario() -> None:
+        users, woken, closed = made(known_users(token), 999), asyncio.Event(), asyncio.Event()
+        node: Any = users._node
+        node.watches, node.ingress = SimpleNamespace(close=closed.set), SimpleNamespace(request_wake=woken.set)
+        (bearer, _), user = await ask(users, "Bearer t1.s3cret"), users.named("alice")
+        assert bearer is not None
+        assert user is not None
+        assert bearer.may("log")
+        node.time.now_ms = 1000
+        await woken.wait()
+        assert (bearer.may("log"), user.may("log"), closed.is_set()) == (False, True, True)
+
+    asyncio.run(scenario())
+
+
+def test_a_password_that_is_changed_while_it_is_checked_is_wrong() -> None:
+    async def scenario() -> None:
+        users = made(known_users())
+        asking = asyncio.create_task(ask(users, basic("alice", PASSWORD)))
+        await asyncio.sleep(0)
+        users.access = known_users({"set": "user", "name": "alice", "password": "another hash"})
+        assert await asking == (None, WRONG)
+        users.close()
 
     asyncio.run(scenario())
 

@@ -10,14 +10,17 @@ import re
 from collections.abc import Callable
 from typing import Protocol
 
+from fastkv._core.operations import Touch
 from fastkv.faces.redis.answers import Push, encode
 from fastkv.faces.redis.globs import glob
+from fastkv.service.caller import Caller
 
 
 class Listener(Protocol):
     """A connection that listens."""
 
     protocol: int
+    caller: Caller
 
     def hear(self, message: bytes) -> None:
         """Get a message in the bytes of its protocol."""
@@ -55,10 +58,10 @@ class Channels:
 
     def hear(self, channel: bytes, message: bytes) -> int:
         """Tell those on this node, and count them."""
-        told = _tell(self._named.get(channel, {}), Push((b"message", channel, message)))
+        told = _tell(self._named.get(channel, {}), channel, Push((b"message", channel, message)))
         for pattern, (expression, listeners) in list(self._alike.items()):
             if expression.fullmatch(channel):
-                told += _tell(listeners, Push((b"pmessage", pattern, channel, message)))
+                told += _tell(listeners, channel, Push((b"pmessage", pattern, channel, message)))
         return told
 
     def counted(self, channel: bytes) -> int:
@@ -76,11 +79,18 @@ class Channels:
         return len(self._alike)
 
 
-def _tell(listeners: Listeners, message: Push) -> int:
+def _may_hear(listener: Listener, channel: bytes) -> bool:
+    """Whether it still may: the rules can have changed since it began to listen."""
+    grants = listener.caller.grants
+    return grants is None or grants.covers(Touch.READS, channel, channel + b"\0")
+
+
+def _tell(listeners: Listeners, channel: bytes, message: Push) -> int:
     encoded: dict[int, bytes] = {}
-    for listener in list(listeners):
+    allowed = [listener for listener in listeners if _may_hear(listener, channel)]
+    for listener in allowed:
         protocol = listener.protocol
         if protocol not in encoded:
             encoded[protocol] = encode(message, protocol)
         listener.hear(encoded[protocol])
-    return len(listeners)
+    return len(allowed)
