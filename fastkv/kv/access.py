@@ -13,6 +13,7 @@ from typing import Any
 
 import orjson
 
+from fastkv._core.door.grants import Grants
 from fastkv._core.log.command import prefix_end
 
 ADMIN = "admin"
@@ -167,7 +168,18 @@ def changed(access: Access, asked: Mapping[str, Any]) -> Access:
         after = replace(after, tokens={key: token for key, token in after.tokens.items() if token.user != name})
     if access.users and not any(ADMIN in user.roles for user in after.users.values()):
         raise NotPossibleError(f"nobody would be left who may change users: one has to have the role {ADMIN}")
+    for who, user in after.users.items():
+        if (what == "user" and who == name) or (what == "role" and name in user.roles):
+            _check_ranges(who, after.role_of(who))
     return after
+
+
+def _check_ranges(who: str, role: Role) -> None:
+    """Refuse what the door has no room for: once it is in the log, every node has to follow it."""
+    try:
+        Grants().replace(role.reads, role.writes)
+    except ValueError as error:
+        raise NotPossibleError(f"the roles of {who} would name too much: {error}") from None
 
 
 def _user(access: Access, name: str, asked: Mapping[str, Any]) -> User:

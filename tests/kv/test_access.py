@@ -89,3 +89,16 @@ def test_a_cursor_leads_nowhere_outside_the_range_that_was_asked_for(reverse: bo
     assert whole.cursor
     page = machine.scan(start=b"m2", end=b"m3", cursor=whole.cursor, reverse=reverse)
     assert keys_of(page) == [b"m2"]
+
+
+def test_nobody_gets_more_ranges_than_the_door_has_room_for() -> None:
+    keys = [f"key-{number}" for number in range(65)]
+    access = changed(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
+    access = changed(access, {"set": "role", "name": "one", "read": keys[64:]})
+    access = changed(access, {"set": "user", "name": "bob", "roles": ["many"]})
+    for asked in (
+        {"set": "role", "name": "many", "write": keys},
+        {"set": "user", "name": "bob", "roles": ["many", "one"]},
+    ):
+        with pytest.raises(NotPossibleError, match="roles of bob would name too much: at most 64"):
+            changed(access, asked)
