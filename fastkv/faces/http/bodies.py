@@ -84,7 +84,7 @@ def _value_from_json(body: bytes) -> str | bytes:
 def json_of(body: bytes) -> Any:
     """Parse a body in UTF-8 or, as some editors and shells save it, with a byte-order mark or in UTF-16."""
     try:
-        return orjson.loads(body)
+        return _unambiguous(body)
     except orjson.JSONDecodeError as error:
         reason = error
     try:
@@ -93,9 +93,30 @@ def json_of(body: bytes) -> Any:
         message = f"the body is not UTF-8: byte {error.start + 1} is 0x{body[error.start]:02x}; save it as UTF-8"
         raise HttpError(400, "INVALID_JSON", message) from None
     try:
-        return orjson.loads(text)
+        return _unambiguous(text.encode())
     except orjson.JSONDecodeError:
         raise HttpError(400, "INVALID_JSON", f"the body is not JSON: {reason}") from None
+
+
+def _unambiguous(body: bytes) -> Any:
+    """What a body says, unless an object in it has a member twice: a proxy may take the first, orjson takes the last.
+
+    A member that was dropped shows in the number of strings, which are counted much faster than members are walked.
+    """
+    document = orjson.loads(body)
+    if b"," in body:
+        try:
+            kept = orjson.dumps(document)
+        except orjson.JSONEncodeError:
+            raise HttpError(400, "INVALID_JSON", "the body is nested too deeply") from None
+        if _quotes(kept) != _quotes(body):
+            raise HttpError(400, "INVALID_JSON", "an object in the body has the same member twice")
+    return document
+
+
+def _quotes(text: bytes) -> int:
+    """How many quotation marks of a JSON text begin or end a string."""
+    return text.count(b'"') - text.replace(b"\\\\", b"").count(b'\\"')
 
 
 def _refuse_others(document: dict[str, Any], known: set[str]) -> None:

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import base64
+import json
 from typing import Any
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
+from fastkv.faces.http.bodies import json_of
+from fastkv.faces.http.responses import HttpError
 from tests.faces.http.harness import Face
 
 JSON = {"Content-Type": "application/json"}
@@ -68,3 +73,33 @@ def test_json_in_another_encoding_is_told_so(face: Face) -> None:
 def test_a_form_is_told_how_to_send_a_file(face: Face) -> None:
     answer = face.request("PUT", "/kv/a", b"--x--", {"Content-Type": "multipart/form-data; boundary=x"})
     assert "curl -T FILE" in answer.json["error"]
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        pytest.param(b'{"value": "a", "value": "b"}', id="a member twice"),
+        pytest.param(rb'{"value": "\\", "v\u0061lue": "\u0022\u0022"}', id="twice, in two spellings"),
+        pytest.param('{"value": "a", "value": "b"}'.encode("utf-16"), id="twice, in UTF-16"),
+        pytest.param(b'{"then": [{"delete": "a", "delete": "b"}]}', id="twice, further in"),
+        pytest.param(b'{"value": "a"}{"value": "b"}', id="two documents"),
+        pytest.param(b"[" * 500 + b"1,2" + b"]" * 500, id="deep"),
+        pytest.param(b"[" * 2000 + b"]" * 2000, id="deeper"),
+        pytest.param(b'{"value": 1e999}', id="a huge number"),
+    ],
+)
+def test_json_that_others_may_read_differently_is_refused(face: Face, body: bytes) -> None:
+    for method, path in (("PUT", "/kv/a"), ("POST", "/txn")):
+        answer = face.request(method, path, body, JSON)
+        assert (answer.status, answer.json["code"]) == (400, "INVALID_JSON")
+    assert not face.service.data
+
+
+@given(st.lists(st.tuples(st.text('"\\,ü', max_size=2), st.text('"\\,ü')), max_size=4))
+def test_no_escape_is_taken_for_a_member_or_hides_one(members: list[tuple[str, str]]) -> None:
+    body = b"{%b}" % ",".join(f"{json.dumps(name)}:{json.dumps(text)}" for name, text in members).encode()
+    if len(dict(members)) == len(members):
+        assert json_of(body) == dict(members)
+    else:
+        with pytest.raises(HttpError):
+            json_of(body)
