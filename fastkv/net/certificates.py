@@ -13,6 +13,7 @@ import asyncio
 import logging
 import os
 import ssl
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -62,6 +63,11 @@ class Certificates:
         return min(self._expires_at, self._nodes.expires_at if self._nodes else self._expires_at)
 
     @property
+    def days_left(self) -> float:
+        """How long it is until then, to a tenth of a day; below 0 once it has ended."""
+        return round((self.expires_at - time.time()) / 86_400, 1)
+
+    @property
     def server(self) -> ssl.SSLContext:
         """For connections that are accepted. A certificate of the other side is verified if there is one."""
         return self._contexts[0]
@@ -104,7 +110,7 @@ class Certificates:
 
     def _make(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         files = self._files
-        self._expires_at = _expiry(files.cert)
+        expires_at = _expiry(files.cert)
         kind = ssl.SSLContext if self._nodes else NodesContext
         server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
         client.check_hostname = False       # nodes are told by what their certificates say of the cluster
@@ -117,6 +123,7 @@ class Certificates:
             server.verify_mode = ssl.CERT_OPTIONAL
         if self._nodes is not None:
             server.sni_callback = self._choose
+        self._expires_at = expires_at       # only now: until here, the former certificate may stay
         return server, client
 
     def _choose(self, connection: ssl.SSLObject, asked_for: str | None, context: ssl.SSLContext) -> None:
@@ -145,16 +152,22 @@ def node_uri(cluster: str, node_id: str) -> str:
 
 def is_node(connection: ssl.SSLObject, cluster: str, node_id: str) -> bool:
     """Whether the other side of a connection between nodes has proved to be this one."""
-    return isinstance(connection.context, NodesContext) and names_node(connection.getpeercert(), cluster, node_id)
+    return _is_between_nodes(connection) and names_node(connection.getpeercert(), cluster, node_id)
 
 
 def is_any_node(connection: ssl.SSLObject, cluster: str) -> bool:
     """Whether the other side of a connection between nodes has proved to be some node of this cluster."""
     certificate: Mapping[str, Any] = connection.getpeercert() or {}
     names = [name for kind, name in certificate.get("subjectAltName", ()) if kind == "URI"]
-    return isinstance(connection.context, NodesContext) and any(
-        name.startswith(node_uri(cluster, "")) for name in names
-    )
+    return _is_between_nodes(connection) and any(name.startswith(node_uri(cluster, "")) for name in names)
+
+
+def _is_between_nodes(connection: ssl.SSLObject) -> bool:
+    """Whether the nodes' authority has judged the other side's certificate.
+
+    A session that is resumed brings its certificate along, which the clients' authority may have. No node resumes one.
+    """
+    return isinstance(connection.context, NodesContext) and not connection.session_reused
 
 
 def names_node(certificate: Mapping[str, Any] | None, cluster: str, node_id: str) -> bool:

@@ -25,6 +25,8 @@ MOST_UNDECIDED = 1024
 """Connections that have done neither yet. Further ones wait to be accepted."""
 NO_ROOM_PAUSE_S = 0.1
 """How long nothing is accepted after the process has run out of descriptors."""
+UNASKED_LOOK_S = 10.0
+"""How often the certificates are looked at while nobody connects, so that metrics and health tell of a renewed one."""
 UNREAD_BYTES = 1 << 16
 """How much of what was refused is read, so that the kernel does not drop the answer with it."""
 
@@ -97,6 +99,7 @@ class EncryptedPort:
         for each in sockets:
             each.setblocking(False)
             self._begin(self._accept(each))
+        self._begin(self._keep_looking())
 
     def close(self) -> None:
         """Accept nothing more, and drop who has not said anything yet."""
@@ -111,6 +114,11 @@ class EncryptedPort:
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    async def _keep_looking(self) -> None:
+        while True:
+            await asyncio.sleep(UNASKED_LOOK_S)
+            await self._certificates.look()
 
     async def _accept(self, listening: socket.socket) -> None:
         with listening:
@@ -140,7 +148,7 @@ class EncryptedPort:
             else:
                 self._refuse(accepted, first)
         except (OSError, TimeoutError) as error:
-            log.info("a connection did not come about: %s", error or "nothing was said in time")
+            log.info("a connection did not come about: %s", str(error) or "nothing was said in time")
             accepted.close()
         except BaseException:
             accepted.close()

@@ -60,6 +60,7 @@ class LocalService:
         self._missing = missing
         self._archive = archive
         self._offer = offer
+        self._encryption = encryption
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
         self.relay = PageRelay(config.cluster.name, encryption)
         limits, tally = config.limits, node.outbox.tally
@@ -69,6 +70,7 @@ class LocalService:
         )
         self.callers = Callers(node, self.users, enabled=config.auth.enabled)
         self._sinks: dict[Caller, CallbackSink] = {}
+        self.callers.on_gone = lambda caller: self._sinks.pop(caller, None)
 
     @property
     def asks_who(self) -> bool:
@@ -340,6 +342,7 @@ class LocalService:
             "log_bytes": node.log_bytes,
             "problems": [text for text in self._problems(node) if text],
             "snapshot": node.fetch_progress,
+            **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),
         }
 
     def _problems(self, node: NodeStatus) -> list[str]:

@@ -22,6 +22,7 @@ from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
+from tests.e2e.test_rolling_upgrade import held, spoken
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -94,6 +95,7 @@ def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, ce
     node.tls = context(certs)
     assert node.get("large:7")[1]["code"] == "UNAUTHENTICATED"
     assert node.request("GET", "/health")[0] == 200
+    assert 0 < node.request("GET", "/health")[1]["certificate_days_left"] <= 1
     node.tls = None
     assert node.get("large:7")[1]["error"].startswith("this port speaks HTTPS only")
     for path in ("/livez", "/readyz"):
@@ -139,11 +141,15 @@ def roll(cluster: Cluster, extra: str) -> None:
 
 
 def test_an_open_cluster_is_closed_without_a_failed_write(tmp_path: Path, certs: Path) -> None:
-    """As docs/security.md has it: first it speaks both, then it takes only whoever signs in."""
+    """As docs/security.md has it: it is upgraded, then it speaks both, then it takes only whoever signs in."""
     cluster = Cluster(tmp_path)
     try:
-        cluster.start()
+        for node in cluster:
+            node.start(environment=held("9a73eff"))
+        cluster.leader()
         with Writers(cluster.endpoints) as in_clear_text:
+            roll(cluster, "")
+            eventually(lambda: spoken(cluster) == {PROTOCOL_VERSION}, within_s=60, what="the newest protocol")
             roll(cluster, settings(certs, "required: false"))
             with fastkv.connect(cluster.endpoints) as kv:
                 kv.admin({"do": "rules", "set": "user", "name": "alice", "roles": ["admin"], "password": "secret"})

@@ -9,8 +9,18 @@ import ssl
 import pytest
 
 from fastkv.net.authority import Authority
-from fastkv.net.certificates import EVERY_NODE, CertificateFiles, Certificates, common_name, names_node
+from fastkv.net.certificates import (
+    EVERY_NODE,
+    NODES_NAME,
+    CertificateFiles,
+    Certificates,
+    common_name,
+    is_any_node,
+    is_node,
+    names_node,
+)
 from fastkv.net.listening import listen
+from tests.e2e.cluster import eventually
 
 
 class Echo(asyncio.Protocol):
@@ -108,6 +118,61 @@ def test_a_new_certificate_is_shown_without_a_restart(serve, tmp_path, authority
 
     first, second, third = serve(question)
     assert first != second == third
+
+
+def test_a_certificate_that_has_ended_is_refused_with_that_reason(serve, tmp_path, authority, caplog):
+    authority.client("alice", days=-0.001)
+    caplog.set_level("INFO", "fastkv.net.listening")
+
+    async def question(port):
+        with contextlib.suppress(OSError):      # the alert may come before or behind the end of the connection
+            assert await ask(port, b"hello", client_context(tmp_path, "alice")) == b""
+        await ask(port, b"by now it is logged", client_context(tmp_path))
+
+    serve(question)
+    assert "certificate has expired" in caplog.text
+
+
+def test_the_days_left_are_those_of_what_is_shown_though_nobody_connects(tmp_path, authority, monkeypatch):
+    monkeypatch.setattr("fastkv.net.certificates.LOOK_AGAIN_S", 0)
+    monkeypatch.setattr("fastkv.net.listening.UNASKED_LOOK_S", 0)
+    authority.node("c", "node-1", [], days=1)
+    shown, former_key = certificates(tmp_path), (tmp_path / "node-1.key").read_bytes()
+
+    async def main():
+        authority.node("c", "node-1", [], days=30)
+        (tmp_path / "node-1.key").write_bytes(former_key)
+        await shown.look()
+        assert shown.days_left == 1, "the new certificate lacks its key"
+        authority.node("c", "node-1", [], days=30)
+        port = await listen(Echo, ["127.0.0.1"], 0, certificates=shown)
+        await asyncio.to_thread(eventually, lambda: shown.days_left == 30, within_s=30, what="the new certificate")
+        port.close()
+        await port.wait_closed()
+
+    asyncio.run(main())
+
+
+def test_a_client_s_session_is_no_node_s_when_it_is_resumed(tmp_path, authority):
+    """The clients' authority has signed what looks like a node's certificate; the nodes have another one."""
+    authority.node("c", "node-1", [], days=1)
+    Authority.create(tmp_path / "nodes", "of nodes", days=1).node("c", "node-1", [], days=1)
+    files = CertificateFiles(*(str(tmp_path / name) for name in ("node-1.crt", "node-1.key", "ca.crt")))
+    port, context = Certificates(files, certificates(tmp_path / "nodes")), client_context(tmp_path, "node-1")
+
+    def connected(name, session=None):
+        there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+        client = context.wrap_bio(back, there, server_hostname=name, session=session)
+        server = port.server.wrap_bio(there, back, server_side=True)
+        for side in (client, server) * 3:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.read()
+        return client, server
+
+    _, server = connected(NODES_NAME, connected("localhost")[0].session)
+    assert server.session_reused
+    assert not is_node(server, "c", "node-1")
+    assert not is_any_node(server, "c")
 
 
 def test_who_says_nothing_keeps_nobody_waiting(serve, tmp_path):
