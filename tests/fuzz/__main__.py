@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import io
 import os
+import signal
 import sys
 from pathlib import Path
 
@@ -22,7 +23,7 @@ def main() -> int:
     """Fuzz what is asked for, one after the other, each in a process of its own. Status 1 if something was found."""
     parser = argparse.ArgumentParser(prog="scripts/fuzz.sh", description="Fuzz the decoders of fastkv.")
     parser.add_argument("decoder", nargs="*", help="which (default: all); --list names them")
-    parser.add_argument("--seconds", type=int, default=3600, help="how long for each (default: %(default)s)")
+    parser.add_argument("--seconds", type=int, default=3600, help="of processor time for each (default: %(default)s)")
     parser.add_argument("--again", type=Path, help="only give this file to the decoder, and show what it does")
     parser.add_argument("--list", action="store_true", help="name all decoders")
     parser.add_argument("--into", type=Path, default=Path("build/fuzzed"), help=argparse.SUPPRESS)
@@ -38,7 +39,9 @@ def main() -> int:
         child = os.fork()
         if not child:
             fuzz(name, DECODERS[name], asked.seconds, asked.again, asked.into)
-        if os.waitpid(child, 0)[1]:
+        _, status, used = os.wait4(child, 0)
+        print(f"{name}: {used.ru_utime + used.ru_stime:.1f} s of processor time", flush=True)
+        if status:
             broken.append(name)
     print(f"broken: {', '.join(broken)}; see {asked.into}/found" if broken else "nothing found")
     return bool(broken)
@@ -56,9 +59,12 @@ def fuzz(name: str, decoder: Decoder, seconds: int, again: Path | None, into: Pa
         with contextlib.suppress(*decoder.refusals):
             decoder.decode(data)
 
-    what = [str(again)] if again else [str(corpus), f"-max_total_time={seconds}", f"-max_len={LONGEST}"]
+    what = [str(again)] if again else [str(corpus), f"-max_len={LONGEST}"]
     found = f"-artifact_prefix={into}/found/{name.replace(' ', '-')}-"
     atheris.Setup([sys.argv[0], *what, found, "-print_final_stats=1", "-verbosity=0"], decode)
+    # libFuzzer's own limit goes by the wall clock, which says little on a busy machine. At SIGUSR1 it ends in order.
+    signal.signal(signal.SIGPROF, lambda *_: signal.raise_signal(signal.SIGUSR1))
+    signal.setitimer(signal.ITIMER_PROF, seconds, 1)
     atheris.Fuzz()
 
 

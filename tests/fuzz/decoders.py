@@ -6,21 +6,27 @@ and lets the coverage choose the bytes.
 
 from __future__ import annotations
 
+import functools
 import io
 import json
 import os
 import struct
+import tempfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import lmdb
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.buffer import WriteBuffer
+from fastkv._core.client.batch import reads, sorted_out, writes
 from fastkv._core.client.items import ItemMaker
-from fastkv._core.codes import Compared, Kind, LeaseDeed, Opcode, Relation
+from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Relation
 from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv._core.door.replies import count_results
+from fastkv._core.door.resp import ProtocolBroken
+from fastkv._core.door.resp import RequestReader as RedisReader
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
@@ -38,12 +44,18 @@ from fastkv.faces.http.listing import Range, decode_cursor
 from fastkv.faces.http.reader import Budget, RequestReader
 from fastkv.faces.http.responses import HttpError
 from fastkv.faces.http.steps import Written
+from fastkv.faces.redis.answers import Refused
+from fastkv.faces.redis.globs import glob
+from fastkv.faces.redis.numbers import fraction
+from fastkv.kv.access import Access, NotPossibleError, changed
 from fastkv.kv.store import StoreMeta
 from fastkv.kv.views import Cursor
 from fastkv.raft import Member, Membership, Message, messages
+from fastkv.service.callers import name_and_password
 from fastkv.service.page_relay import sign, signed_by
 from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
-from fastkv.storage.lmdb.format import decode_meta, encode_meta
+from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
+from fastkv.storage.lmdb.pages import EVERYTHING, NAMES, survey
 from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, peer, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
@@ -152,6 +164,30 @@ def wal_records() -> list[bytes]:
     ]  # fmt: skip
 
 
+@functools.cache
+def small_store() -> bytes:
+    """A store's file with branches, leaves, a value of several pages, and free pages."""
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        lmdb.open(f"{directory}/store", subdir=False, max_dbs=len(NAMES), sync=False) as store,
+    ):
+        with store.begin(write=True) as transaction:
+            data, _, meta = (store.open_db(name, transaction) for name in NAMES)
+            for number in range(100):
+                transaction.put(b"key-%d" % number, RECORD + bytes(0 if number else 5000), db=data)
+        with store.begin(write=True) as transaction:
+            transaction.put(META_KEY, encode_meta(StoreMeta(9, 2, 7, 100, 5, b"{}")), db=meta)
+        return Path(directory, "store").read_bytes()
+
+
+def survey_store(data: bytes) -> object:
+    """Damage to that file, which is too long to be made up: `u16 where | u8 the byte there`, again."""
+    file = bytearray(small_store())
+    for where, byte in struct.iter_unpack("<HB", data[: len(data) - len(data) % 3]):
+        file[where % len(file)] = byte
+    return survey(as_file(bytes(file)), content_limit_bytes=EVERYTHING)
+
+
 def stored_sessions(data: bytes) -> object:
     """What the store has beside the keys: `u8 length of the key | u16 length of the record | key | record`, again."""
     pairs, at = [], 0
@@ -185,6 +221,11 @@ TRANSACTION = json.dumps({
     "then": [{"put": {"key": "a", "value": "4", "ttl": 9}}, {"get": "b"}, {"incr": {"key": "n", "by": 2}}],
     "else": [{"scan": {"prefix": "a", "limit": 3}}, {"txn": {"then": [{"delete": "a"}]}}],
 }).encode()  # fmt: skip
+REDIS = b'*3\r\n$3\r\nSET\r\n$1\r\na\r\n$2\r\nhi\r\nSET a "two\\x20words" \'b\'\r\n'
+RULES = b"""{"set": "user", "name": "alice", "roles": ["admin"], "password": "x"}
+{"set": "role", "name": "web", "read": ["a/*"], "write": ["b"], "rights": ["log"]}
+{"set": "token", "name": "t1", "user": "alice", "ends_ms": 9, "sha256": "%064d"}
+{"remove": "role", "name": "web"}""" % 7
 LINES = b"""if    stock:7 revision = 41
       order:9 missing
 then  put stock:7 4
@@ -199,6 +240,23 @@ def read_http(data: bytes) -> None:
     step = max(1, data[0]) if data else 1
     for at in range(1, len(data), step):
         reader.feed(data[at : at + step])
+
+
+def read_redis(data: bytes) -> None:
+    """In parts, as `read_http`."""
+    reader = RedisReader(1000)
+    step = max(1, data[0]) if data else 1
+    for at in range(1, len(data), step):
+        reader.feed(data[at : at + step])
+
+
+def change_rules(data: bytes) -> None:
+    """Changes of users and roles, one on each line. What is taken has to be stored, and read again."""
+    access = Access()
+    for line in data.splitlines():
+        if isinstance(asked := json_of(line), dict):
+            access = changed(access, asked)
+            assert Access.decode(access.encode()) == access
 
 
 def read_import(data: bytes) -> None:
@@ -228,15 +286,41 @@ MAKER = ItemMaker(Item)
 
 def page(data: bytes) -> None:
     """The Python reader and the compiled one take the same."""
-    assert MAKER.of_page(data)[0] == client.decode_scan_page(data).revision
+    assert client.decode_scan_head(data)[0] == MAKER.of_page(data)[0] == client.decode_scan_page(data).revision
 
+
+def batch_answers(data: bytes) -> None:
+    """The answers to two puts and two gets that a client has sent as batches."""
+    puts, gets = writes(Opcode.PUT, [(b"a", b"1"), (b"b", b"2")]), reads([b"a", b"b"], 0, MAKER)
+    puts.number(1)
+    gets.number(3)
+    reader = FrameReader(4096)
+    room = reader.get_buffer(-1)
+    nbytes = min(len(data), len(room))
+    room[:nbytes] = data[:nbytes]
+    reader.received(nbytes)
+    sorted_out(reader, [puts, gets])
+    assert (puts.due, gets.due) == (puts.answers.count(None), gets.answers.count(None))
+
+
+ANSWERS = b"".join(
+    encode_frame(opcode, FrameFlag.RESPONSE, 0, number, body)
+    for opcode, number, body in ((Opcode.PUT, 1, bytes(8)), (Opcode.GET, 3, RECORD))
+)
 
 DECODERS: dict[str, Decoder] = {
     # what everybody may send
-    "frames": Decoder(FrameReader(4096).feed, [encode_frame(Opcode.PING, 0, 0, 1, b"hi") * 2], (FrameTooLarge,)),
+    "frames": Decoder(
+        lambda data: FrameReader(4096).feed(data), [encode_frame(Opcode.PING, 0, 0, 1, b"hi") * 2], (FrameTooLarge,)
+    ),
     "hello": Decoder(client.decode_hello, [client.encode_hello_body(2, "node-1", "demo", disk=7, address="a:1")]),
     "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
+    "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (ProtocolBroken,)),
+    "credentials": Decoder(lambda data: name_and_password(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # what clients may ask
+    "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], ()),
+    "redis number": Decoder(fraction, [b"-1.5e3", b"inf"], (Refused,)),
+    "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, NotPossibleError)),
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),
     "scan cursor": Decoder(
@@ -275,6 +359,7 @@ DECODERS: dict[str, Decoder] = {
     ),
     "record": Decoder(client.decode_record, [RECORD]),
     "page": Decoder(page, [client.encode_scan_page(9, 1, b"cursor", PAGE)]),
+    "batch answers": Decoder(batch_answers, [ANSWERS], (FrameTooLarge,)),
     "events": Decoder(lambda data: list(watches.decode_events(data)), [EVENTS]),
     "leases": Decoder(watches.decode_leases, [watches.encode_leases(9, [watches.Lease(1, 2, 3, 1)], [b"a"])]),
     "outcome": Decoder(transactions.decode_outcome, [b"\1" + bytes(7) + bytes(16)]),
@@ -288,6 +373,7 @@ DECODERS: dict[str, Decoder] = {
         lambda data: decode_meta(with_checksum(data), Path("store")), [encode_meta(StoreMeta(9, 2, 7, 1, 5, b"{}"))],
         (StorageError, NewerVersion),
     ),
+    "store's pages": Decoder(survey_store, [b"", struct.pack("<HB", 8200, 1) * 3], (NewerVersion,)),
     "stored sessions": Decoder(stored_sessions, [sessions_to_store()]),
     "backup file": Decoder(lambda data: read_backup(as_file(with_checksum(data))), [BACKUP], (BadBackup,)),
     "configuration": Decoder(
