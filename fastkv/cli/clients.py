@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import ssl
+import stat
 import sys
 from pathlib import Path
 from typing import Any
@@ -36,19 +38,37 @@ def encryption() -> ssl.SSLContext | None:
 
 def credentials() -> bytes:
     """Who asks, from the environment, a file or a terminal: secrets are no arguments, which every process can read."""
-    token, user = os.environ.get("FASTKV_ACCESS_TOKEN", ""), os.environ.get("FASTKV_USER", "")
-    password = os.environ.get("FASTKV_PASSWORD", "")
-    if file := os.environ.get("FASTKV_PASSWORD_FILE"):
-        try:
-            password = Path(file).read_text().rstrip("\r\n")
-        except OSError as error:
-            raise click.UsageError(f"FASTKV_PASSWORD_FILE: cannot read {file}: {error.strerror}") from None
+    user, password, token = os.environ.get("FASTKV_USER", ""), _secret("PASSWORD"), _secret("ACCESS_TOKEN")
     if user and not password and sys.stdin.isatty():
         password = os.environ["FASTKV_PASSWORD"] = click.prompt(f"password of {user}", hide_input=True, err=True)
     try:
         return credentials_of(user, password, token)
     except ValueError as error:
         raise click.UsageError(f"FASTKV_USER, FASTKV_PASSWORD, FASTKV_ACCESS_TOKEN: {error}") from None
+
+
+def _secret(name: str) -> str:
+    """What is in the file that FASTKV_NAME_FILE names, or else in FASTKV_NAME."""
+    variable = f"FASTKV_{name}_FILE"
+    if file := os.environ.get(variable):
+        try:
+            return _read_secret(Path(file))
+        except OSError as error:
+            raise click.UsageError(f"{variable}: cannot read {file}: {error.strerror}") from None
+        except UnicodeDecodeError:
+            raise click.UsageError(f"{variable}: {file} is no text in UTF-8") from None
+    return os.environ.get(f"FASTKV_{name}", "")
+
+
+@functools.cache
+def _read_secret(file: Path) -> str:
+    """The text of a file, which is read once: it may be a pipe.
+
+    One that everybody may read is not refused, because that is how containers get their secrets by default.
+    """
+    if file.stat().st_mode & stat.S_IROTH:
+        click.echo(f"warning: everybody on this machine may read {file}: chmod 600 it", err=True)
+    return file.read_text(encoding="utf-8").rstrip("\r\n")
 
 
 def load_options() -> dict[str, Any]:

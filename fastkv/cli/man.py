@@ -9,6 +9,7 @@ VARIABLES = (
     ("FASTKV_USER, FASTKV_PASSWORD", "who asks, where a cluster wants to know; a terminal asks for the password"),
     ("FASTKV_PASSWORD_FILE", "a file with the password"),
     ("FASTKV_ACCESS_TOKEN", "a token instead of both"),
+    ("FASTKV_ACCESS_TOKEN_FILE", "a file with the token"),
     ("NO_COLOR", "no colours, also on a terminal"),
 )
 

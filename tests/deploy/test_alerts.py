@@ -23,6 +23,12 @@ def test_rules_and_example_are_valid() -> None:
     promtool("check", "config", DEPLOY / "prometheus" / "prometheus.yml")
 
 
+def test_the_example_that_signs_in_is_valid(tmp_path: Path) -> None:
+    page = (DEPLOY.parent / "docs" / "metrics.md").read_text()
+    (tmp_path / "example.yml").write_text(page.split("```yaml\n")[1].split("```")[0])
+    promtool("check", "config", "--syntax-only", tmp_path / "example.yml")
+
+
 def test_every_alert_has_its_cases_and_its_row() -> None:
     assert set(CASES) == set(RULES)
     for name, cases in CASES.items():

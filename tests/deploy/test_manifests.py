@@ -19,6 +19,7 @@ from packaging.utils import canonicalize_name
 from fastkv.cli.output import Exit
 from fastkv.config import NodeConfig, load_config
 from fastkv.config.settings import ServerSettings
+from fastkv.net.certificates import EVERY_NODE, node_uri
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_NOT_YET
 from fastkv.version import __version__
 from tests.deploy.composed import CERTS, ROOT, SERVICES
@@ -149,6 +150,15 @@ def test_the_schemas_would_notice() -> None:
 def test_kustomize_is_given_every_file() -> None:
     listed = yaml.safe_load((ROOT / "kubernetes" / "kustomization.yaml").read_text())["resources"]
     assert {*listed, "kustomization.yaml"} == {path.name for path in MANIFESTS}
+
+
+def test_cert_manager_is_asked_for_what_the_pods_need() -> None:
+    *_, asked = yaml.safe_load_all((ROOT / "kubernetes" / "cert-manager" / "certificates.yaml").read_text())
+    spec, cluster = asked["spec"], yaml.safe_load(resource("ConfigMap")["data"]["cluster.yaml"])["cluster"]
+    assert spec["secretName"] in [volume["secret"]["secretName"] for volume in POD["volumes"] if "secret" in volume]
+    assert spec["uris"] == [node_uri(cluster["name"], EVERY_NODE)]
+    assert {"localhost", *(node["raft"].split(":")[0] for node in cluster["nodes"].values())} <= set(spec["dnsNames"])
+    assert {"server auth", "client auth"} <= set(spec["usages"])
 
 
 def run_in_pod(script: str, pod: str, **environment: str) -> str:

@@ -22,6 +22,7 @@ KUBECTL = r"""#!/bin/bash
 # In the place of kubectl: a Secret is a directory, as in a pod. Whatever else it is told is done by a real one.
 [[ $* == *"create secret generic"* ]] || exit 0
 name=$(sed -E 's/.*generic ([^ ]+).*/\1/' <<< "$*")
+umask 027
 mkdir -p "etc/$name"
 for given; do
     case $given in

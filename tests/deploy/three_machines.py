@@ -74,11 +74,13 @@ class Machine:
             (self.root / "deploy" / file.name).write_text(text)
 
     def unit(self, name: str) -> str:
-        """What a unit starts, with the environment that it reads."""
+        """What a unit starts, with the environment that it reads. A credential is read where it comes from."""
         text = (self.root / "deploy" / name).read_text()
-        files = re.findall(r"^EnvironmentFile=(-?)(\S+)", text, re.MULTILINE)
+        for credential, source in re.findall(r"^LoadCredential=(\w+):(\S+)", text, re.MULTILINE):
+            text = text.replace(f"/run/credentials/%n/{credential}", source)
+        given = re.findall(r"^Environment(File)?=(\S+)", text, re.MULTILINE)
         (start,) = re.findall(rf"^ExecStart={PROGRAM} (.*)", text, re.MULTILINE)
-        read = "\n".join(f"[ ! -e {file} ] || . {file}" if may_lack else f". {file}" for may_lack, file in files)
+        read = "\n".join(f". {what}" if is_file else what for is_file, what in given)
         return f"set -a\n{read}\nexec {sys.executable} -m fastkv {start}"
 
     def start(self) -> None:
