@@ -6,5 +6,6 @@
 * `recognise`: which kind of file it is, by what it begins with
 * `documents`: JSON: fastkv's own lines, and what Consul and etcd export
 * `from_redis`: a Redis that runs
+* `rdb`, over `rdb_bytes`: the file that a Redis has saved
 * `table`: CSV, as programs and spreadsheets write it
 """

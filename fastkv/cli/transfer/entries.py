@@ -6,6 +6,7 @@ import base64
 import binascii
 from dataclasses import dataclass
 
+from fastkv.cli.output import shown
 from fastkv.errors import FastKVError
 
 
@@ -32,6 +33,11 @@ class Refused:
 
     line: int
     cause: str
+
+
+def refused_key(line: int, key: bytes, why: object) -> Refused:
+    """An entry that cannot be stored, named by the beginning of its key."""
+    return Refused(line, f"{shown(key[:60])!r}: {why}")
 
 
 class UnreadableError(ValueError):

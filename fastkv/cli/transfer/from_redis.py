@@ -7,8 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from fastkv.cli.output import shown
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused
+from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, refused_key
 
 AT_A_TIME = 1000
 NO_DEADLINE, NO_KEY = -1, -2
@@ -48,7 +47,7 @@ class RunningRedis:
             for key, value, left_ms in zip(keys, answers[::2], answers[1::2], strict=True):
                 number += 1
                 if isinstance(value, Exception):
-                    yield Refused(number, f"{shown(key[:60])!r}: fastkv stores strings, and this is none ({value})")
+                    yield refused_key(number, key, f"fastkv stores strings, and this is none ({value})")
                 elif value is not None and left_ms != NO_KEY:       # it may have ended since SCAN
                     yield Entry(number, key, value, None if left_ms == NO_DEADLINE else max(left_ms, 1) / 1000)
             if not cursor:

@@ -24,6 +24,7 @@ from fastkv.cli.output import Exit, reported, say_json
 from fastkv.cli.progress import progress
 from fastkv.cli.transfer.entries import Entry, Refused
 from fastkv.cli.transfer.from_redis import RunningRedis
+from fastkv.cli.transfer.rdb import is_rdb, read_rdb
 from fastkv.cli.transfer.recognise import Format, read_entries
 from fastkv.cli.transfer.storing import Outcome, store
 from fastkv.cli.transfer.text import open_text
@@ -52,13 +53,14 @@ def import_(
 ) -> None:
     """Store the keys and values of FILE; "-" reads standard input.
 
-    FILE may also be the address of a running Redis, redis://HOST:PORT/DATABASE, or rediss:// with TLS. Its strings are
-    stored with the time that they have left. A password is read from the variable REDISCLI_AUTH.
-
     FILE may be what `fastkv export` writes (JSON Lines or CSV), what `consul kv export` or
     `etcdctl get --prefix -w json` prints, or a table. A table has two columns, or more and a header that names key and
     value. If a key has several entries, the last one counts. An entry that cannot be stored is reported with its line,
     and the others are stored.
+
+    From Redis, FILE is what `redis-cli --rdb` gives, or the address of a running server: redis://HOST:PORT/DATABASE, or
+    rediss:// with TLS. Strings are stored with the time that they have left. A password is read from the variable
+    REDISCLI_AUTH.
 
     Each key is written on its own, so an import is not a transaction. Values that are stored already are not written
     again, so the same command goes on after an interruption. Exit status: 0 everything is stored, 1 some entries were
@@ -102,6 +104,9 @@ def _read(
         yield redis.count(), redis.entries()
         return
     with _opened(file) as source:
+        if kind == "auto" and is_rdb(source):
+            yield sum(1 for _ in read_rdb(source, verify=True)), read_rdb(source, verify=False)
+            return
         with open_text(source, encoding) as text:
             total = sum(1 for _ in read_entries(text, kind))
         with open_text(source, encoding) as text:

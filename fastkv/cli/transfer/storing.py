@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from fastkv.cli.output import shown
 from fastkv.cli.progress import Report
-from fastkv.cli.transfer.entries import Entry, Refused
+from fastkv.cli.transfer.entries import Entry, Refused, refused_key
 from fastkv.client import AsyncClient
 from fastkv.errors import RequestError
+from fastkv.wire.transactions import LONGEST_TTL_MS
 
 BATCH_ENTRIES = 1000
 BATCH_BYTES = 4 << 20
@@ -79,7 +79,7 @@ async def _store_one(kv: AsyncClient, entry: Entry, *, dry_run: bool) -> str | R
         if there.value == entry.value and (entry.ttl_s is None or there.deadline_ms):
             return "unchanged"
         if not dry_run:
-            await kv.put(entry.key, entry.value, ttl=entry.ttl_s)
+            await kv.put(entry.key, entry.value, ttl=entry.ttl_s and min(entry.ttl_s, LONGEST_TTL_MS // 1000))
     except RequestError as error:
-        return Refused(entry.line, f"{shown(entry.key[:60])!r}: {error}")
+        return refused_key(entry.line, entry.key, error)
     return "replaced" if there.exists else "new"

@@ -17,15 +17,17 @@ installed = pytest.mark.skipif(
 class RealRedis:
     """Says commands to it, and has the answers' bytes."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, databases: int = 1) -> None:
+        self.directory = directory
         path = directory / "redis.sock"
+        stores = ["--save", "", "--databases", str(databases), "--dir", str(directory)]
         self._process = subprocess.Popen(
-            ["redis-server", "--port", "0", "--unixsocket", path, "--save", "", "--databases", "1", "--dir", directory],
+            ["redis-server", "--port", "0", "--unixsocket", path, *stores],
             stdout=subprocess.PIPE,
             text=True,
         )
         assert self._process.stdout is not None
-        ready = any("ready to accept connections" in line for line in self._process.stdout)
+        ready = any("ready to accept connections" in line.lower() for line in self._process.stdout)
         assert ready, "redis-server ended"
         self._path = str(path)
         self._connections: dict[int, socket.socket] = {}

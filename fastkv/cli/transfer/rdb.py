@@ -1,0 +1,160 @@
+"""The file that Redis saves and `redis-cli --rdb` fetches (RDB): its strings, with the time that they have left.
+
+A file is a row of records, each behind a byte that says its kind. Records do not say how long they are, so even a list
+or a stream, which fastkv cannot store, has to be walked through. A `Shape` says how.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import BinaryIO
+
+from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, refused_key
+from fastkv.cli.transfer.rdb_bytes import Cursor
+
+HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
+HEADER_BYTES = 9
+FIRST_WITH_CHECKSUM = b"REDIS0005"
+END_MARK_BYTES = 40
+"""What `redis-cli --rdb -` leaves behind the file."""
+STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
+ASK_REDIS = "start a Redis on it, and import from its address"
+
+Shape = Callable[[Cursor], object]
+"""Goes past something."""
+
+_string: Shape = partial(Cursor.string, wanted=False)
+_length: Shape = Cursor.length
+
+
+def _fixed(nbytes: int) -> Shape:
+    return lambda cursor: cursor.take(nbytes)
+
+
+def _row(*shapes: Shape) -> Shape:
+    return lambda cursor: [shape(cursor) for shape in shapes]
+
+
+def _counted(*shapes: Shape) -> Shape:
+    """A count, and so many rows."""
+    row = _row(*shapes)
+
+    def skip(cursor: Cursor) -> None:
+        for _ in range(cursor.length()):
+            row(cursor)
+
+    return skip
+
+
+def _score(cursor: Cursor) -> None:
+    """A number as text; the three highest lengths stand for those that have no digits."""
+    nbytes = cursor.number(1)
+    cursor.take(nbytes if nbytes < 253 else 0)
+
+
+def _module(cursor: Cursor) -> None:
+    """A module's id, and its fields, each behind its kind."""
+    fields = (_length, _length, _fixed(4), _fixed(8), _string)
+    cursor.length()
+    while kind := cursor.length():
+        if kind > len(fields):
+            raise cursor.damaged("a module has no such field")
+        fields[kind - 1](cursor)
+
+
+def _stream(*, counters: int, group_counters: int, consumer_times: int) -> Shape:
+    """Entries, and groups with their pending entries and consumers. Versions differ in how many numbers these have."""
+    entry_id, moment = _fixed(16), _fixed(8)
+    consumers = _counted(_string, *[moment] * consumer_times, _counted(entry_id))
+    groups = _counted(_string, *[_length] * group_counters, _counted(entry_id, moment, _length), consumers)
+    return _row(_counted(_string, _string), *[_length] * counters, groups)
+
+
+TYPES: dict[str, dict[int, Shape]] = {
+    "list": {1: _counted(_string), 10: _string, 14: _counted(_string), 18: _counted(_length, _string)},
+    "set": {2: _counted(_string), 11: _string, 20: _string},
+    "sorted set": {3: _counted(_string, _score), 5: _counted(_string, _fixed(8)), 12: _string, 17: _string},
+    "hash": {
+        4: _counted(_string, _string),
+        9: _string,
+        13: _string,
+        16: _string,
+        22: _counted(_string, _string, _fixed(8)),      # with fields that end: Valkey's, then Redis' two
+        24: _row(_fixed(8), _counted(_length, _string, _string)),
+        25: _row(_fixed(8), _string),
+    },
+    "stream": {
+        15: _stream(counters=3, group_counters=2, consumer_times=1),
+        19: _stream(counters=8, group_counters=3, consumer_times=1),
+        21: _stream(counters=8, group_counters=3, consumer_times=2),
+    },
+    "module's value": {7: _module},
+}
+"""What else a key may hold, in each of the kinds of record that there are for it."""
+VALUES = {kind: (name, shape) for name, kinds in TYPES.items() for kind, shape in kinds.items()}
+NOTES: dict[int, Shape] = {
+    244: _row(_length, _length, _length),       # the size of a cluster's slot
+    245: _string,                               # a library of functions
+    247: _module,
+    248: _length,                               # how long the next key was not used
+    249: _fixed(1),                             # how often it was
+    250: _row(_string, _string),                # about the server
+    251: _row(_length, _length),                # the size of a database
+}
+"""Records that have no key."""
+
+
+def is_rdb(file: BinaryIO) -> bool:
+    """Whether a file begins as one of these."""
+    file.flush()
+    return HEADER.fullmatch(os.pread(file.fileno(), HEADER_BYTES, 0)) is not None
+
+
+def read_rdb(file: BinaryIO, *, verify: bool) -> Iterator[Entry | Refused]:
+    """Every key that has not ended. BadImportError if the file is not whole; `verify` compares its checksum too."""
+    cursor = Cursor(file)
+    header = cursor.take(HEADER_BYTES)
+    yield from _entries(cursor)
+    if header >= FIRST_WITH_CHECKSUM:
+        computed = cursor.checksum() if verify else 0
+        if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
+            raise cursor.damaged("its checksum is wrong")
+    if cursor.left_bytes and not (cursor.left_bytes == END_MARK_BYTES and cursor.take(END_MARK_BYTES).isalnum()):
+        raise BadImportError(f"the file goes on behind its keys, as an append-only file does: {ASK_REDIS}")
+
+
+def _entries(cursor: Cursor) -> Iterator[Entry | Refused]:
+    number = database = 0
+    deadline_s: float | None = None
+    while (kind := cursor.number(1)) != END:
+        if kind in NOTES:
+            NOTES[kind](cursor)
+        elif kind == DATABASE:
+            database = cursor.length()
+        elif kind in (DEADLINE_MS, DEADLINE_S):
+            deadline_s = cursor.number(8) / 1000 if kind == DEADLINE_MS else cursor.number(4)
+        else:
+            number += 1
+            ttl_s = None if deadline_s is None else deadline_s - time.time()
+            entry = _entry(cursor, kind, number, database, ttl_s)
+            if ttl_s is None or ttl_s >= 0.001:
+                yield entry
+            deadline_s = None
+
+
+def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:
+    if kind != STRING and kind not in VALUES:
+        raise BadImportError(f"the file has a record of an unknown kind ({kind}). If it is not damaged, {ASK_REDIS}")
+    key = cursor.string()
+    if kind != STRING:
+        name, shape = VALUES[kind]
+        shape(cursor)
+        return refused_key(number, key, f"fastkv stores strings, and this is a {name}")
+    value = cursor.string()
+    if database:
+        return refused_key(number, key, f"it is in database {database}, and only database 0 is read")
+    return Entry(number, key, value, ttl_s)
