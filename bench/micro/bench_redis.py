@@ -44,7 +44,7 @@ def ask() -> Iterator[Callable[[bytes], bytes]]:
         door.outbox, door.ingress, Owner(), request_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
     )
     connection.connection_made(SocketTransport(server))
-    connection.become(None, 2, plain=True)
+    connection.become(None, 2, plain=True, stale=False, stranger=False)
 
     def answers_to(stream: bytes) -> bytes:
         memoryview(connection.get_buffer(-1))[: len(stream)] = stream

@@ -109,6 +109,15 @@ class ServerSettings:
         0, "port", 0, 65_535,
         "One more port for Redis clients, such as 6379, which the raw-TCP port serves as well. 0: none.",
     )
+    redis_reads: str = setting(
+        "linearizable",
+        Rule(
+            str,
+            "How Redis clients read until they say READONLY or READWRITE. A stale read is answered from what this "
+            "node has, and may miss what other connections have written.",
+            choices=("linearizable", "stale"),
+        ),
+    )
 
 
 @dataclass(frozen=True, slots=True)

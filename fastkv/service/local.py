@@ -31,6 +31,7 @@ from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
 from fastkv.wire.members import ClusterStatus, DescribedNode
 from fastkv.wire.peer import encode_publish
+from fastkv.wire.transactions import encode_reads
 from fastkv.wire.watches import Lease, encode_each, encode_head, encode_leases
 
 log = logging.getLogger(__name__)
@@ -184,6 +185,25 @@ class LocalService:
         """Read one key as it was at a revision; see `service.Service.read_as_of`."""
         sink = self._sink_of(caller)
         self._node.ingress.ask_as_of(sink, sink.expect(deliver), key, revision)
+
+    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
+        """Read keys from what this node has; see `service.Service.read_stale`."""
+        status, payload = self._node.ingress.refuse_reads, b""
+        if not all(_may_read(caller, key, key + b"\0") for key in keys):
+            status = Status.PERMISSION_DENIED
+        if status == Status.OK:
+            status, payload = self._node.machine.table.read_steps(encode_reads(keys))
+        deliver(status, 0, self.revision, payload)
+
+    @property
+    def revision(self) -> int:
+        """The last revision that this node has applied."""
+        return self._node.machine.revision
+
+    def changed_since(self, key: bytes, revision: int) -> bool:
+        """Whether the history has a later change of a key; see `service.Service.changed_since`."""
+        history = self._node.machine.table.history
+        return history.before(key, max(revision, history.compacted))[0]
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key; see `service.Service.read`."""

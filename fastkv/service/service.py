@@ -9,7 +9,7 @@ Everything here runs on the node's event loop.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
 from fastkv.config import NodeConfig
@@ -108,6 +108,16 @@ class Service(Protocol):
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
         """Read one key as it was at a revision: as `read`, or COMPACTED with the oldest one, or FUTURE_REVISION."""
+
+    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
+        """Read keys from what this node has now. Delivered is what a transaction of these reads is answered."""
+
+    @property
+    def revision(self) -> int:
+        """The last revision that this node has applied."""
+
+    def changed_since(self, key: bytes, revision: int) -> bool:
+        """Whether this node's history has a change of the key behind that revision."""
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key with a `Consistency`.

@@ -6,6 +6,9 @@ same batches as everybody's. All others go to the owner, one at a time, as Pytho
 Clients write `SET x`, `GET x` in one go, and expect the new value. The batches of a node have no order among each
 other, but the commands of one batch do. So all plain commands of a connection that are under way are in one batch. The
 next command waits in the memory that it was received into until these are answered, and nothing more is read then.
+
+A connection that has chosen stale reads still sees its own writes. A follower may answer a write before it has applied
+it, so reads behind a write are linearizable until one of them is answered.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -50,6 +53,8 @@ cdef class RedisConnection(Stream):
     cdef bint leaving                   # nothing more is taken
     cdef bint heard_all                 # the client has said that nothing more will come
     cdef bint plain                     # plain commands are done without the owner
+    cdef bint stale                     # reads may be answered from what this node has
+    cdef public bint wrote              # it has written something that this node may not have applied yet
     cdef uint8_t protocol               # 2 or 3
     cdef object batch                   # the node's that has the plain commands under way
     cdef Py_ssize_t batch_bytes         # how long these are, with the answers that are expected
@@ -66,7 +71,7 @@ cdef class RedisConnection(Stream):
         self.reader = RequestReader(request_limit_bytes)
         self.ingress = ingress
         self.owner = owner
-        self.busy = self.full = self.leaving = self.heard_all = self.plain = False
+        self.busy = self.full = self.leaving = self.heard_all = self.plain = self.stale = self.wrote = False
         self.protocol = 2
         self.taken = self.answered = 0
         self.early = {}
@@ -123,7 +128,7 @@ cdef class RedisConnection(Stream):
             self.ingress.timed = True
             look_at_clock(&self.tally.counts)
         try:
-            while not self.leaving and self.reader.next() and not self.busy and not self.full and self.take():
+            while not self.leaving and self.has_next() and not self.busy and not self.full and self.take():
                 continue
         except ProtocolBroken as error:
             self.taken += 1
@@ -131,10 +136,18 @@ cdef class RedisConnection(Stream):
             self.leaving = True
         self.reader.compact()
         if not self.heard_all:
-            self.set_reading(not self.leaving and not self.full and not self.reader.whole)
+            self.set_reading(not self.leaving and not self.full and not self.waits())
         if self.answered == self.taken:
             self.settle()
         return 0
+
+    cdef bint has_next(self) except -1:
+        """Whether a whole command is there. How long it may be is not known while the client may be signing in."""
+        return not (self.busy and self.reader.stranger) and self.reader.next()
+
+    cdef bint waits(self) noexcept:
+        """Whether what has been received has to wait, so that more is of no use."""
+        return self.reader.whole or self.busy and self.reader.stranger and self.reader.end > 0
 
     cdef bint take(self) except -1:
         """Have the next command done. False if it has to wait for those that are under way."""
@@ -176,10 +189,14 @@ cdef class RedisConnection(Stream):
         self.taken += 1
         if self.limited and not self.count_asked():
             self.refuse(number, plain.opcode)
+        elif reads and self.stale and idle and not self.wrote:
+            self.ingress.read_key(self, number, Consistency.STALE_READ, plain.command.key, plain.command.key_len)
+            if self.out.length > self.output_limit_bytes:
+                self.send()         # the transport says if that is too much
         elif reads:
-            self.ingress.read_key(
-                self, number, Consistency.LINEARIZABLE, plain.command.key, plain.command.key_len)
+            self.ingress.read_key(self, number, Consistency.LINEARIZABLE, plain.command.key, plain.command.key_len)
         else:
+            self.wrote = True
             self.ingress.write_described(self, number, asked_by(plain.opcode), &plain.command)
         self.reader.done()
         return True
@@ -210,6 +227,7 @@ cdef class RedisConnection(Stream):
             self.tell(request_id, self.owner.refusal(opcode, status, (<char*>body)[:body_bytes]))
             return self.touch()
         if opcode == Opcode.GET:
+            self.wrote = False
             self.answer_bytes = max(body_bytes, self.answer_bytes - (self.answer_bytes >> 3))
         if request_id == self.answered:
             write_plain(self.out, self.protocol, opcode, status, body, body_bytes)
@@ -253,12 +271,13 @@ cdef class RedisConnection(Stream):
 
     # -- the owner's side --------------------------------------------------------------------------------------------
 
-    def become(self, caller, uint8_t protocol, Allowance address=None, *, bint plain, bint stranger=False):
+    def become(self, caller, uint8_t protocol, Allowance address=None, *, bint plain, bint stale, bint stranger):
         """Whose commands they are, and how they are answered; whether plain ones are done without the owner."""
         self.speak_for(caller)
         self.limit(caller, address)
         self.protocol = protocol
         self.plain = plain
+        self.stale = stale
         self.reader.stranger = stranger
 
     def done(self, bytes answer not None):

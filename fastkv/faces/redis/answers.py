@@ -67,7 +67,6 @@ class Refused(Exception):
         self.code = code
 
 
-WRONG_TYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 SYNTAX = "ERR syntax error"
 NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 

@@ -40,17 +40,19 @@ class Attempts:
         self._service = service
         self.caller = caller
 
-    async def carry_out(self, function: Callable[[Keyspace], T], keys: Iterable[bytes] = ()) -> T:
+    async def carry_out(self, function: Callable[[Keyspace], T], keys: Iterable[bytes] = (), stale: bool = False) -> T:
         """Call `function` until what it did could be stored, and answer what it answered then.
 
         What it did stays if it refuses in the end, as a script may; commands refuse before they do anything.
 
         `keys` are those that it is known to look at, which saves a round. Refused if the cluster does not carry it out,
         or others were always quicker; nothing was done then, unless it says UNCERTAIN.
+
+        With `stale`, a function that only reads sees what this node has, and keys that are due are left to the log.
         """
         until_s = time.monotonic() + self._service.config.limits.request_timeout_ms / 1000
         wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function refuses the others
-        found = await read(self._service, self.caller, wanted) if wanted else {}
+        found = await read(self._service, self.caller, wanted, stale=stale) if wanted else {}
         while True:
             keyspace = Keyspace(found, self._service.time_ms, self._service.config.limits.value_bytes)
             refusal: Refused | None = None
@@ -58,11 +60,11 @@ class Attempts:
                 answer = function(keyspace)
             except Missing as missing:
                 wanted.update(missing.keys)
-                found = await read(self._service, self.caller, wanted)    # all of them, so that they are of one moment
+                found = await read(self._service, self.caller, wanted, stale=stale)     # all, to be of one moment
                 continue
             except Refused as error:
                 refusal = error
-            if keyspace.changes and (changed := await self._store(keyspace, found)) is not None:
+            if keyspace.changes and not stale and (changed := await self._store(keyspace, found)) is not None:
                 if time.monotonic() > until_s:
                     raise Refused("LOADING others have always changed these keys first")
                 found = changed

@@ -69,7 +69,9 @@ async def _do(session: Session, arguments: Sequence[bytes]) -> Answer:
     if ready.on_session is not None:
         return await ready.on_session()
     assert ready.on_keys is not None, "a command is about the connection or about keys"
-    return await session.carry_out(ready.on_keys, ready.keys, writes=ready.writes)
+    if ready.writes:
+        return await session.carry_out(ready.on_keys, ready.keys, writes=True)
+    return await session.look(ready.on_keys, ready.keys)
 
 
 def _found(session: Session, arguments: Sequence[bytes]) -> Command:

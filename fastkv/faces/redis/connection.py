@@ -135,6 +135,18 @@ async def select(session: Session, arguments: Sequence[bytes]) -> Answer:
     return OK
 
 
+async def read_stale(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """READONLY: this node answers reads from what it has, which may miss what other connections have written."""
+    session.stale = True
+    return OK
+
+
+async def read_strictly(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """READWRITE: reads see every write that was acknowledged before."""
+    session.stale = False
+    return OK
+
+
 def named(session: Session) -> bytes:
     """Who speaks there; ANYBODY where nobody has to say it."""
     return session.caller.name.encode() or ANYBODY
@@ -153,6 +165,8 @@ COMMANDS = (
     Command("quit", -1, on_session=leave, known_only=False, in_multi=False, while_listening=True),
     Command("reset", 1, on_session=reset, known_only=False, in_multi=False, while_listening=True),
     Command("select", 2, on_session=select),
+    Command("readonly", 1, on_session=read_stale),
+    Command("readwrite", 1, on_session=read_strictly),
     Command("acl", -2, group=True),
     Command("acl|whoami", 2, on_session=whoami),
 )

@@ -9,13 +9,10 @@ from __future__ import annotations
 from fastkv.faces.redis.commands import COMMANDS
 from fastkv.service.request_counts import OTHER
 
-_BEYOND_KEYS = frozenset({b"exec", b"eval", b"evalsha"})
-"""Commands that the table does not call writes, because they are about others."""
-
 OPS = {name: f"redis_{name.decode()}" for name in COMMANDS if b"|" not in name}
 """The names by the commands: a small fixed set, whatever clients send."""
 READ_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].reads and not COMMANDS[name].writes)
-WRITE_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].writes or name in _BEYOND_KEYS)
+WRITE_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].writes or name == b"exec")
 
 
 def op_of(command: bytes) -> str:

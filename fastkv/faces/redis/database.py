@@ -29,10 +29,15 @@ async def size(session: Session, arguments: Sequence[bytes]) -> Answer:
 
 async def flush(session: Session, arguments: Sequence[bytes]) -> Answer:
     """FLUSHDB and FLUSHALL [ASYNC|SYNC]: deletes all keys, at one revision where they are few enough."""
-    if len(arguments) > 1 or (arguments and arguments[0].lower() not in (b"async", b"sync")):
+    if not _is_flush_mode(arguments):
         raise Refused(SYNTAX)
+    session.line.wrote = True
     await _delete(session, FIRST_KEY, b"")
     return OK
+
+
+def _is_flush_mode(arguments: Sequence[bytes]) -> bool:
+    return [argument.lower() for argument in arguments] in ([], [b"async"], [b"sync"])
 
 
 async def _delete(session: Session, start: bytes, end: bytes, together: int = KEYS_AT_ONCE) -> None:
@@ -63,7 +68,7 @@ async def read_page(session: Session, request: ScanRequest) -> ScanPage:
 
 async def flush_functions(session: Session, arguments: Sequence[bytes]) -> Answer:
     """FUNCTION FLUSH [ASYNC|SYNC]: there are none."""
-    if len(arguments) > 1 or (arguments and arguments[0].lower() not in (b"async", b"sync")):
+    if not _is_flush_mode(arguments):
         raise Refused("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     return OK
 

@@ -1,13 +1,15 @@
 """MULTI and what belongs to it: the commands of a connection from there to EXEC are one transaction.
 
 EXEC runs all functions about keys on one `Keyspace`, and `attempts` requires of the watched keys that they still have
-the revisions that WATCH saw. (A key that was not there then, and is not there again, counts as unchanged.) Commands
-about the connection, such as PUBLISH, are done behind the transaction, if it was carried out.
+the revisions that WATCH saw. A key that was made and deleted again has no revision to show for it, so the history is
+asked about those that were not there. Commands about the connection, such as PUBLISH, are done behind the transaction,
+if it was carried out.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import islice
 
 from fastkv.faces.redis.answers import NO_ARRAY, OK, Answer, Refused, Status
 from fastkv.faces.redis.keyspace import Changed, Keyspace
@@ -15,6 +17,8 @@ from fastkv.faces.redis.session import Ready, Session
 from fastkv.faces.redis.table import ALL, Command
 
 QUEUED = Status("QUEUED")
+MOST_MISSED = 16
+"""About how many keys the history is asked: for each, it goes through all changes since WATCH."""
 
 
 async def begin(session: Session, arguments: Sequence[bytes]) -> Answer:
@@ -60,22 +64,23 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Answer:
 
     def look(keys: Keyspace) -> dict[bytes, int]:
         keys.get_many(arguments)
-        return keys.relied_on
+        return keys.relied_on | dict.fromkeys(keys.due, 0)
 
     seen = await session.attempts.carry_out(look, arguments)
-    session.watched = {**seen, **session.watched}
+    session.watched = seen | session.watched
+    session.missed = {key: session.service.revision for key in seen if not seen[key]} | session.missed
     return OK
 
 
 async def unwatch(session: Session, arguments: Sequence[bytes]) -> Answer:
     """UNWATCH."""
-    session.watched = {}
+    session.watched, session.missed = {}, {}
     return OK
 
 
 async def execute(session: Session, arguments: Sequence[bytes]) -> Answer:
     """EXEC: the answers of all commands, errors among them. Nil if a watched key has changed."""
-    queue, spoilt, watched = session.queue, session.spoilt, session.watched
+    queue, spoilt, watched, missed = session.queue, session.spoilt, session.watched, session.missed
     if queue is None:
         raise Refused("ERR EXEC without MULTI")
     session.forget_transaction()
@@ -85,6 +90,8 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Answer:
 
     def all_of_them(keys: Keyspace) -> list[Answer]:
         keys.require(watched)
+        if any(session.service.changed_since(key, revision) for key, revision in islice(missed.items(), MOST_MISSED)):
+            raise Changed
         return [_on(keys, ready) for ready in queue]
 
     try:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import MAX_STEPS, Opcode, Status
 from fastkv.faces.redis.answers import Refused
 from fastkv.faces.redis.told import Told, told
 from fastkv.service.caller import Caller
-from fastkv.service.service import Service
+from fastkv.service.service import Deliver, Service
 from fastkv.wire.client import Record, decode_record
 from fastkv.wire.transactions import Outcome, decode_outcome, encode_reads
 
@@ -21,15 +21,20 @@ TRIES = 10
 Found = dict[bytes, Record | None]
 
 
-async def read(service: Service, caller: Caller, keys: Iterable[bytes]) -> Found:
-    """The records of these keys, None for those that are not there."""
+async def read(service: Service, caller: Caller, keys: Iterable[bytes], *, stale: bool = False) -> Found:
+    """The records of these keys, None for those that are not there. `stale` counts where one answer holds them all."""
     keys = list(keys)
-    answer = await told(
-        lambda deliver: service.write(caller, Opcode.TXN, b"", encode_reads(keys), deliver),
-        taken=frozenset({Status.OK, Status.TRANSACTION_TOO_LARGE}),
-    )
-    if answer.status == Status.OK:
-        return records(keys, decode_outcome(answer.payload))
+
+    def begin(deliver: Deliver) -> None:
+        if stale:
+            service.read_stale(caller, keys, deliver)
+        else:
+            service.write(caller, Opcode.TXN, b"", encode_reads(keys), deliver)
+
+    if len(keys) <= MAX_STEPS:
+        answer = await told(begin, taken=frozenset({Status.OK, Status.TRANSACTION_TOO_LARGE}))
+        if answer.status == Status.OK:
+            return records(keys, decode_outcome(answer.payload))
     for _ in range(TRIES):
         found = await _read_apart(service, caller, keys)
         if found is not None:

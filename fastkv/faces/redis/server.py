@@ -183,8 +183,9 @@ class RedisServer:
         """Have the compiled connection know what the session has come to."""
         stranger = session.caller is STRANGER
         connection.become(
-            session.caller, session.protocol, session.address, plain=session.plain, stranger=stranger
-        )
+            session.caller, session.protocol, session.address,
+            plain=session.plain, stale=session.stale, stranger=stranger,
+        )  # fmt: skip
         if not stranger:
             self._forget_timer(connection)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from fastkv.faces.redis.answers import Answer
@@ -13,6 +13,7 @@ from fastkv.faces.redis.attempts import Attempts
 from fastkv.faces.redis.channels import Channels
 from fastkv.faces.redis.keyspace import Keyspace
 from fastkv.faces.redis.lines import Lines
+from fastkv.faces.redis.told import told
 from fastkv.net.certificates import common_name
 from fastkv.net.machine import from_this_machine, network_of
 from fastkv.service.caller import NOBODY, STRANGER, Caller
@@ -24,6 +25,9 @@ End = Callable[[], None] | None
 
 class Line(Protocol):
     """The connection itself, as far as commands are about it."""
+
+    wrote: bool
+    """Whether it has written something that this node may not have applied yet. Its reads are not stale then."""
 
     def about(self, name: str) -> Any:
         """What the transport's `get_extra_info` knows; None once the connection is closed."""
@@ -133,6 +137,8 @@ class Session:
         self.forget_all()
         self.protocol = 2
         self.name = b""
+        self.stale = self.service.config.server.redis_reads == "stale"
+        """Whether its reads may be answered from what this node has."""
         self.silent = False
         """Whether the client wants no answers."""
         self.skipping = False
@@ -145,11 +151,20 @@ class Session:
         self.caller = caller
         self.attempts = Attempts(self.service, caller)
 
-    async def carry_out(self, function: Callable[[Keyspace], T], keys: Iterable[bytes], *, writes: bool) -> T:
+    async def carry_out(self, function: Callable[[Keyspace], T], keys: Sequence[bytes], *, writes: bool) -> T:
         """Do something to keys: see `Attempts.carry_out`."""
-        if writes and keys:
-            return await self.clients.lines.carry_out(self.attempts, function, keys)
+        if writes:
+            self.line.wrote = True
+            if keys:
+                return await self.clients.lines.carry_out(self.attempts, function, keys)
         return await self.attempts.carry_out(function, keys)
+
+    async def look(self, function: Callable[[Keyspace], T], keys: Sequence[bytes]) -> T:
+        """Carry out a command that only reads, as strictly as the client has chosen."""
+        if self.stale and self.line.wrote:
+            await told(self.service.confirm)
+            self.line.wrote = False
+        return await self.attempts.carry_out(function, keys, stale=self.stale)
 
     def forget_transaction(self) -> None:
         """Begin without MULTI and WATCH."""
@@ -160,6 +175,8 @@ class Session:
         """Whether one of them was refused, so that EXEC does nothing."""
         self.watched: dict[bytes, int] = {}
         """The keys that must not change until EXEC, with the revisions that WATCH has seen."""
+        self.missed: dict[bytes, int] = {}
+        """Those of them that were not there, with the revision of the cluster at that time."""
 
     @property
     def plain(self) -> bool:
@@ -218,14 +235,14 @@ class Session:
         """
         secured = self.line.about("ssl_object")
         certified = common_name(secured.getpeercert()) if secured else ""
-        told: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
+        found: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
 
         def known(caller: Caller | None, why: str) -> None:
-            if not told.done():
-                told.set_result((caller, why))
+            if not found.done():
+                found.set_result((caller, why))
 
         self.service.who(credentials, certified, known, from_here=from_this_machine(self.line.about))
-        caller, why = await told
+        caller, why = await found
         if caller is not None:
             self.speak_for(caller)
         return why

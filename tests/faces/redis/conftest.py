@@ -19,7 +19,7 @@ class Heard:
 
     def __init__(self) -> None:
         self.pushed = b""
-        self.closed = False
+        self.closed = self.wrote = False
         self.unread = 0
 
     def about(self, name: str) -> Any:

@@ -33,6 +33,17 @@ def test_a_key_that_ends_has_changed(say):
     assert say("EXISTS b") == 0
 
 
+def test_a_key_that_came_and_went_has_changed(say):
+    other = say.another()
+    for key, answer in (("lock", NO_ARRAY), ("unwatched", [OK])):
+        say("WATCH lock")
+        other(f"SET {key} 1")
+        other(f"DEL {key}")
+        say("MULTI")
+        say("SET b 1")
+        assert say("EXEC") == answer
+
+
 def test_another_client_is_faster(say):
     other = say.another()
     say("SET stock 1")

@@ -8,6 +8,8 @@ import pytest
 
 from fastkv.service import callers
 from tests.faces.redis.conftest import Client
+from tests.faces.redis.test_server import run, serving
+from tests.reference.resp import encode
 from tests.server.test_callers import PASSWORD, known_users, made
 
 WRONG = "WRONGPASS invalid username-password pair or user is disabled."
@@ -59,6 +61,24 @@ def test_users_have_their_keys_and_the_channels_of_these_names(stranger: Client)
     ]  # fmt: skip
     assert [command for command in refused if not str(stranger(command)).startswith("NOPERM")] == []
     assert str(stranger("subscribe web:news")).startswith("((b'subscribe', b'web:news', 1)")
+
+
+def test_stale_reads_need_the_same_rights(stranger: Client) -> None:
+    stranger("auth t1.s3cret")
+    stranger("readonly")
+    assert stranger("mget web:a") == [None]
+    assert str(stranger("mget web:a a")).startswith("NOPERM")
+
+
+def test_a_long_command_may_follow_auth_at_once() -> None:
+    async def scenario() -> None:
+        async with serving() as served:
+            served.service.callers = made(known_users())
+            client = await served.connect()
+            client.send(encode([b"AUTH", b"alice", PASSWORD.encode()]), f"SET k {'x' * 200_000}")
+            assert await client.answers(2) == [b"OK", b"OK"]
+
+    run(scenario)
 
 
 def test_users_see_and_end_their_own_connections(stranger: Client) -> None:
