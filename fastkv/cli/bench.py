@@ -37,6 +37,7 @@ WRITES = {"put", "insert", "modify", "transact"}
 @click.option("--seed", type=click.IntRange(0, (1 << 64) - 1), default=1, show_default=True)
 @click.option("--fill", "fill_first", is_flag=True, help="Write every key once before the run, so that reads find it.")
 @click.option("--keep", is_flag=True, help="Leave the keys that the run has created; the next one reads them.")
+@click.option("--redis", is_flag=True, help="Ask as a Redis client does, with GET, SET and MSET. Not for ycsb-e.")
 @consistency_option
 @endpoints_option
 @json_option
@@ -52,6 +53,7 @@ def bench(
     seed: int,
     fill_first: bool,
     keep: bool,
+    redis: bool,
     consistency: ConsistencyName,
     endpoints: str,
     as_json: bool,
@@ -67,7 +69,9 @@ def bench(
       fastkv bench --workload writes --connections 64 --depth 16 --seconds 5
       fastkv bench --workload ycsb-b --fill --rate 20000 --seconds 30
       fastkv bench --workload reads --fill --count 1000000 --json
+      fastkv bench --redis --workload mixed --fill
     """
+    from fastkv._core.load.redis import RedisWorkload
     from fastkv._core.load.workload import Workload
     from fastkv.cli import litter
     from fastkv.cli.clients import load_options
@@ -78,12 +82,15 @@ def bench(
     total = count if count is not None else (DEFAULT_COUNT if seconds is None else load.WITHOUT_END)
     mix, distribution = load.MIXES[workload]
     signed_in = load_options()
-    with reported(as_json=as_json):
-        leader = str(leader_address(endpoints, LEADER_TIMEOUT_S))
-        asked = Workload(
+    try:
+        asked = (RedisWorkload if redis else Workload)(
             mix, distribution=distribution, keys=keys, value_bytes=value_bytes, seed=seed,
             consistency=int(consistency_code(consistency)),
         )  # fmt: skip
+    except ValueError as error:
+        fail(str(error), "USAGE", Exit.USAGE, as_json=as_json)
+    with reported(as_json=as_json):
+        leader = str(leader_address(endpoints, LEADER_TIMEOUT_S))
         writes = fill_first or not WRITES.isdisjoint(mix)
         with litter.removed(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
             try:
@@ -110,6 +117,7 @@ def bench(
             except ValueError as error:
                 fail(str(error), "USAGE", Exit.USAGE, as_json=as_json)
             result.update(workload=workload, leader=leader, connections=connections, depth=depth, rate=rate)
+            result["protocol"] = "redis" if redis else "fastkv"
             if as_json:
                 say_json(result)
             else:
@@ -126,6 +134,8 @@ def _verdict(result: dict[str, Any]) -> Exit:
 
 def _show(result: dict[str, Any], keys: int, value_bytes: int) -> None:
     load = f"{result['connections']} connections x {result['depth']} in flight"
+    if result["protocol"] == "redis":
+        load += " as Redis clients"
     if result["rate"]:
         load = f"{result['rate']:,.0f} a second due, on {load} at most"
     click.echo(f"{result['workload']} at {result['leader']}: {load}, {keys} keys, values of {value_bytes} bytes")

@@ -15,8 +15,10 @@ from typing import Any, Literal
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.door.frames import FrameReader, encode_frame
 from fastkv._core.load.loadgen import drive
+from fastkv._core.load.redis import RedisGenerator, RedisWorkload
 from fastkv._core.load.workload import Workload
 from fastkv.client.addresses import Address, parse_endpoints
+from fastkv.client.load_redis import greet
 from fastkv.client.load_tls import LoadTls, SecuredSocket
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 
@@ -41,9 +43,9 @@ MIXES: dict[str, tuple[dict[str, float], Literal["uniform", "zipfian", "latest"]
 
 
 def connect(
-    address: Address, tls: LoadTls | None = None, credentials: bytes = b""
+    address: Address, tls: LoadTls | None = None, credentials: bytes = b"", workload: Workload | None = None
 ) -> socket.socket | SecuredSocket:
-    """A connected, greeted, non-blocking socket.
+    """A connected, non-blocking socket, greeted in the protocol of the workload.
 
     ConnectionError with the server's text if it refuses the HELLO, another OSError if nobody answers.
     """
@@ -54,10 +56,13 @@ def connect(
         if tls is not None:
             connected.settimeout(None)      # OpenSSL waits by itself
             client = SecuredSocket(connected, tls)
-        client.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", "", credentials)))
-        opcode, _, status, _, body = _answer(client)
-        if opcode != Opcode.HELLO or status != Status.OK:
-            raise ConnectionError(f"{address} refused the HELLO: {body.decode(errors='replace')}")
+        if isinstance(workload, RedisWorkload):
+            greet(client, credentials, stale=workload.stale)
+        else:
+            client.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", "", credentials)))
+            opcode, _, status, _, body = _answer(client)
+            if opcode != Opcode.HELLO or status != Status.OK:
+                raise ConnectionError(f"{address} refused the HELLO: {body.decode(errors='replace')}")
         client.setblocking(False)
     except BaseException:
         client.close()
@@ -105,11 +110,11 @@ def run(
     with ExitStack() as opened:
         sockets: list[socket.socket | SecuredSocket] = []
         for address in islice(cycle(parse_endpoints(endpoints)), connections):
-            sockets.append(connect(address, tls, credentials))
+            sockets.append(connect(address, tls, credentials, workload))
             opened.callback(sockets[-1].close)
         return drive(
             sockets, workload, depth=depth, count=count, rate=rate, max_seconds=max_seconds, seed=seed,
-            on_progress=on_progress,
+            on_progress=on_progress, generator=RedisGenerator() if isinstance(workload, RedisWorkload) else None,
         )  # fmt: skip
 
 

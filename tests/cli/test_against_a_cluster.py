@@ -182,6 +182,15 @@ def test_bench_measures(cluster: Cluster, workload: str) -> None:
     assert result["forwarded"] == 0
 
 
+@pytest.mark.parametrize(("workload", "consistency"), [("ycsb-f", "linearizable"), ("reads", "stale")])
+def test_bench_as_redis_clients(cluster: Cluster, workload: str, consistency: str) -> None:
+    arguments = ("--workload", workload, "--consistency", consistency, "--count", "1000", "--keys", "100")
+    status, out, errors = fastkv(cluster.endpoints, "bench", "--redis", *arguments, "--fill", "--json")
+    assert status == 0, errors
+    result = json.loads(out)
+    assert (result["protocol"], result["ok"], result["missing"]) == ("redis", 1000, 0)
+
+
 def test_bench_keeps_to_a_rate(cluster: Cluster) -> None:
     arguments = ("--rate", "500", "--seconds", "2", "--depth", "64")
     status, out, errors = fastkv(cluster.endpoints, "bench", *arguments, "--json")

@@ -21,6 +21,8 @@ from fastkv._core.load.workload import Workload
 class Connected(Protocol):
     def fileno(self) -> int: ...
 
+class _Generator: ...
+
 def drive(
     sockets: Sequence[Connected],
     workload: Workload,
@@ -31,4 +33,5 @@ def drive(
     max_seconds: float = 60.0,
     seed: int = 1,
     on_progress: Callable[[int], object] | None = None,
+    generator: _Generator | None = None,
 ) -> dict[str, Any]: ...

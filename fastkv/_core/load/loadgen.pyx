@@ -423,10 +423,10 @@ cdef class _Generator:
 
 def drive(
     list sockets not None, Workload workload not None, *, int depth=1, uint64_t count=10_000, rate=None,
-    double max_seconds=60.0, uint64_t seed=1, on_progress=None,
+    double max_seconds=60.0, uint64_t seed=1, on_progress=None, _Generator generator=None,
 ):
     """Carry out a workload on greeted, non-blocking sockets; see `loadgen.pyi`."""
-    cdef _Generator generator = _Generator()
+    generator = generator or _Generator()
     if not sockets or depth < 1 or max_seconds <= 0:
         raise ValueError("the number of sockets, depth and max_seconds are above 0")
     generator.workload = workload

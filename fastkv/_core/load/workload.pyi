@@ -1,10 +1,9 @@
 from collections.abc import Mapping
-from typing import Literal, final
+from typing import Literal
 
 KINDS: tuple[str, ...]
 DISTRIBUTIONS: tuple[str, ...]
 
-@final
 class Workload:
     """What a load asks for. One run uses one up.
 
