@@ -7,10 +7,11 @@ import re
 from typing import Any
 
 import pytest
+import redis
 
 import fastkv
 from tests.console.browser import Page
-from tests.e2e.cluster import Cluster, Node, paused
+from tests.e2e.cluster import Cluster, Node, eventually, paused
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -55,6 +56,20 @@ def test_the_members_are_those_of_the_cluster(cluster: Cluster, page: Page, thro
         assert int(applied.replace(",", "")) > 0
     assert page.on("#members .here:not([hidden])", "e.parentElement.innerText").startswith(node.node_id)
     assert page.text("#tiles > div:first-child dd") == leader.node_id
+
+
+def test_redis_clients_and_their_commands_are_shown(cluster: Cluster, page: Page) -> None:
+    node = cluster.leader()
+    look(page, node)
+    with redis.Redis(port=node.raft_port) as client:
+
+        def shows_writes() -> bool:
+            client.delete("no key", "nor this")
+            return members(page)[node.node_id][-1] not in ("0", "–")
+
+        eventually(shows_writes, within_s=60, what="the writes of a Redis client")
+        page.until_text("#members-note", " 1 Redis")
+    page.until_text("#members-note", " 0 Redis")
 
 
 def test_it_asks_nobody_but_the_node_and_complains_of_nothing(cluster: Cluster, page: Page) -> None:

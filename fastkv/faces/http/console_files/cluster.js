@@ -52,7 +52,9 @@ export function showMembers(view, history) {
   });
   const lost = view.members.filter((member) => member.state === 'Unknown').length;
   const counted = `${view.members.length} member${view.members.length === 1 ? '' : 's'}`;
-  say($('members-note'), lost ? `${counted}, ${lost} not heard from` : counted);
+  const { client, redis, http } = view.connections;
+  const clients = `clients of this node: ${whole(client)} fastkv, ${whole(redis)} Redis, ${whole(http)} HTTP`;
+  say($('members-note'), `${counted}${lost ? `, ${lost} not heard from` : ''}; ${clients}`);
 }
 
 function memberRow(member) {
