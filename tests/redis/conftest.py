@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
+import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 import redis
@@ -23,3 +26,16 @@ def nodes(cluster: Cluster) -> Iterator[list[redis.Redis]]:
     yield clients
     for client in clients:
         client.close()
+
+
+@pytest.fixture(scope="session")
+def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The directory in which Node finds the two clients that most of its programs have."""
+    if shutil.which("npm") is None:
+        pytest.skip("ioredis and node-redis NOT tried: apt-get install nodejs npm")
+    directory = tmp_path_factory.mktemp("node")
+    for program in Path(__file__).parent.glob("*.mjs"):
+        shutil.copy(program, directory)
+    install = ["npm", "install", "--no-fund", "--no-audit", "--silent", "ioredis@6", "redis@6"]
+    subprocess.run(install, cwd=directory, check=True, timeout=280)
+    return directory

@@ -110,18 +110,6 @@ def nodes_name(cluster: Cluster) -> str:
     return str(answer["cluster"])
 
 
-@pytest.fixture(scope="module")
-def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory in which Node finds the two clients that most of its programs have."""
-    if shutil.which("npm") is None:
-        pytest.skip("ioredis and node-redis NOT tried: apt-get install nodejs npm")
-    directory = tmp_path_factory.mktemp("node")
-    shutil.copy(Path(__file__).with_name("clients.mjs"), directory)
-    install = ["npm", "install", "--no-fund", "--no-audit", "--silent", "ioredis@6", "redis@6"]
-    subprocess.run(install, cwd=directory, check=True, timeout=280)
-    return directory
-
-
 @pytest.mark.parametrize("client", ["ioredis", "node-redis"])
 def test_clients_of_node(cluster: Cluster, nodes: list[redis.Redis], modules: Path, client: str) -> None:
     nodes[0].flushall()
