@@ -28,7 +28,7 @@ class Owner:
     def command(self, connection: RedisConnection, arguments: object) -> None:
         raise AssertionError(f"{arguments} is not plain")
 
-    def refusal(self, opcode: int, status: int, text: bytes) -> bytes:
+    def refusal(self, status: int, text: bytes) -> bytes:
         raise AssertionError(text)
 
     def broken(self, connection: RedisConnection, text: str) -> bytes:

@@ -9,6 +9,8 @@ next command waits in the memory that it was received into until these are answe
 
 A connection that has chosen stale reads still sees its own writes. A follower may answer a write before it has applied
 it, so reads behind a write are linearizable until one of them is answered.
+
+What keeps clients from repeating a write by themselves is explained in `faces/redis/refusals.py`.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -41,7 +43,7 @@ cdef class RedisConnection(Stream):
 
     * `connection_made(connection)`, `connection_lost(connection)`;
     * `command(connection, arguments)`: the owner does it and calls `done`;
-    * `refusal(opcode, status, text)`: the owner answers the bytes that say so;
+    * `refusal(status, text)`: the owner answers the bytes that say so;
     * `broken(connection, text)`: what came is no request. The owner answers the last bytes that the client gets.
     """
 
@@ -55,9 +57,12 @@ cdef class RedisConnection(Stream):
     cdef bint plain                     # plain commands are done without the owner
     cdef bint stale                     # reads may be answered from what this node has
     cdef public bint wrote              # it has written something that this node may not have applied yet
+    cdef bint pipelined                 # the client has sent several commands without waiting for an answer
     cdef uint8_t protocol               # 2 or 3
     cdef object batch                   # the node's that has the plain commands under way
     cdef Py_ssize_t batch_bytes         # how long these are, with the answers that are expected
+    cdef bint batch_reads               # whether they are reads
+    cdef int batch_ticks                # how often `tick` has found them unanswered
     cdef Py_ssize_t answer_bytes        # how long the next value may be, after those before
     cdef uint64_t taken                 # how many commands have been taken
     cdef uint64_t answered              # how many of them have their answers in `out`, or sent
@@ -93,6 +98,7 @@ cdef class RedisConnection(Stream):
         return self.reader.get_buffer(sizehint)
 
     def buffer_updated(self, Py_ssize_t nbytes):
+        self.pipelined = self.answered != self.taken or self.pipelined and self.reader.end > 0
         self.reader.received(nbytes)
         self.go_on()
 
@@ -154,6 +160,8 @@ cdef class RedisConnection(Stream):
         cdef bint idle = self.answered == self.taken
         cdef Plain plain
         cdef list arguments
+        if self.reader.start + self.reader.seen < self.reader.end:
+            self.pipelined = True
         if self.plain and read_plain(
                 self.reader.data + self.reader.start, self.reader.arguments, self.reader.count,
                 self.ingress.value_limit_bytes, &plain) and plain.since <= self.ingress.protocol_version:
@@ -182,7 +190,7 @@ cdef class RedisConnection(Stream):
             return True
         batch = self.ingress.reads if reads else self.ingress.writes
         if idle:
-            self.batch, self.batch_bytes = batch, 0
+            self.batch, self.batch_bytes, self.batch_reads, self.batch_ticks = batch, 0, reads, 0
         elif batch is not self.batch or self.batch_bytes > limit_bytes:
             return False
         self.batch_bytes += self.reader.seen + (self.answer_bytes if reads else 0)
@@ -205,7 +213,7 @@ cdef class RedisConnection(Stream):
         """Answer that the user or the address asks for too much."""
         count_answer(&self.tally.counts, opcode, Status.OVERLOADED, self.tally.counts.now_us)
         self.count_answered()
-        return self.tell(number, self.owner.refusal(opcode, Status.OVERLOADED, _TOO_MUCH))
+        return self.tell(number, self.owner.refusal(Status.OVERLOADED, _TOO_MUCH))
 
     # -- answers -----------------------------------------------------------------------------------------------------
 
@@ -221,10 +229,10 @@ cdef class RedisConnection(Stream):
         count_answer(&self.tally.counts, opcode, status, asked_us)
         if self.in_flight:
             self.count_answered()
-        if self.transport is None:
-            return 0                # whoever asked is gone
+        if self.transport is None or request_id < self.answered:
+            return 0                # whoever asked is gone, or was answered by `tick`
         if status > Status.KEY_NOT_FOUND:
-            self.tell(request_id, self.owner.refusal(opcode, status, (<char*>body)[:body_bytes]))
+            self.tell(request_id, self.owner.refusal(status, (<char*>body)[:body_bytes]))
             return self.touch()
         if opcode == Opcode.GET:
             self.wrote = False
@@ -242,6 +250,8 @@ cdef class RedisConnection(Stream):
 
     cdef int tell(self, uint64_t number, bytes answer) except -1:
         """Answer a command in its place."""
+        if self.pipelined and answer.startswith(b"-LOADING "):
+            answer = answer.replace(b"LOADING", b"TRYAGAIN", 1)
         self.early[number] = answer
         return self.tell_early()
 
@@ -287,6 +297,17 @@ cdef class RedisConnection(Stream):
             self.tell(self.answered, answer)
             self.send()
             self.go_on()
+
+    def tick(self, int patience_ticks):
+        """Give up the plain commands that have been under way for so many calls of this."""
+        if self.busy or self.answered == self.taken:
+            return
+        self.batch_ticks += 1
+        if self.batch_ticks >= patience_ticks:
+            answer = self.owner.refusal(Status.TIMEOUT if self.batch_reads else Status.OUTCOME_UNKNOWN, b"")
+            while self.answered != self.taken:
+                self.tell(self.answered, answer)
+            self.flush()
 
     def push(self, bytes message not None):
         """Tell the client something that it has not asked for just now."""

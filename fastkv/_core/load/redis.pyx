@@ -20,7 +20,8 @@ cdef enum:
 
 # The statuses that `status_of` counts errors under, and what Redis' clients call them.
 cdef dict WORDS = {
-    "OVERLOADED": "LOADING", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM", "INVALID_REQUEST": "ERR",
+    "NO_LEADER": "LOADING", "OVERLOADED": "TRYAGAIN", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM",
+    "INVALID_REQUEST": "ERR",
 }
 
 
@@ -168,6 +169,8 @@ cdef uint16_t status_of(const uint8_t* line) noexcept nogil:
     if line[0] == b"$":
         return Status.KEY_NOT_FOUND
     if not memcmp(line, b"-LOADING", 8):
+        return Status.NO_LEADER
+    if not memcmp(line, b"-TRYAGAIN", 9):
         return Status.OVERLOADED
     if not memcmp(line, b"-UNCERTAIN", 10):
         return Status.OUTCOME_UNKNOWN

@@ -29,6 +29,8 @@ from fastkv.wire.transactions import (
 
 T = TypeVar("T")
 
+TRYING_SHARE = 0.6
+"""Of `limits.request_timeout_ms`: less than a client waits, so that it still hears that nothing was done."""
 READ_AGAIN_BYTES = 1 << 20
 """Where a transaction cannot be stored, it reads its keys anew, if they have held no more than this."""
 
@@ -50,7 +52,7 @@ class Attempts:
 
         With `stale`, a function that only reads sees what this node has, and keys that are due are left to the log.
         """
-        until_s = time.monotonic() + self._service.config.limits.request_timeout_ms / 1000
+        until_s = time.monotonic() + TRYING_SHARE * self._service.config.limits.request_timeout_ms / 1000
         wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function refuses the others
         found = await read(self._service, self.caller, wanted, stale=stale) if wanted else {}
         while True:

@@ -56,7 +56,7 @@ class Lines:
         return answer
 
     async def _serve(self, attempts: Attempts, name: tuple[Caller, frozenset[bytes]]) -> None:
-        while waiting := self._waiting[name]:
+        while waiting := [turn for turn in self._waiting[name] if not turn.answered.done()]:
             self._waiting[name] = waiting[MOST_TOGETHER:]
             left = await _together(attempts, waiting[:MOST_TOGETHER], name[1])
             self._waiting[name] = left + self._waiting[name]
@@ -85,7 +85,7 @@ async def _together(attempts: Attempts, turns: list[Turn], keys: frozenset[bytes
         answers = [error] * len(turns)
     for turn, answer in zip(turns, answers, strict=False):
         if turn.answered.done():
-            continue                # the client is gone
+            continue                # the client no longer waits
         if isinstance(answer, Exception):
             turn.answered.set_exception(answer)
         else:

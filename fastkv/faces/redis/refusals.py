@@ -1,7 +1,12 @@
-"""What a Redis client is told where the cluster refuses: by codes that make clients do the right thing.
+"""The errors that a Redis client gets where the cluster refuses, chosen so that it repeats only what was not done.
 
-Clients such as redis-py repeat a command by themselves once a connection breaks, and after LOADING. So *not done* is
-LOADING, and *unknown* any other error on an open connection: never a closed one.
+redis-py sends again by itself in three cases:
+
+* The connection breaks. So *unknown* is an error on an open connection: UNCERTAIN.
+* It is told LOADING, which so means *not done*. But it then repeats a whole pipeline, of which other commands may have
+  been done. So the connection turns LOADING into TRYAGAIN unless the command came alone.
+* It hears nothing for five seconds, which is also the default of `limits.request_timeout_ms`. So commands about keys
+  are answered after four fifths of that limit at the latest.
 """
 
 from __future__ import annotations
@@ -9,6 +14,11 @@ from __future__ import annotations
 from fastkv._core.codes import Status
 from fastkv._core.door.replies import text_for
 from fastkv.faces.redis.answers import NOT_AN_INTEGER, Refused
+
+TIMEOUT_TICKS = 5
+"""`limits.request_timeout_ms`, in the ticks that connections count."""
+PATIENCE_TICKS = 4
+"""How many of them a command may take."""
 
 CODES: dict[int, str] = {
     Status.OUTCOME_UNKNOWN: "UNCERTAIN",

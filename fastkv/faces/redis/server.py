@@ -14,7 +14,7 @@ from fastkv.faces.redis.answers import Refused, encode
 from fastkv.faces.redis.commands import SCRIPTS
 from fastkv.faces.redis.commands import answer as answer_to
 from fastkv.faces.redis.counts import op_of
-from fastkv.faces.redis.refusals import refused
+from fastkv.faces.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, refused
 from fastkv.faces.redis.session import Clients, Session
 from fastkv.net.certificates import common_name
 from fastkv.net.encryption import Encryption
@@ -58,6 +58,7 @@ class RedisServer:
         self._encryption = encryption
         self._listening: Listening | None = None
         self._closing = False
+        self._ticking = False
         self._strangers: dict[RedisConnection, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.requests = RequestMetrics()
@@ -120,6 +121,8 @@ class RedisServer:
         secured = connection.secured
         certificate = secured.getpeercert() if secured else None
         session = self.connections[connection] = self._clients.enter(connection)
+        if not self._ticking:
+            self._tick()
         if self._closing:
             connection.abort()
         elif len(self.connections) + self._others() > self._config.limits.connections:
@@ -148,7 +151,7 @@ class RedisServer:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    def refusal(self, opcode: int, status: int, text: bytes) -> bytes:
+    def refusal(self, status: int, text: bytes) -> bytes:
         """The error for a status of the cluster's."""
         return encode(refused(status, text), 2)
 
@@ -178,6 +181,15 @@ class RedisServer:
         connection.done(answer)
         if session.leaving:
             connection.finish()
+
+    def _tick(self) -> None:
+        """Have the connections count how long their commands take, for as long as there are any."""
+        self._ticking = bool(self.connections)
+        if self._ticking:
+            tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
+            asyncio.get_running_loop().call_later(tick_s, self._tick)
+        for connection in list(self.connections):
+            connection.tick(PATIENCE_TICKS)
 
     def _follow(self, connection: RedisConnection, session: Session) -> None:
         """Have the compiled connection know what the session has come to."""

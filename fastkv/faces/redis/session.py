@@ -5,14 +5,17 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from typing import Any, NamedTuple, Protocol, TypeVar
 
+from fastkv._core.codes import Status
 from fastkv.faces.redis.answers import Answer
 from fastkv.faces.redis.attempts import Attempts
 from fastkv.faces.redis.channels import Channels
 from fastkv.faces.redis.keyspace import Keyspace
 from fastkv.faces.redis.lines import Lines
+from fastkv.faces.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, refused
 from fastkv.faces.redis.told import told
 from fastkv.net.certificates import common_name
 from fastkv.net.machine import from_this_machine, network_of
@@ -153,18 +156,29 @@ class Session:
 
     async def carry_out(self, function: Callable[[Keyspace], T], keys: Sequence[bytes], *, writes: bool) -> T:
         """Do something to keys: see `Attempts.carry_out`."""
-        if writes:
-            self.line.wrote = True
-            if keys:
+        self.line.wrote |= writes
+        async with self._in_time(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
+            if writes and keys:
                 return await self.clients.lines.carry_out(self.attempts, function, keys)
-        return await self.attempts.carry_out(function, keys)
+            return await self.attempts.carry_out(function, keys)
 
     async def look(self, function: Callable[[Keyspace], T], keys: Sequence[bytes]) -> T:
         """Carry out a command that only reads, as strictly as the client has chosen."""
-        if self.stale and self.line.wrote:
-            await told(self.service.confirm)
-            self.line.wrote = False
-        return await self.attempts.carry_out(function, keys, stale=self.stale)
+        async with self._in_time(Status.TIMEOUT):
+            if self.stale and self.line.wrote:
+                await told(self.service.confirm)
+                self.line.wrote = False
+            return await self.attempts.carry_out(function, keys, stale=self.stale)
+
+    @asynccontextmanager
+    async def _in_time(self, status: int) -> AsyncIterator[None]:
+        """Refuse with this status before the client would send the command again: see `refusals`."""
+        timeout_s = self.service.config.limits.request_timeout_ms / 1000
+        try:
+            async with asyncio.timeout(timeout_s * PATIENCE_TICKS / TIMEOUT_TICKS):
+                yield
+        except TimeoutError:
+            raise refused(status) from None
 
     def forget_transaction(self) -> None:
         """Begin without MULTI and WATCH."""

@@ -67,10 +67,13 @@ class Served:
         self.service = LocalService(self.config, self.bench.node, lambda: b"", dict, dict)
         self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0)
 
-    async def connect(self) -> Conversation:
+    @property
+    def port(self) -> int:
         assert self.server._listening is not None
-        port = self.server._listening.sockets[0].getsockname()[1]
-        return Conversation(*await asyncio.open_connection("127.0.0.1", port))
+        return int(self.server._listening.sockets[0].getsockname()[1])
+
+    async def connect(self) -> Conversation:
+        return Conversation(*await asyncio.open_connection("127.0.0.1", self.port))
 
 
 @asynccontextmanager
