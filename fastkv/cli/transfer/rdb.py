@@ -66,12 +66,19 @@ def _module(cursor: Cursor) -> None:
         fields[kind - 1](cursor)
 
 
-def _stream(*, counters: int, group_counters: int, consumer_times: int) -> Shape:
-    """Entries, and groups with their pending entries and consumers. Versions differ in how many numbers these have."""
-    entry_id, moment = _fixed(16), _fixed(8)
-    consumers = _counted(_string, *[moment] * consumer_times, _counted(entry_id))
-    groups = _counted(_string, *[_length] * group_counters, _counted(entry_id, moment, _length), consumers)
-    return _row(_counted(_string, _string), *[_length] * counters, groups)
+def _stream(version: int) -> Shape:
+    """Entries, and groups with their pending entries and consumers. Each version adds something."""
+
+    def since(first: int, *shapes: Shape) -> Shape:
+        return _row(*shapes) if version >= first else _row()
+
+    entry_id, moment, pair = _fixed(16), _fixed(8), _row(_length, _length)
+    pending = _counted(entry_id, moment, _length)
+    consumers = _counted(_string, moment, since(3, moment), _counted(entry_id))
+    groups = _counted(_string, pair, since(2, _length), pending, consumers, since(5, _counted(entry_id)))
+    producers = _counted(_string, _counted(_string, pair))
+    counters = _row(_length, pair, since(2, pair, pair, _length))
+    return _row(_counted(_string, _string), counters, groups, since(4, pair, producers, pair))
 
 
 TYPES: dict[str, dict[int, Shape]] = {
@@ -87,11 +94,7 @@ TYPES: dict[str, dict[int, Shape]] = {
         24: _row(_fixed(8), _counted(_length, _string, _string)),
         25: _row(_fixed(8), _string),
     },
-    "stream": {
-        15: _stream(counters=3, group_counters=2, consumer_times=1),
-        19: _stream(counters=8, group_counters=3, consumer_times=1),
-        21: _stream(counters=8, group_counters=3, consumer_times=2),
-    },
+    "stream": {15: _stream(1), 19: _stream(2), 21: _stream(3), 26: _stream(4), 27: _stream(5)},
     "module's value": {7: _module},
 }
 """What else a key may hold, in each of the kinds of record that there are for it."""
