@@ -7,8 +7,8 @@
   connection, and then gets the `Session`.
 * `keyspace` is what a function about keys sees and changes; `attempts` makes one transaction of what it did, and
   tries again if somebody else changed the keys meanwhile. So single commands, MULTI and scripts are all the same
-  thing. Those who change the same keys at the same time go on together: `lines`.
-* `answers` has what a function may answer, and the bytes for it.
+  thing. Commands that change the same keys at the same time share a transaction: `lines`.
+* `answers` has what a function may answer, and the bytes for it; `refusals` has the cluster's errors.
 
-What clients silently count on stands in docs/redis.md.
+docs/redis.md has the user's view.
 """

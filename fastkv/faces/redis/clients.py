@@ -1,7 +1,6 @@
 """CLIENT: what the node's Redis clients say of themselves, and who they are.
 
-Those who may not see the node's status see only connections of their own name, and those who may not change members end
-only these.
+A user sees other users' connections only with the right `status`, and ends them only with `members`.
 """
 
 from __future__ import annotations
@@ -29,18 +28,18 @@ def address_of(name: Any) -> str:
 
 def _described(session: Session) -> str:
     """A line of CLIENT LIST, with what is known here of Redis' fields."""
-    line = session.line
+    connection = session.connection
     fields = {
         "id": session.id,
-        "addr": address_of(line.about("peername")),
-        "laddr": address_of(line.about("sockname")),
+        "addr": address_of(connection.about("peername")),
+        "laddr": address_of(connection.about("sockname")),
         "name": session.name.decode(),
         "age": int(time.monotonic() - session.since),
         "flags": "P" if session.listens_to else "N",
         "db": 0,
         "sub": len(session.channels),
         "psub": len(session.patterns),
-        "omem": line.unread,
+        "omem": connection.unread,
         "user": named(session).decode(),
         "resp": session.protocol,
         "lib-name": session.library.decode(),
@@ -126,7 +125,7 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Answer:
             if each is session:
                 session.leaving = True      # once this is answered
             else:
-                each.line.close()
+                each.connection.close()
     if len(arguments) > 1:
         return ended
     if not ended:
@@ -170,7 +169,7 @@ def _of_user(name: bytes) -> Callable[[Session], bool]:
 
 
 def _at(end: str, address: bytes) -> Callable[[Session], bool]:
-    return lambda session: address_of(session.line.about(end)).encode() == address
+    return lambda session: address_of(session.connection.about(end)).encode() == address
 
 
 async def reply(session: Session, arguments: Sequence[bytes]) -> Answer:

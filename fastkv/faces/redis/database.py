@@ -29,14 +29,15 @@ async def size(session: Session, arguments: Sequence[bytes]) -> Answer:
 
 async def flush(session: Session, arguments: Sequence[bytes]) -> Answer:
     """FLUSHDB and FLUSHALL [ASYNC|SYNC]: deletes all keys, at one revision where they are few enough."""
-    if not _is_flush_mode(arguments):
+    if not is_flush_mode(arguments):
         raise Refused(SYNTAX)
-    session.line.wrote = True
+    session.connection.wrote = True
     await _delete(session, FIRST_KEY, b"")
     return OK
 
 
-def _is_flush_mode(arguments: Sequence[bytes]) -> bool:
+def is_flush_mode(arguments: Sequence[bytes]) -> bool:
+    """Whether these are what may follow a FLUSH: nothing, ASYNC or SYNC."""
     return [argument.lower() for argument in arguments] in ([], [b"async"], [b"sync"])
 
 
@@ -68,7 +69,7 @@ async def read_page(session: Session, request: ScanRequest) -> ScanPage:
 
 async def flush_functions(session: Session, arguments: Sequence[bytes]) -> Answer:
     """FUNCTION FLUSH [ASYNC|SYNC]: there are none."""
-    if not _is_flush_mode(arguments):
+    if not is_flush_mode(arguments):
         raise Refused("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     return OK
 

@@ -19,7 +19,7 @@ EVERYTHING = frozenset({b"all", b"default", b"everything"})
 
 
 def _server(session: Session) -> Fields:
-    own_address = session.line.about("sockname")
+    own_address = session.connection.about("sockname")
     uptime_s = int(time.monotonic() - session.clients.since)
     system = os.uname()
     return {
@@ -46,7 +46,7 @@ def _clients(session: Session) -> Fields:
 
 
 def _memory(session: Session) -> Fields:
-    """The process's: what of it is data nobody has counted."""
+    """The memory of the whole process: the share of the data is not counted."""
     with open("/proc/self/statm", "rb") as file:
         used = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     peak = max(used, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)

@@ -1,4 +1,4 @@
-"""Those who change the same keys at the same time: they wait in line, and go on together.
+"""Lines of commands that change the same keys at the same time, and share a transaction.
 
 While a transaction that changes some keys is under way on this node, others that want the same keys could only fail and
 try again, one more succeeding in each round. So they wait, and share the next transaction: each function sees what
@@ -27,7 +27,7 @@ LONGEST_S = 0.02
 
 
 class Turn(NamedTuple):
-    """Somebody who waits."""
+    """A command that waits, and where its answer goes."""
 
     function: Callable[[Keyspace], Any]
     answered: asyncio.Future[Any]

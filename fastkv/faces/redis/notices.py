@@ -49,7 +49,7 @@ class Notice:
         self._is_meant: Callable[[bytes], object] = glob(name).fullmatch if by_pattern else name.__eq__
         self._by_pattern = by_pattern
         self._speaks = False
-        self._end: Callable[[], None] = lambda: None
+        self.end: Callable[[], None] = lambda: None
 
     async def watch(self) -> None:
         """Begin to watch. Refused if this user may not read the keys, or there are too many watches."""
@@ -62,12 +62,12 @@ class Notice:
             if not begun.done():
                 begun.set_result(status)
             elif status != Status.OK:
-                self._session.line.abort()
+                self._session.connection.abort()
             elif self._speaks:
                 self._say(events)
 
         session = self._session
-        self._end = session.service.watch(session.caller, wanted, None, tell, lambda: session.line.unread)
+        self.end = session.service.watch(session.caller, wanted, None, tell, lambda: session.connection.unread)
         status = await begun
         if status != Status.OK:
             raise refused(status)
@@ -75,7 +75,7 @@ class Notice:
     def begin(self) -> Callable[[], None]:
         """Say from now on what happens. Call the answer to end it."""
         self._speaks = True
-        return self._end
+        return self.end
 
     def _say(self, events: bytes) -> None:
         for channel, message in _messages(events):

@@ -6,7 +6,8 @@ listen. What happens to keys is said on the channels of `notices`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack
 
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import Touch
@@ -42,19 +43,30 @@ async def psubscribe(session: Session, arguments: Sequence[bytes]) -> Answer:
     return await _listen(session, arguments, by_pattern=True)
 
 
-async def _listen(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Answer:
-    listened = session.patterns if by_pattern else session.channels
+async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool) -> dict[bytes, Notice]:
+    """Check the user's rights, and begin the watches that these names need. If one is refused, all end again."""
     prepared: dict[bytes, Notice] = {}
-    for name in names:
-        prefix = fixed_part(name) if by_pattern else name
-        if prefix.startswith(ABOUT_KEYS):
-            if name not in listened and name not in prepared:
+    with ExitStack() as undo:
+        for name in names:
+            prefix = fixed_part(name) if by_pattern else name
+            if prefix.startswith(ABOUT_KEYS):
                 prepared[name] = Notice(session, name, by_pattern=by_pattern)
                 await prepared[name].watch()
-        elif by_pattern:
-            _check(session, Touch.READS, prefix, prefix_end(prefix) if prefix else b"")
-        else:
-            _check(session, Touch.READS, name, name + b"\0")
+                undo.callback(prepared[name].end)
+            elif by_pattern:
+                _check(session, Touch.READS, prefix, prefix_end(prefix) if prefix else b"")
+            else:
+                _check(session, Touch.READS, name, name + b"\0")
+        if session.id not in session.clients.sessions:
+            raise Refused("ERR the connection was closed meanwhile")
+        undo.pop_all()
+    return prepared
+
+
+async def _listen(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Answer:
+    listened = session.patterns if by_pattern else session.channels
+    new = [name for name in dict.fromkeys(names) if name not in listened]
+    prepared = await _prepare(session, new, by_pattern=by_pattern)
     word = b"psubscribe" if by_pattern else b"subscribe"
     confirmed = []
     for name in names:      # from here on without a pause: no message may come before its confirmation

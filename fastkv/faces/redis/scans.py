@@ -1,4 +1,6 @@
-"""The commands that go through many keys: SCAN, KEYS and RANDOMKEY. Who asks may read all that a pattern can name.
+"""The commands that go through many keys: SCAN, KEYS and RANDOMKEY.
+
+A user needs the right to read every key that the pattern can match.
 
 Keys are in order here, so that a scan goes on behind the last key that it has shown: a key that is there throughout is
 seen once. Redis' clients know the place as a number of at most 53 bits, which is a hash of that key. The node that gave

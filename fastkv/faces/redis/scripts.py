@@ -1,7 +1,7 @@
 """EVAL and the other commands about scripts. A script is a function on the keyspace like any command: one transaction.
 
 A node knows the scripts that it was given since it started, and those that SCRIPT LOAD brought to the others. To
-EVALSHA with any other it answers NOSCRIPT, as Redis does behind a restart, and clients then send the text.
+EVALSHA with any other it answers NOSCRIPT, as Redis does after a restart, and clients then send the text.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from fastkv.faces.redis.answers import OK, Answer, Refused
+from fastkv.faces.redis.database import is_flush_mode
 from fastkv.faces.redis.keyspace import Keyspace
 from fastkv.faces.redis.lua import Interpreter
 from fastkv.faces.redis.numbers import whole
@@ -174,7 +175,7 @@ def about(scripts: Scripts) -> Sequence[Command]:
 
     async def flush(session: Session, arguments: Sequence[bytes]) -> Answer:
         """SCRIPT FLUSH [ASYNC|SYNC]."""
-        if len(arguments) > 1 or (arguments and arguments[0].lower() not in (b"async", b"sync")):
+        if not is_flush_mode(arguments):
             raise Refused("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
         scripts.flush()
         return OK

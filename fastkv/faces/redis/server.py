@@ -16,10 +16,8 @@ from fastkv.faces.redis.commands import answer as answer_to
 from fastkv.faces.redis.counts import op_of
 from fastkv.faces.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, refused
 from fastkv.faces.redis.session import Clients, Session
-from fastkv.net.certificates import common_name
 from fastkv.net.encryption import Encryption
 from fastkv.net.listening import Listening, listen
-from fastkv.net.machine import from_this_machine
 from fastkv.node import Node
 from fastkv.service.caller import STRANGER, Caller
 from fastkv.service.request_counts import OTHER, RequestMetrics
@@ -118,8 +116,6 @@ class RedisServer:
 
     def connection_made(self, connection: RedisConnection) -> None:
         """A new connection: find out whose it is, as far as that is known without a password."""
-        secured = connection.secured
-        certificate = secured.getpeercert() if secured else None
         session = self.connections[connection] = self._clients.enter(connection)
         if not self._ticking:
             self._tick()
@@ -127,7 +123,7 @@ class RedisServer:
             connection.abort()
         elif len(self.connections) + self._others() > self._config.limits.connections:
             self._refuse(connection, FULL)
-        elif self._config.tls.verify_clients and not certificate:
+        elif self._config.tls.verify_clients and not session.certificate:
             self._refuse(connection, NO_CERTIFICATE)
         else:
 
@@ -137,8 +133,7 @@ class RedisServer:
 
             loop = asyncio.get_running_loop()
             self._strangers[connection] = loop.call_later(SIGN_IN_TIMEOUT_S, connection.abort)
-            certified = common_name(certificate) if certificate else ""
-            self._service.who("", certified, known, from_here=from_this_machine(connection.about))
+            session.identify("", known)
 
     def connection_lost(self, connection: RedisConnection) -> None:
         """The connection is closed, from whichever side."""
@@ -192,7 +187,7 @@ class RedisServer:
             connection.tick(PATIENCE_TICKS)
 
     def _follow(self, connection: RedisConnection, session: Session) -> None:
-        """Have the compiled connection know what the session has come to."""
+        """Pass the session's caller, protocol and modes on to the compiled connection."""
         stranger = session.caller is STRANGER
         connection.become(
             session.caller, session.protocol, session.address,

@@ -20,13 +20,14 @@ from fastkv.faces.redis.told import told
 from fastkv.net.certificates import common_name
 from fastkv.net.machine import from_this_machine, network_of
 from fastkv.service.caller import NOBODY, STRANGER, Caller
+from fastkv.service.callers import Known
 from fastkv.service.service import Service
 
 T = TypeVar("T")
 End = Callable[[], None] | None
 
 
-class Line(Protocol):
+class Connection(Protocol):
     """The connection itself, as far as commands are about it."""
 
     wrote: bool
@@ -103,10 +104,10 @@ class Clients:
         else:
             self.channels.hear(channel, message)
 
-    def enter(self, line: Line) -> Session:
+    def enter(self, connection: Connection) -> Session:
         """A client has connected."""
         self.entered += 1
-        session = self.sessions[self.entered] = Session(self, self.entered, line)
+        session = self.sessions[self.entered] = Session(self, self.entered, connection)
         return session
 
     def leave(self, session: Session) -> None:
@@ -118,12 +119,12 @@ class Clients:
 class Session:
     """One connection. Its commands are done one after the other, by `commands.answer`."""
 
-    def __init__(self, clients: Clients, session_id: int, line: Line) -> None:
+    def __init__(self, clients: Clients, session_id: int, connection: Connection) -> None:
         self.clients = clients
         self.service = clients.service
         self.id = session_id
-        self.line = line
-        self.address = self.service.addresses.of(network_of(line.about))
+        self.connection = connection
+        self.address = self.service.addresses.of(network_of(connection.about))
         """What may be asked for from where the client is."""
         self.since = time.monotonic()
         self.leaving = False
@@ -156,7 +157,7 @@ class Session:
 
     async def carry_out(self, function: Callable[[Keyspace], T], keys: Sequence[bytes], *, writes: bool) -> T:
         """Do something to keys: see `Attempts.carry_out`."""
-        self.line.wrote |= writes
+        self.connection.wrote |= writes
         async with self._in_time(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
             if writes and keys:
                 return await self.clients.lines.carry_out(self.attempts, function, keys)
@@ -165,9 +166,9 @@ class Session:
     async def look(self, function: Callable[[Keyspace], T], keys: Sequence[bytes]) -> T:
         """Carry out a command that only reads, as strictly as the client has chosen."""
         async with self._in_time(Status.TIMEOUT):
-            if self.stale and self.line.wrote:
+            if self.stale and self.connection.wrote:
                 await told(self.service.confirm)
-                self.line.wrote = False
+                self.connection.wrote = False
             return await self.attempts.carry_out(function, keys, stale=self.stale)
 
     @asynccontextmanager
@@ -196,7 +197,7 @@ class Session:
     def plain(self) -> bool:
         """Whether nothing changes what the plainest commands mean, so that the connection may do them by itself.
 
-        To be asked behind every answer.
+        It has to be asked after every answer.
         """
         unusual = self.silent or self.skipping or self.only_listens or self.queue is not None
         return self.caller is not STRANGER and not unusual
@@ -234,28 +235,34 @@ class Session:
             self.forget(name, by_pattern=True)
 
     def hear(self, message: bytes) -> None:
-        """Pass a message on. Who does not read them is disconnected, as with Redis, and does not fill the memory."""
-        if self.line.unread > self.service.config.limits.watch_bytes:
-            self.line.abort()
+        """Pass a message on. A client that does not read is disconnected, as by Redis, before it fills the memory."""
+        if self.connection.unread > self.service.config.limits.watch_bytes:
+            self.connection.abort()
         else:
-            self.line.push(message)
+            self.connection.push(message)
 
     # -- who it is ---------------------------------------------------------------------------------------------------
 
-    async def sign_in(self, credentials: str = "") -> str:
-        """Speak for whom these credentials name, as HTTP has them in `Authorization`, or else the client's certificate.
+    @property
+    def certificate(self) -> Any:
+        """The client's, as `ssl` describes it; None without one."""
+        secured = self.connection.about("ssl_object")
+        return secured.getpeercert() if secured else None
 
-        Why not, where that fails: it goes on as before then.
-        """
-        secured = self.line.about("ssl_object")
-        certified = common_name(secured.getpeercert()) if secured else ""
+    def identify(self, credentials: str, known: Known) -> None:
+        """Tell `known` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
+        certified = common_name(self.certificate) if self.certificate else ""
+        self.service.who(credentials, certified, known, from_here=from_this_machine(self.connection.about))
+
+    async def sign_in(self, credentials: str = "") -> str:
+        """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""
         found: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
 
         def known(caller: Caller | None, why: str) -> None:
             if not found.done():
                 found.set_result((caller, why))
 
-        self.service.who(credentials, certified, known, from_here=from_this_machine(self.line.about))
+        self.identify(credentials, known)
         caller, why = await found
         if caller is not None:
             self.speak_for(caller)

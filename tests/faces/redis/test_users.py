@@ -63,6 +63,14 @@ def test_users_have_their_keys_and_the_channels_of_these_names(stranger: Client)
     assert str(stranger("subscribe web:news")).startswith("((b'subscribe', b'web:news', 1)")
 
 
+def test_a_subscription_that_comes_to_nothing_leaves_no_watch(stranger: Client) -> None:
+    stranger("auth t1.s3cret")
+    assert str(stranger("subscribe __keyspace@0__:web:a news")).startswith("NOPERM")
+    stranger.session.clients.leave(stranger.session)
+    stranger("subscribe __keyspace@0__:web:a")
+    assert len(stranger.bench.node.watches) == 0
+
+
 def test_stale_reads_need_the_same_rights(stranger: Client) -> None:
     stranger("auth t1.s3cret")
     stranger("readonly")
