@@ -118,8 +118,8 @@ def test_what_decides_never_waits(path: Path) -> None:
 
 
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
-AT_WORK = {"self._node.machine.checkpoint_soon", "self._node.machine.scan"}
-"""What carries a request out, and shows nothing: a listing is read from the state machine, a backup begins there."""
+AT_WORK = {f"self._node.machine.{name}" for name in ("changed_since", "checkpoint_soon", "read_steps", "scan")}
+"""What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
 
 
 def inside_a_node(source: str) -> Iterator[tuple[int, str]]:

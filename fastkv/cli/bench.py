@@ -71,7 +71,7 @@ def bench(
       fastkv bench --workload reads --fill --count 1000000 --json
       fastkv bench --redis --workload mixed --fill
     """
-    from fastkv._core.load.redis import RedisWorkload
+    from fastkv._core.load.as_redis import RedisWorkload
     from fastkv._core.load.workload import Workload
     from fastkv.cli import litter
     from fastkv.cli.clients import load_options

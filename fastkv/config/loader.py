@@ -350,7 +350,7 @@ def _own_server(
     for key in ports:
         if f"server.{key}" in origins and key not in overrides:
             ports[key] = getattr(base, key)
-    return dataclasses.replace(base, host=host, **ports)
+    return dataclasses.replace(base, host=host, raft_port=ports["raft_port"], http_port=ports["http_port"])
 
 
 def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Origins) -> StorageSettings:

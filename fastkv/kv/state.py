@@ -183,6 +183,15 @@ class StateMachine:
         """A view of the present state. The caller closes it."""
         return self.table.view(self._store.view())
 
+    def read_steps(self, steps: bytes) -> tuple[int, bytes]:
+        """The status and the answer of a transaction that only reads."""
+        return self.table.read_steps(steps)
+
+    def changed_since(self, key: bytes, revision: int) -> bool:
+        """Whether the history has a change of the key behind that revision."""
+        history = self.table.history
+        return history.before(key, max(revision, history.compacted))[0]
+
     def scan(self, question: RangeQuestion, *, max_items: int, max_bytes: int) -> Page:
         """A page of a range. All pages of a cursor show one view; CursorExpired if that is closed.
 

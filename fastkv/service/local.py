@@ -192,18 +192,12 @@ class LocalService:
         if not all(_may_read(caller, key, key + b"\0") for key in keys):
             status = Status.PERMISSION_DENIED
         if status == Status.OK:
-            status, payload = self._node.machine.table.read_steps(encode_reads(keys))
-        deliver(status, 0, self.revision, payload)
-
-    @property
-    def revision(self) -> int:
-        """The last revision that this node has applied."""
-        return self._node.machine.revision
+            status, payload = self._node.machine.read_steps(encode_reads(keys))
+        deliver(status, 0, 0, payload)
 
     def changed_since(self, key: bytes, revision: int) -> bool:
         """Whether the history has a later change of a key; see `service.Service.changed_since`."""
-        history = self._node.machine.table.history
-        return history.before(key, max(revision, history.compacted))[0]
+        return self._node.machine.changed_since(key, revision)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key; see `service.Service.read`."""

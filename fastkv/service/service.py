@@ -110,11 +110,7 @@ class Service(Protocol):
         """Read one key as it was at a revision: as `read`, or COMPACTED with the oldest one, or FUTURE_REVISION."""
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
-        """Read keys from what this node has now. Delivered is what a transaction of these reads is answered."""
-
-    @property
-    def revision(self) -> int:
-        """The last revision that this node has applied."""
+        """Read keys from what this node has now. The payload is that of a transaction of these reads."""
 
     def changed_since(self, key: bytes, revision: int) -> bool:
         """Whether this node's history has a change of the key behind that revision."""

@@ -18,6 +18,7 @@ CORE = ROOT / "fastkv" / "_core"
 MICRO = ROOT / "bench" / "micro"
 
 NOT_MEASURED = {
+    "as_redis": "it measures, as loadgen does: `fastkv bench --redis` reports its CPU time",
     "codes": "constants",
     "finder": "it is what a store's search has to look like: bench_lmdb_search measures the one there is",
     "keys": "bench_apply measures what a command does to a key",

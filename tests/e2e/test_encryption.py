@@ -116,6 +116,7 @@ def test_the_load_generator_speaks_it_too(closed: Cluster, certs: Path) -> None:
     asked = load.Workload({"get": 1}, keys=5000)
     found = load.run(closed.endpoints, asked, connections=6, depth=50, count=20_000, tls=tls)
     assert (found["ok"], found["missing"]) == (20_000, 0)
+    assert load.run(closed.endpoints, load.RedisWorkload({"get": 1}, keys=5000), count=100, tls=tls)["ok"] == 100
     (certs / "other").mkdir()
     Authority.create(certs / "other", "another", days=1)
     with pytest.raises(ssl.SSLError, match="is that the cluster's authority"):

@@ -68,7 +68,8 @@ async def watch(session: Session, arguments: Sequence[bytes]) -> Answer:
 
     seen = await session.attempts.carry_out(look, arguments)
     session.watched = seen | session.watched
-    session.missed = {key: session.service.revision for key in seen if not seen[key]} | session.missed
+    if missed := [key for key in seen if not seen[key]]:
+        session.missed = dict.fromkeys(missed, session.service.status().revision) | session.missed
     return OK
 
 
