@@ -1,18 +1,22 @@
 """How cost grows: with the number of keys, the size of values, connections, nodes, and the distance between nodes.
 
     python -m bench.cluster.growth --curves keys,values,connections,nodes,delay --seconds 5 --output growth.json
+    python -m bench.cluster.growth --curves keys --keys 100000,10000000 --seconds 20
 
 Each point is a cluster of its own: started, filled, loaded, stopped. What is not the curve's own matter is 3 nodes,
 100,000 keys of 16 bytes, values of 128, 64 connections with 16 requests in flight each. Reads are linearizable, at the
 leader. The distance is a delay that proxies put between nodes, each way; clients are as near as ever.
+
+The curve of keys also shows the first load of each cluster, which writes every key once, in order. With --postgres,
+the nodes keep their stores there; the server's processor time is not counted.
 """
 
 from __future__ import annotations
 
 import resource
 import sys
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +32,7 @@ FAR_MS = 20.0
 FILL_BYTES = 512 << 20
 """No more than this is stored for a curve of value sizes."""
 IN_FLIGHT_BYTES = 16 << 20
+KEYS = (10_000, 100_000, 1_000_000, 10_000_000)
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +43,7 @@ class Shape:
     keys: int = 100_000
     value_bytes: int = 128
     delay_ms: float = 0.0
+    settings: Mapping[str, Any] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +68,7 @@ class Point:
     throughput: float
     p50_us: float
     p99_us: float
+    p999_us: float
     cpu_us_each: float
     """CPU time of all nodes together, for an operation."""
     resident_mb: float
@@ -69,15 +76,17 @@ class Point:
     tool_share: float
     failed: int
     """Answers that were errors, and requests without one: a change of leaders in the middle costs those under way."""
+    leader_changes: int
 
 
+FIRST = Load("first load", 64, 16)
 FULL = (Load("put", 64, 16), Load("get", 64, 16))
 
 
-def curve(name: str) -> Iterator[tuple[float, Shape, tuple[Load, ...]]]:
+def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, Shape, tuple[Load, ...]]]:
     """The points of a curve: x, the cluster, and the loads."""
     if name == "keys":
-        yield from ((keys, Shape(keys=keys), FULL) for keys in (10_000, 100_000, 1_000_000, 10_000_000))
+        yield from ((keys, Shape(keys=keys), (FIRST, *FULL)) for keys in sizes)
     elif name == "values":
         for value_bytes in (16, 128, 1024, 16 << 10, 128 << 10, 1 << 20):
             shape = Shape(keys=min(100_000, FILL_BYTES // value_bytes), value_bytes=value_bytes)
@@ -102,9 +111,11 @@ CURVES = ("keys", "values", "connections", "nodes", "delay")
 def measure(name: str, x: float, shape: Shape, loads: tuple[Load, ...], seconds: float, parent: Path) -> list[Point]:
     """One cluster, and what its loads came to. RuntimeError where it could not be filled, or nothing was done."""
     points = []
-    settings = PATIENT if shape.delay_ms >= FAR_MS else None
+    settings = {**(shape.settings or {}), **(PATIENT if shape.delay_ms >= FAR_MS else {})}
     with running("growth", parent, count=shape.nodes, settings=settings, delay_ms=shape.delay_ms) as nodes:
-        nodes.fill(shape.keys, shape.value_bytes, depth=min(64, max(1, IN_FLIGHT_BYTES // 64 // shape.value_bytes)))
+        if FIRST not in loads:
+            depth = min(64, max(1, IN_FLIGHT_BYTES // 64 // shape.value_bytes))
+            nodes.fill(shape.keys, shape.value_bytes, depth=depth)
         for each in loads:
             points.append(_load(name, x, shape, each, seconds, nodes))
             print(f"  {name} {x:g}: {each}: {points[-1].throughput:,.0f} /s", file=sys.stderr)
@@ -113,20 +124,26 @@ def measure(name: str, x: float, shape: Shape, loads: tuple[Load, ...], seconds:
 
 def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: Nodes) -> Point:
     leader = nodes.leader_address()
-    before = nodes.servers.cpu_seconds()
-    workload = Workload({each.operation: 1}, keys=shape.keys, value_bytes=shape.value_bytes)
-    result = load.run(
-        leader, workload, connections=each.connections, depth=each.depth, count=load.WITHOUT_END,
-        max_seconds=seconds,
-    )  # fmt: skip
+    leaderships, before = nodes.leaderships(), nodes.servers.cpu_seconds()
+    if each == FIRST:
+        result = load.fill(
+            leader, keys=shape.keys, value_bytes=shape.value_bytes, connections=each.connections, depth=each.depth
+        )
+    else:
+        workload = Workload({each.operation: 1}, keys=shape.keys, value_bytes=shape.value_bytes)
+        result = load.run(
+            leader, workload, connections=each.connections, depth=each.depth, count=load.WITHOUT_END,
+            max_seconds=seconds,
+        )  # fmt: skip
     if not result["ok"] or result["missing"]:
         raise RuntimeError(f"{each} on {shape}: {result}")
     spent = {server: now - before[server] for server, now in nodes.servers.cpu_seconds().items() if server != "links"}
     resident_bytes = max(nodes.servers.resident_bytes().values())
+    latency = result["latency_us"]
     return Point(
-        name, x, str(each), result["throughput"], result["latency_us"]["p50"], result["latency_us"]["p99"],
+        name, x, str(each), result["throughput"], latency["p50"], latency["p99"], latency["p999"],
         sum(spent.values()) * 1e6 / result["ok"], resident_bytes / 1e6, result["cpu_share"],
-        sum(result["errors"].values()) + result["lost"] + result["unanswered"],
+        sum(result["errors"].values()) + result["lost"] + result["unanswered"], nodes.leaderships() - leaderships,
     )  # fmt: skip
 
 
@@ -148,12 +165,15 @@ def idle_connection_bytes(parent: Path, connections: int = 9000) -> float:
 
 def table(points: list[Point]) -> str:
     """Markdown."""
-    lines = ["| curve | | load | ops/s | p50 µs | p99 µs | server µs/op | MB a node | tool CPU | failed |"]
-    lines.append("|---|---:|---|" + "---:|" * 7)
+    lines = [
+        "| curve | | load | ops/s | p50 µs | p99 µs | p99.9 µs | server µs/op | MB a node | tool CPU | failed "
+        "| leader changes |",
+        "|---|---:|---|" + "---:|" * 9,
+    ]
     lines += [
-        f"| {point.curve} | {point.x:,g} | {point.load} | {point.throughput:,.0f} | {point.p50_us:,.0f} "
-        f"| {point.p99_us:,.0f} | {point.cpu_us_each:,.1f} | {point.resident_mb:,.0f} | {point.tool_share:.0%} "
-        f"| {point.failed:,} |"
+        f"| {point.curve} | {point.x:,.10g} | {point.load} | {point.throughput:,.0f} | {point.p50_us:,.0f} "
+        f"| {point.p99_us:,.0f} | {point.p999_us:,.0f} | {point.cpu_us_each:,.1f} | {point.resident_mb:,.0f} "
+        f"| {point.tool_share:.0%} | {point.failed:,} | {point.leader_changes} |"
         for point in points
     ]
     return "\n".join(lines)
@@ -164,6 +184,8 @@ def main() -> int:
     parser = program.options_of("growth", __doc__)
     parser.add_argument("--curves", default=",".join(CURVES), help="of %(default)s, and idle")
     parser.add_argument("--seconds", type=float, default=5.0, help="of each load (default: %(default)s)")
+    parser.add_argument("--keys", default=",".join(map(str, KEYS)), help="the points of that curve: %(default)s")
+    program.offer_postgres(parser)
     options = parser.parse_args()
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
@@ -175,9 +197,10 @@ def main() -> int:
                 said["idle_connection_bytes"] = idle_connection_bytes(options.data_dir)
                 print(f"an idle connection takes {said['idle_connection_bytes']:,.0f} bytes", file=sys.stderr)
                 continue
-            for x, shape, loads in curve(name):
+            for x, shape, loads in curve(name, [int(keys) for keys in options.keys.split(",")]):
+                stored = replace(shape, settings=program.storage_of(options))
                 try:
-                    points += measure(name, x, shape, loads, options.seconds, options.data_dir)
+                    points += measure(name, x, stored, loads, options.seconds, options.data_dir)
                 except RuntimeError as error:  # the other points are worth having
                     print(f"{name} {x:g}: {error}", file=sys.stderr)
                     status = 1

@@ -159,6 +159,10 @@ class Nodes:
             parsed = json.load(refused)
         return parsed
 
+    def leaderships(self) -> int:
+        """How many have begun: one that a node has missed another has seen."""
+        return int(max(self.metric(name, "fastkv_server_leader_changes_total") for name in self.names))
+
     def metric(self, name: str, metric: str) -> float:
         """One of its metrics, by its whole name."""
         return self.metrics(name)[metric]

@@ -36,7 +36,6 @@ from fastkv._core.load.workload import Workload
 from fastkv.client import load
 
 KEYS = 100_000
-LEADER_CHANGES = "fastkv_server_leader_changes_total"
 SYNCS = "fastkv_wal_fsync_duration_seconds_count"
 QUICK_SYNCS = 'fastkv_wal_fsync_duration_seconds_bucket{le="0.1"}'
 """No longer than the default election timeout."""
@@ -103,7 +102,7 @@ def _one_minute(asked: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict
     mix, distribution = load.MIXES[asked.mix]
     workload = Workload(mix, distribution=distribution, keys=asked.keys, value_bytes=asked.value_bytes, seed=seed)
     leader = nodes.leader_address()
-    changes, slow = _leaderships(nodes), _slow_syncs(nodes)
+    changes, slow = nodes.leaderships(), _slow_syncs(nodes)
     result = load.run(
         leader, workload, connections=asked.connections, depth=asked.depth, count=load.WITHOUT_END,
         max_seconds=seconds, seed=seed,
@@ -113,7 +112,7 @@ def _one_minute(asked: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict
     unknown = errors.get(Status.OUTCOME_UNKNOWN.name, 0)
     return {
         **result,
-        "leader_changes": _leaderships(nodes) - changes,
+        "leader_changes": nodes.leaderships() - changes,
         "unknown": unknown + result["lost"] + result["unanswered"],
         "refused": sum(errors.values()) - unknown,
         "slow_syncs": _slow_syncs(nodes) - slow,
@@ -189,11 +188,6 @@ def _half_of_peak(directory: Path) -> float:
             max_seconds=5,
         )  # fmt: skip
     return float(peak["throughput"]) / 2
-
-
-def _leaderships(nodes: Nodes) -> float:
-    """How many have begun: one that a node has missed another has seen."""
-    return max(nodes.metric(name, LEADER_CHANGES) for name in nodes.names)
 
 
 def _slow_syncs(nodes: Nodes) -> float:
