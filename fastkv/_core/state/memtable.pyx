@@ -3,14 +3,15 @@
 import os
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from cpython.mem cimport PyMem_Calloc, PyMem_Free
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcmp, memcpy, memmove
+from libc.string cimport memcmp, memcpy, memmove, memset
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.state.large_pages cimport wish_large_pages
 
 cdef Py_ssize_t CHUNK_BYTES = 1 << 18
+cdef Py_ssize_t MANY_KEYS = 1 << 15, LARGE_CHUNK_BYTES = 32 << 20     # a table of many keys takes large pages
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
 cdef uint64_t NO_REVISION_LIMIT = <uint64_t>-1
 cdef size_t FIRST_PLACES = 8
@@ -33,6 +34,7 @@ cdef enum:
     CACHE_LINE_BYTES = 64
     RECORD_LINES = 3                # as far as a small record reaches
     LEAF_LINES = 9
+    AHEAD = 32                      # places of the index: so far ahead are slots asked for while it grows
 
 
 cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil:
@@ -151,20 +153,15 @@ cdef class Memtable:
         self.count = 0
         self.root = self.new_node(True)
 
-    def __dealloc__(self):
-        cdef int i
-        for i in range(PARTS):
-            PyMem_Free(self.parts[i].places)
-
     cdef void* allocate(self, Py_ssize_t nbytes) except NULL:
         """Uninitialised memory that lives as long as the table, 8-byte aligned."""
         cdef bytes chunk
         cdef void* at
-        cdef Py_ssize_t room
+        cdef Py_ssize_t room = LARGE_CHUNK_BYTES if self.count >= MANY_KEYS else CHUNK_BYTES
         nbytes = (nbytes + 7) & ~7
         if nbytes > self.free_bytes:
             # What is large gets a chunk of its own and leaves the open one open.
-            room = nbytes if nbytes > CHUNK_BYTES // 4 else CHUNK_BYTES
+            room = nbytes if nbytes > room // 4 else room
             # A bytes object is a block of memory that the list frees with the table.
             chunk = PyBytes_FromStringAndSize(NULL, room + 8)
             self.chunks.append(chunk)
@@ -173,7 +170,8 @@ cdef class Memtable:
                 self.nbytes += nbytes
                 return at
             self.free_at = <uint8_t*>at
-            self.free_bytes = CHUNK_BYTES
+            self.free_bytes = room
+            wish_large_pages(at, room)
         at = self.free_at
         self.free_at += nbytes
         self.free_bytes -= nbytes
@@ -237,16 +235,12 @@ cdef class Memtable:
         cdef size_t places = part.mask + 1 if before != NULL else 0
         cdef size_t grown = places * 4 if places else FIRST_PLACES
         cdef size_t i
-        part.places = <Slot**>PyMem_Calloc(grown, sizeof(Slot*))
-        if part.places == NULL:
-            part.places = before
-            raise MemoryError(f"no memory for an index of {grown} keys")
+        part.places = <Slot**>memset(self.allocate(grown * sizeof(Slot*)), 0, grown * sizeof(Slot*))
         part.mask = grown - 1
-        self.nbytes += (grown - places) * sizeof(Slot*)
         for i in range(places):
+            prefetch(before[(i + AHEAD) & (places - 1)])
             if before[i] != NULL:
                 take_place(part, before[i])
-        PyMem_Free(before)
         return 0
 
     cdef Slot* add_slot(self, const uint8_t* key, Py_ssize_t key_len) except NULL:
@@ -443,8 +437,13 @@ cdef class MemtableItems:
 
     def __next__(self):
         cdef Slot* slot
+        cdef int line
         if self.place.leaf == NULL:
             raise StopIteration
+        if not self.place.at and self.place.leaf.next != NULL:      # a first record lies behind its slot
+            for slot in self.place.leaf.next.slots[:self.place.leaf.next.count]:
+                for line in range(RECORD_LINES + 1):
+                    prefetch(<const uint8_t*>slot + line * CACHE_LINE_BYTES)
         slot = self.place.leaf.slots[self.place.at]
         step_forward(&self.place)
         return PyBytes_FromStringAndSize(<const char*>slot_key(slot), slot.key_len), record_object(slot.newest)

@@ -6,7 +6,8 @@
 # anew. An entry is named by where it lies, in units of 16 bytes; 0 is none, as no entry lies at the very beginning.
 #
 # The index is in shards, each a small hash table of its own. When one is full, it alone is made anew: to do that with
-# an index of millions of keys would hold up the event loop.
+# an index of millions of keys would hold up the event loop. Shards of one size lie together in a block, which can have
+# large pages.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
 
@@ -31,7 +32,17 @@ cdef struct Shard:
     uint32_t count
 
 
+cdef struct Block:
+    Cell* cells                 # room for all shards; NULL before the first has this size, and once all are larger
+    size_t shards               # how many have had it
+
+
+cdef enum:
+    SIZES = 32                  # of shards: the powers of two
+
+
 cdef class RecordCache:
+    cdef Block[SIZES] blocks
     cdef Shard* shards
     cdef uint8_t** slabs
     cdef size_t slab_units      # a power of two

@@ -13,29 +13,26 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
+from fastkv._core.state.large_pages cimport LARGE_PAGE_BYTES, wish_large_pages
 from fastkv._core.state.memtable cimport Place, Record, Slot, hash_of, record_bytes, slot_key, step_forward
 
 cdef extern from *:
     void prefetch "__builtin_prefetch"(const void* at) noexcept nogil
+    int trailing_zeros "__builtin_ctz"(unsigned int number) noexcept nogil
 
 cdef extern from "<stdlib.h>" nogil:
     int posix_memalign(void** memory, size_t alignment, size_t nbytes)
-
-cdef extern from "<sys/mman.h>" nogil:
-    int madvise(void* at, size_t nbytes, int advice)
-    int MADV_HUGEPAGE
 
 cdef enum:
     UNIT_BYTES = 16
     LONGEST = 2048
     CACHE_LINE_BYTES = 64
-    ENTRY_LINES = 3             # as far as a small record reaches
+    ENTRY_LINES = 4             # as far as a small record reaches
     AT_ONCE = 16                # keys that are approached together
     SHARD_BITS = 10
     FIRST_CELLS = 8
     SLABS = 8                   # at least so many, so that not too much is given up at a time
     SMALLEST_SLAB_BYTES = 1 << 12
-    LARGEST_SLAB_BYTES = 1 << 21    # a large page of the processor: then its address is found without a detour
 cdef size_t MOST_UNITS = <size_t>1 << 32
 
 
@@ -43,7 +40,7 @@ cdef class RecordCache:
     """Up to `limit_bytes` of keys with their records; none where that is less than 32 KiB. The index comes on top."""
 
     def __cinit__(self, size_t limit_bytes):
-        cdef size_t slab_bytes = LARGEST_SLAB_BYTES
+        cdef size_t slab_bytes = LARGE_PAGE_BYTES
         self.slabs = NULL
         self.shards = NULL
         self.slab_count = self.most_slabs = self.open_slab = self.filled = 0
@@ -67,9 +64,8 @@ cdef class RecordCache:
         cdef size_t i
         for i in range(self.slab_count):
             free(self.slabs[i])
-        if self.shards != NULL:
-            for i in range(1 << SHARD_BITS):
-                free(self.shards[i].cells)
+        for i in range(SIZES):
+            free(self.blocks[i].cells)
         free(self.shards)
         free(self.slabs)
 
@@ -125,10 +121,14 @@ cdef class RecordCache:
         cdef Cell* before = shard.cells
         cdef uint32_t cells = shard.mask + 1 if before != NULL else 0
         cdef uint32_t grown = max(2 * cells, <uint32_t>FIRST_CELLS), i, at
-        shard.cells = <Cell*>calloc(grown, sizeof(Cell))
-        if shard.cells == NULL:
-            shard.cells = before
-            raise MemoryError("no memory for the index of a cache")
+        cdef Block* block = &self.blocks[trailing_zeros(grown)]
+        if block.cells == NULL:
+            block.cells = <Cell*>calloc(<size_t>grown << SHARD_BITS, sizeof(Cell))
+            if block.cells == NULL:
+                raise MemoryError("no memory for the index of a cache")
+            wish_large_pages(block.cells, (<size_t>grown << SHARD_BITS) * sizeof(Cell))
+        shard.cells = block.cells + block.shards * grown
+        block.shards += 1
         shard.mask = grown - 1
         for i in range(cells):
             if before[i].where:
@@ -136,7 +136,10 @@ cdef class RecordCache:
                 while shard.cells[at].where:
                     at = (at + 1) & shard.mask
                 shard.cells[at] = before[i]
-        free(before)
+        if block.shards == 1 << SHARD_BITS:
+            block -= 1              # all have outgrown that one
+            free(block.cells)
+            block.cells = NULL
         return 0
 
     cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
@@ -153,9 +156,9 @@ cdef class RecordCache:
             shard = &self.shards[hashes[i] >> (32 - SHARD_BITS)]
             if shard.count:
                 cell = &shard.cells[hashes[i] & shard.mask]
-                if cell.hash != hashes[i]:
-                    cell = &shard.cells[(hashes[i] + 1) & shard.mask]
-                if cell.where and cell.hash == hashes[i]:
+                while cell.where and cell.hash != hashes[i]:
+                    cell = &shard.cells[(cell - shard.cells + 1) & shard.mask]
+                if cell.where:
                     entry = <const uint8_t*>self.entry_at(cell.where)
                     for line in range(ENTRY_LINES):
                         prefetch(entry + line * CACHE_LINE_BYTES)
@@ -240,8 +243,7 @@ cdef class RecordCache:
         if self.slab_count < self.most_slabs:
             if posix_memalign(&made, slab_bytes, slab_bytes):
                 raise MemoryError("no memory for a cache as large as it may be")
-            if slab_bytes == LARGEST_SLAB_BYTES:
-                madvise(made, slab_bytes, MADV_HUGEPAGE)        # a wish: it may be refused
+            wish_large_pages(made, slab_bytes)
             self.slabs[self.slab_count] = <uint8_t*>made
             self.open_slab = self.slab_count
             self.slab_count += 1

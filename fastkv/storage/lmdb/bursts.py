@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 
 import lmdb
+from fastkv._core.state.bursts import take_burst
 from fastkv.kv.store import Items
 
 BURST_ITEMS = 64
@@ -22,33 +23,22 @@ def write_in_bursts(cursor: lmdb.Cursor[bytes], items: Items, urgent: Callable[[
     loop stands still until it has its turn again: tens of milliseconds on a busy machine. One that has slept is let
     finish a burst shorter than its time slice.
     """
-    for burst in paced(items, urgent):
-        cursor.putmulti([(key, record) for key, record in burst if record is not None])
-        for key, record in burst:
-            if record is None and cursor.set_key(key):
+    for written, deleted in paced(items, urgent):
+        cursor.putmulti(written)
+        for key in deleted:
+            if cursor.set_key(key):
                 cursor.delete()
 
 
-def paced(items: Items, urgent: Callable[[], bool]) -> Iterator[list[tuple[bytes, bytes | None]]]:
-    """The items in bursts, with a rest behind each that has taken long."""
+def paced(items: Items, urgent: Callable[[], bool]) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
+    """The items in bursts of (what is written, keys that are deleted), with a rest behind each that has taken long.
+
+    A burst is short in number and, but for a single long record, in bytes.
+    """
+    rest = iter(items)
     began = time.monotonic()
-    for burst in in_bursts(items):
+    while any(burst := take_burst(rest, BURST_ITEMS, BURST_BYTES)):
         yield burst
         if time.monotonic() - began >= BURST_S and not urgent():
             time.sleep(BURST_PAUSE_S)
             began = time.monotonic()
-
-
-def in_bursts(items: Items) -> Iterator[list[tuple[bytes, bytes | None]]]:
-    """The items in lists that are short in number and, but for a single long record, in bytes."""
-    burst: list[tuple[bytes, bytes | None]] = []
-    nbytes = 0
-    for item in items:
-        burst.append(item)
-        if item[1] is not None:
-            nbytes += len(item[1])
-        if len(burst) == BURST_ITEMS or nbytes >= BURST_BYTES:
-            yield burst
-            burst, nbytes = [], 0
-    if burst:
-        yield burst

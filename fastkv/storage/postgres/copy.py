@@ -169,8 +169,12 @@ class PostgresCopy:
     # -- tables --------------------------------------------------------------------------------------------------------
 
     def _change(self, connection: psycopg.Connection, changes: Changes) -> None:
-        rows = (to_row(key, record) for burst in paced(changes.data(), changes.urgent) for key, record in burst)
-        self._merge(connection, "kv", "revision", rows)
+        def rows() -> Iterator[Row]:
+            for written, deleted in paced(changes.data(), changes.urgent):
+                yield from (to_row(key, record) for key, record in written)
+                yield from (to_row(key, None) for key in deleted)
+
+        self._merge(connection, "kv", "revision", rows())
         self._merge(connection, "state", "record", changes.sessions())
 
     def _merge(self, connection: psycopg.Connection, table: str, never_null: str, rows: Any) -> None:
