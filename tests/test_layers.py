@@ -118,7 +118,9 @@ def test_what_decides_never_waits(path: Path) -> None:
 
 
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
-AT_WORK = {f"self._node.machine.{name}" for name in ("changed_since", "checkpoint_soon", "read_steps", "scan")}
+AT_WORK = {
+    f"self._node.machine.{name}" for name in ("changed_since", "checkpoint_soon", "fetches", "read_steps", "scan")
+}
 """What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
 
 

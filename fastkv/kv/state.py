@@ -14,7 +14,9 @@ from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 from fastkv._core.buffer import WriteBuffer
+from fastkv._core.codes import BYTES_AT_ONCE
 from fastkv._core.state.apply import Table
+from fastkv._core.state.finder import Span, WouldWait
 from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.view import TableView
 from fastkv.errors import Compacted, FutureRevision
@@ -103,6 +105,7 @@ class StateMachine:
             store_view=store.view,
             store_leased=store.leased,
             store_peek=store.peek,
+            store_is_warm=store.is_warm,
             cache_bytes=cache_bytes,
         )
         self.fetches = Fetches(store, self.table)
@@ -192,10 +195,11 @@ class StateMachine:
         history = self.table.history
         return history.before(key, max(revision, history.compacted))[0]
 
-    def scan(self, question: RangeQuestion, *, max_items: int, max_bytes: int) -> Page:
+    def scan(self, question: RangeQuestion, *, max_items: int, max_bytes: int, patient: bool = True) -> Page:
         """A page of a range. All pages of a cursor show one view; CursorExpired if that is closed.
 
-        A listing as of an earlier revision needs the changes since then: Compacted if they are not kept.
+        A listing as of an earlier revision needs the changes since then: Compacted if they are not kept. Who is not
+        `patient` gets WouldWait where records are on the disk.
         """
         limit = min(question.limit or max_items, max_items)
         limit_bytes = min(question.limit_bytes or max_bytes, max_bytes)
@@ -203,12 +207,16 @@ class StateMachine:
         shared = None
         if question.cursor:
             cursor = Cursor.decode(question.cursor)
-            view, revision = self.held.get(cursor), cursor.revision
             # Never beyond the range that is asked for: whoever may read it has not said where the cursor begins.
             if question.reverse:
                 end = min(end, cursor.last_key) if end else cursor.last_key
             else:
                 start = max(start, cursor.last_key + b"\0")
+        span = Span(start, end, question.reverse, limit, BYTES_AT_ONCE if question.keys_only else limit_bytes)
+        if not patient and not self._store.is_warm(span):
+            raise WouldWait(span)
+        if question.cursor:
+            view, revision = self.held.get(cursor), cursor.revision
         elif question.revision is not None:
             view, revision = self._past_view(start, end, question.revision), question.revision
         else:

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from fastkv._core.state.finder import Span
+
 
 @dataclass(frozen=True, slots=True)
 class StoreMeta:
@@ -144,8 +146,11 @@ class Store(Protocol):
     def peek(self, key: bytes) -> bytes | None:
         """As `get`. WouldWait where the disk would have to be asked."""
 
-    def fetch(self, keys: list[bytes], done: Callable[[], object]) -> None:
-        """Have the disk asked for these records, away from the loop, so that `peek` finds them.
+    def is_warm(self, span: Span) -> bool:
+        """Whether a view can read these records without the disk."""
+
+    def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
+        """Have the disk asked for the records of these keys and spans, away from the loop.
 
         The loop then calls `done`. One fetch at a time.
         """

@@ -178,6 +178,7 @@ class Reads:
         for _, batch, _, _ in self._confirmed:
             batch.fail(status)
         self._confirmed = []
+        self._machine.fetches.refuse_all(status)
         unasked = self._ingress.take_reads()
         if unasked is not None:
             unasked.fail(status)

@@ -11,6 +11,7 @@ from typing import Any
 from fastkv._core.codes import Consistency, Status
 from fastkv._core.door.replies import CallbackSink, text_for
 from fastkv._core.operations import Touch
+from fastkv._core.state.finder import WouldWait
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
 from fastkv.net.encryption import Encryption
@@ -239,13 +240,20 @@ class LocalService:
             return
         self.relay.fetch(owner, member.raft, body, deliver)
 
-    def _serve_scan(self, request: ScanRequest, deliver: Deliver) -> None:
+    def _serve_scan(self, request: ScanRequest, deliver: Deliver, *, patient: bool = False) -> None:
         limits = self.config.limits
         try:
             page = self._node.machine.scan(
                 request,
                 max_items=limits.scan_page_items,
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
+                patient=patient,
+            )
+        except WouldWait as away:
+            self._node.machine.fetches.put_off(
+                away.args[0],
+                lambda: self._serve_scan(request, deliver, patient=True),
+                lambda status: deliver(status, 0, 0, text_for(status)),
             )
         except CursorExpired as error:
             deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())

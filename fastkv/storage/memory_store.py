@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.state.finder import WouldWait
+from fastkv._core.state.finder import Span, WouldWait
 from fastkv.kv.store import Changes, SnapshotInfo, SnapshotRefused, StoreMeta
 
 KIND = "memory"
@@ -138,7 +138,7 @@ class MemoryStore:
         disk.exchange()
         self._disk = disk
         self._is_cold = is_cold
-        self._fetched: set[bytes] = set()
+        self._fetched: set[bytes | Span] = set()
         self.jobs: deque[Callable[[], None]] = deque()
         """What was asked for and takes a while; see `step`."""
         self._pending: _Checkpoint | None = None
@@ -164,9 +164,12 @@ class MemoryStore:
             raise WouldWait(key)
         return self.get(key)
 
-    def fetch(self, keys: list[bytes], done: Callable[[], object]) -> None:
+    def is_warm(self, span: Span) -> bool:
+        return span in self._fetched or not self._is_cold(span.start)
+
+    def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
         def fetched() -> None:
-            self._fetched.update(keys)
+            self._fetched.update(wanted)
             done()
 
         self.jobs.append(fetched)

@@ -194,3 +194,11 @@ def test_nobody_can_choose_keys_that_are_slow_to_find() -> None:
     rng = random.Random(1)
     harmless = sorted(rng.randbytes(len(hostile[0])) for _ in hostile)
     assert write_time_s(sorted(hostile)) < 8 * write_time_s(harmless)
+
+
+def test_a_table_of_many_keys_goes_on_in_large_chunks() -> None:
+    table = Memtable()
+    records = {b"%d" % number: bytes(32) + b"%d" % number * 200 for number in range(70_000)}
+    for key, record in records.items():
+        table.write(key, record, 0)
+    assert list(table.items()) == sorted(records.items())

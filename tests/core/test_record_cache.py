@@ -48,3 +48,10 @@ def test_a_cache_without_room_has_nothing() -> None:
     cache.set(b"k", b"v")
     assert (cache.get(b"k"), cache.count, cache.nbytes) == (None, 0, 0)
     cache.set(b"k", None)
+
+
+def test_nothing_is_lost_when_all_shards_have_outgrown_their_block() -> None:
+    cache, keys = RecordCache(16 << 20), [b"%d" % number for number in range(100_000)]
+    for key in keys:
+        cache.set(key, key)
+    assert [cache.get(key) for key in keys] == keys

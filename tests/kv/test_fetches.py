@@ -9,12 +9,14 @@ from collections.abc import Callable
 import pytest
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import Compared, Kind, Opcode, Relation
+from fastkv._core.codes import Compared, Kind, LeaseDeed, Opcode, Relation
 from fastkv._core.log.command import encode_command
-from tests.core.test_transactions import do, random_entry, time, transaction, within
+from fastkv._core.state.finder import Span
+from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from tests.core.test_transactions import delete_range, do, lease, random_entry, time, transaction, within
 from tests.kv.machine import Harness, put, segment
-from tests.reference.state_machine import State
-from tests.reference.steps import Compare, get
+from tests.reference.state_machine import OWN_TIME, State
+from tests.reference.steps import Compare, get, scan
 
 
 def apply(machine: Harness, *entries: tuple[int, bytes]) -> tuple[bytes, int]:
@@ -92,3 +94,42 @@ def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
     restarted = Harness(machine.disk)
     assert restarted.apply(write) == twin.apply([write])
     assert restarted.machine.state_hash == twin.state_hash
+
+
+def ending(key: bytes, lease_field: int) -> tuple[int, bytes]:
+    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"v", lease=lease_field)
+
+
+def fetched_for(machine: Harness, entry: tuple[int, bytes]) -> set[bytes | Span]:
+    """What the one fetch brings that an entry needs once everything is on the disk."""
+    machine.checkpoint()
+    assert apply(machine, entry)[1] == 1
+    return machine.store._fetched
+
+
+@pytest.mark.parametrize("end", [lease(LeaseDeed.REVOKE, 2), time(9000)])
+def test_the_keys_of_a_lease_are_fetched_before_it_ends(end: tuple[int, bytes]) -> None:
+    machine = Harness(is_cold=lambda key: True)
+    apply(machine, time(1000), lease(LeaseDeed.GRANT, ttl_ms=5000), ending(b"a", 2), ending(b"b", 2), put(b"c"))
+    assert fetched_for(machine, end) == {b"a", b"b"}
+    assert machine.machine.key_count == 1
+
+
+def test_of_the_keys_that_are_due_those_are_fetched_that_one_entry_ends() -> None:
+    machine, rng = Harness(is_cold=lambda key: True), random.Random(1)
+    left = {b"%d" % number for number in range(3 * EXPIRED_AT_ONCE)}
+    apply(machine, time(1000), *(ending(key, OWN_TIME | rng.randint(1, 100)) for key in sorted(left)))
+    for _ in range(3):
+        left -= fetched_for(machine, time(1080))
+        assert left == set(dict(machine.contents()))
+    assert left
+
+
+def test_ranges_are_fetched() -> None:
+    machine = Harness(is_cold=lambda key: True)
+    apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d")))
+    assert (b"a", b"b") in {span[:2] for span in fetched_for(machine, delete_range(b"a", b"b"))}
+    there = Compare(Compared.VERSION_OF, Relation.GREATER, b"b", 0, b"c")
+    entry = transaction([there], [scan(b"c", b"d"), do(Opcode.DELETE_RANGE, b"d", b"e")])
+    assert {span[:2] for span in fetched_for(machine, entry)} == {(b"b", b"c"), (b"c", b"d"), (b"d", b"e")}
+    assert machine.machine.key_count == 2

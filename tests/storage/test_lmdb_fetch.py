@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import resource
+from itertools import islice
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.apply import Table
+from fastkv._core.state.finder import Span
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
 from tests.storage.stores import Opened
@@ -44,6 +47,28 @@ def test_what_is_on_the_disk_is_fetched(tmp_path: Path, count: int, value_bytes:
         assert done
         assert table.apply(batch, 0, 3, 1, patient=False) == 3
         assert table.key_count == count - 3
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+@pytest.mark.parametrize(("count", "value_bytes"), [(9000, 1000), (120, 300_000)])
+def test_a_span_that_was_fetched_is_read_without_the_disk(
+    tmp_path: Path, count: int, value_bytes: int, reverse: bool
+) -> None:
+    keys = [b"%05d" % number for number in range(count)]
+    span = Span(keys[count // 10], keys[-count // 10], reverse, count // 2, 1 << 30)
+    with Opened(tmp_path) as opened:
+        assert opened.store.is_warm(span), "there is nothing"
+        opened.write(dict.fromkeys(keys, bytes(32 + value_bytes)), 1)
+        evict(tmp_path / DATA_FILE)
+        assert not opened.store.is_warm(span)
+        opened.store.fetch([span], lambda: None)
+        opened.run_one()
+        assert opened.store.is_warm(span)
+        view = opened.store.view()
+        waits = resource.getrusage(resource.RUSAGE_THREAD).ru_majflt
+        assert sum(1 for _ in islice(view.range(*span[:3]), span.limit)) == span.limit
+        assert resource.getrusage(resource.RUSAGE_THREAD).ru_majflt == waits
+        view.close()
 
 
 def test_a_store_closes_while_records_are_fetched(tmp_path: Path) -> None:

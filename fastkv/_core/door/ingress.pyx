@@ -26,6 +26,7 @@ from fastkv._core.door.read_batch cimport ReadBatch
 from fastkv._core.door.replies cimport Sink, Waiters
 
 from fastkv._core.door.replies import text_for
+from fastkv._core.state.finder import WouldWait
 
 cdef enum:
     GET_HEADER_BYTES = 4
@@ -243,7 +244,7 @@ cdef class Ingress:
         elif sink.grants is not None and not sink.grants.may_read(key, key_bytes):
             status = Status.PERMISSION_DENIED
         if status == Status.OK and consistency == Consistency.STALE_READ:
-            return self.answer_stale(sink, request_id, key, key_bytes)
+            return read_stale(self, sink, request_id, key, key_bytes)
         if status != Status.OK:
             return self.refuse(sink, request_id, Opcode.GET, status)
         batch = self.lease_reads if consistency == Consistency.LEASE_READ else self.reads
@@ -355,3 +356,28 @@ cdef class Ingress:
     def asleep(self):
         """Note that the node begins to run, so that the next request wakes it again."""
         self.awake = self.timed = False
+
+
+cdef int read_stale(
+    Ingress ingress, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes,
+) except -1:
+    """Answer a stale read at once, unless its record is on the disk."""
+    cdef bint patient = ingress.table.patient
+    ingress.table.patient = False
+    try:
+        return ingress.answer_stale(sink, request_id, key, key_bytes)
+    except WouldWait as away:
+        return put_off_stale(ingress, sink, request_id, away.args[0])
+    finally:
+        ingress.table.patient = patient
+
+
+cdef int put_off_stale(Ingress ingress, Sink sink, uint64_t request_id, bytes key) except -1:
+    def serve():
+        ingress.answer_stale(sink, request_id, <const uint8_t*><char*>key, len(key))
+
+    def fail(status):
+        ingress.refuse(sink, request_id, Opcode.GET, status)
+
+    ingress.table.put_off(key, serve, fail)
+    return 0

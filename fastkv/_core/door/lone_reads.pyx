@@ -3,6 +3,8 @@
 They wait for the same confirmation as the point reads of their turn.
 """
 
+from functools import partial
+
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.codes cimport Opcode, Status
@@ -11,6 +13,7 @@ from fastkv._core.door.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
 from fastkv._core.door.replies import text_for
+from fastkv._core.state.finder import WouldWait
 
 
 cdef class LoneRead:
@@ -24,17 +27,23 @@ cdef class LoneRead:
         self.wanted, self.revision = wanted, revision
         self.asked_us = sink.tally.counts.now_us
 
-    def serve(self):
-        """Answer from the state as it is now."""
+    def serve(self, bint patient=False):
+        """Answer from the state as it is now; or, unless `patient`, once what is on the disk has been fetched."""
         cdef uint8_t[8] head
         cdef bytes answer
         cdef uint16_t status
-        if self.opcode == Opcode.GET:
-            status, answer = self.table.get_as_of(self.wanted, self.revision)
-            store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
-        else:
-            status, answer = self.table.read_steps(self.wanted)
-            store_u64(head, self.table.revision)
+        self.table.patient = patient
+        try:
+            if self.opcode == Opcode.GET:
+                status, answer = self.table.get_as_of(self.wanted, self.revision)
+            else:
+                status, answer = self.table.read_steps(self.wanted)
+        except WouldWait as away:
+            self.table.put_off(away.args[0], partial(self.serve, True), self.fail)
+            return
+        finally:
+            self.table.patient = True
+        store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.answer(
                 self.request_id, self.opcode, status, 0, self.asked_us, head, 0 if self.opcode == Opcode.GET else 8,

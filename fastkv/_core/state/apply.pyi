@@ -3,6 +3,7 @@ from typing import Any
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.log.entry import EntryBatch
+from fastkv._core.state.finder import Span
 from fastkv._core.state.keys import Keys
 from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.rules import Rules
@@ -24,6 +25,7 @@ class Table(Keys):
         store_view: Callable[[], Any] = ...,
         store_leased: Callable[[], Iterable[tuple[bytes, int]]] = ...,
         store_peek: Callable[[bytes], bytes | None] | None = None,
+        store_is_warm: Callable[[Span], bool] | None = None,
         cache_bytes: int = 0,
     ) -> None: ...
     def restart(

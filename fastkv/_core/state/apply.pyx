@@ -56,10 +56,10 @@ cdef class Table(Keys):
 
     def __init__(
         self, store_get, uint64_t revision=0, uint64_t key_count=0, uint64_t state_hash=0, sessions=(), *,
-        store_view=EmptyView, store_leased=tuple, store_peek=None, size_t cache_bytes=0,
+        store_view=EmptyView, store_leased=tuple, store_peek=None, store_is_warm=None, size_t cache_bytes=0,
     ):
         self.store_get, self.store_view, self.store_leased = store_get, store_view, store_leased
-        self.store_peek = store_peek or store_get
+        self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
         self.finder = store_get if isinstance(store_get, Finder) else None
         self.cache_bytes = cache_bytes
         self.patient = True
@@ -212,6 +212,8 @@ cdef class Table(Keys):
         elif kind == Kind.ENTRY_TIME:
             status = Status.OK if nbytes == 8 else Status.INVALID_REQUEST
             if status == Status.OK:
+                if not self.patient:
+                    self.need(self.leases.keys_due(load_u64(body)))
                 patient, self.patient = self.patient, True      # what is done in part cannot be begun again
                 self.apply_time(load_u64(body))
                 self.patient = patient
@@ -260,18 +262,14 @@ cdef class Table(Keys):
         self, const Operation* operation, const Command* command, uint64_t index, Result* result,
     ) except -1:
         cdef int changed
-        cdef bint patient = self.patient
         if operation.decide != NULL:
             changed = self.carry_out(operation, command, result)
         elif operation.argument == Argument.STEPS:
             changed = transact(self, command.value, command.value_len, self.told, result)
+        elif operation.argument == Argument.BOUND:
+            changed = self.apply_range(command, result)
         else:
-            self.patient = True         # what is done in part cannot be begun again
-            if operation.argument == Argument.BOUND:
-                changed = self.apply_range(command, result)
-            else:
-                changed = self.apply_lease(command.value, index, result)
-            self.patient = patient
+            changed = self.apply_lease(command.value, index, result)
         if changed:
             self.revision += 1
         return 0
@@ -287,7 +285,7 @@ cdef class Table(Keys):
     cdef int apply_lease(self, const uint8_t* term, uint64_t index, Result* result) except -1:
         """Answers whether keys have ended with the lease."""
         cdef Lease* lease
-        cdef bint any_keys
+        cdef bint any_keys, patient = self.patient
         result.revision = self.revision
         if term[0] == LeaseDeed.GRANT:
             if self.leases.count >= MAX_LEASES:
@@ -305,7 +303,11 @@ cdef class Table(Keys):
             result.answer, result.answer_len = self.answer_number(lease.ttl_ms), 8
             return 0
         any_keys = lease.count > 0
+        if not patient:
+            self.need(self.leases.keys_of(lease))
+        self.patient = True             # what is done in part cannot be begun again
         self.end_lease(lease, Cause.DELETED)
+        self.patient = patient
         result.revision = self.revision + any_keys
         return any_keys
 

@@ -1,3 +1,12 @@
+from typing import NamedTuple
+
+class Span(NamedTuple):
+    start: bytes
+    end: bytes
+    reverse: bool
+    limit: int
+    limit_bytes: int
+
 class WouldWait(Exception): ...
 
 class Finder:

@@ -1,11 +1,16 @@
 """What a store can give the state machine instead of a Python function: a search that does not have to wait."""
 
+from collections import namedtuple
+
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t
 
+Span = namedtuple("Span", "start end reverse limit limit_bytes")
+Span.__doc__ = """The first records of [start, end), or the last: so many, or so many bytes. An empty `end` is none."""
+
 
 class WouldWait(Exception):
-    """The record of this key is on the disk, and not in memory. Whoever cannot wait has it fetched."""
+    """The record of this key, or one of this `Span`, is on the disk alone. Whoever cannot wait has it fetched."""
 
 
 cdef class Finder:

@@ -26,9 +26,11 @@ cdef class Keys:
     cdef RecordCache cache          # what the store has of some keys, but for those that a memtable has
     cdef object store_get
     cdef object store_peek          # the same, of a store that may answer WouldWait; else None
+    cdef object store_is_warm       # whether the store has a Span in memory; None if it always has
     cdef Finder finder              # the same, where the store has a compiled search; else None
     cdef bint patient               # whether to wait for the disk where a key is in no memory; else WouldWait
-    cdef readonly list awaited      # keys whose records are wanted, and on the disk
+    cdef readonly list awaited      # keys and spans whose records are wanted, and on the disk
+    cdef public object put_off      # takes a read that has met WouldWait: see `kv.fetches.Fetches.put_off`
     cdef object store_view
     cdef object borrowed            # keeps a record from the store alive until the next lookup
     cdef readonly uint64_t revision     # of the last entry that has changed something; what is written has the next
@@ -51,6 +53,11 @@ cdef class Keys:
     ) except -1
     # Notes that a key is awaited, where its record is on the disk alone.
     cdef int look_ahead(self, const uint8_t* key, Py_ssize_t key_len) except -1
+    # The same for the first records of a range; 0 bytes is no limit. Answers whether they are awaited.
+    cdef bint look_ahead_range(
+        self, bytes start, bytes end, bint reverse, Py_ssize_t limit, Py_ssize_t limit_bytes) except -1
+    # WouldWait unless all these keys are in memory. For who cannot take back what was done in part.
+    cdef int need(self, list keys) except -1
     # Approach so many keys, by their hashes, in all memtables: see the memtable's page.
     cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil
 

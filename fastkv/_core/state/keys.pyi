@@ -1,5 +1,6 @@
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
+from fastkv._core.state.finder import Span
 from fastkv._core.state.history import History
 from fastkv._core.state.leases import Leases
 
@@ -12,8 +13,9 @@ class Keys:
     key_count: int
     history: History
     leases: Leases
-    awaited: list[bytes]
+    awaited: list[bytes | Span]
+    put_off: Callable[[bytes | Span, Callable[[], object], Callable[[int], object]], None]
     def get(self, key: bytes) -> bytes | None: ...
-    def take_awaited(self) -> list[bytes]: ...
+    def take_awaited(self) -> list[bytes | Span]: ...
 
 def ignore_revision(revision: int) -> None: ...

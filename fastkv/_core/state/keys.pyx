@@ -13,7 +13,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
-from fastkv._core.codes cimport CommandFlag, FrameFlag, KEYS_AT_ONCE, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport BYTES_AT_ONCE, CommandFlag, FrameFlag, KEYS_AT_ONCE, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.operations cimport Change, Command, Deed, Found, Operation, Touch
 from fastkv._core.state.digest cimport digest_record
@@ -23,7 +23,7 @@ from fastkv._core.state.leases cimport OWN_TIME, UNTIL, Lease
 from fastkv._core.state.memtable cimport Record, Slot, record_bytes
 from fastkv._core.state.result cimport Result
 
-from fastkv._core.state.finder import WouldWait
+from fastkv._core.state.finder import Span, WouldWait
 from fastkv._core.state.view import TableView
 
 
@@ -83,8 +83,28 @@ cdef class Keys:
             self.awaited.append(away.args[0])
         return 0
 
+    cdef bint look_ahead_range(
+        self, bytes start, bytes end, bint reverse, Py_ssize_t limit, Py_ssize_t limit_bytes,
+    ) except -1:
+        if self.patient or self.store_is_warm is None:
+            return False
+        span = Span(start, end, reverse, limit, limit_bytes or BYTES_AT_ONCE)
+        if self.store_is_warm(span):
+            return False
+        self.awaited.append(span)
+        return True
+
+    cdef int need(self, list keys) except -1:
+        cdef Py_ssize_t before = len(self.awaited)
+        cdef bytes key
+        for key in keys:
+            self.look_ahead(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+        if len(self.awaited) > before:
+            raise WouldWait(self.awaited.pop())
+        return 0
+
     def take_awaited(self):
-        """The keys whose records somebody waits for, to be fetched."""
+        """The keys and spans whose records somebody waits for, to be fetched."""
         taken, self.awaited = self.awaited, []
         return taken
 
@@ -263,12 +283,16 @@ cdef class Keys:
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only,
     ):
+        if self.look_ahead_range(start, end, reverse, limit, 0 if keys_only else limit_bytes):
+            raise WouldWait(self.awaited.pop())
         with TableView(
             self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
         ) as view:
             return view.scan(start, end, limit, limit_bytes, reverse, keys_only)
 
     cdef list records_now(self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes):
+        if self.look_ahead_range(start, end, False, limit, limit_bytes):
+            raise WouldWait(self.awaited.pop())
         with TableView(
             self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
         ) as view:

@@ -92,6 +92,8 @@ cdef class Leases:
     cdef Due* first_due(self) noexcept nogil
     # The keys that end with a lease, in order.
     cdef list keys_of(self, Lease* lease)
+    # The keys that an entry with this time would end.
+    cdef list keys_due(self, uint64_t time_ms)
 
     cdef Held* find_held(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     cdef int push(self, Due* due) except -1

@@ -51,6 +51,14 @@ cdef bint precedes(const Due* a, const Due* b) noexcept nogil:
         held_key(<Held*>a), (<const Held*>a).key_len, held_key(<Held*>b), (<const Held*>b).key_len) < 0
 
 
+cdef void rise(Due** heap, uint32_t* places, uint32_t hole, uint32_t place) noexcept nogil:
+    """Put a place of `heap` into a heap of such places, at the hole or above it."""
+    while hole > 1 and precedes(heap[place], heap[places[hole // 2]]):
+        places[hole] = places[hole // 2]
+        hole //= 2
+    places[hole] = place
+
+
 cdef class Leases:
     """Leases, the keys that end with them or by themselves, and the cluster's time."""
 
@@ -257,6 +265,34 @@ cdef class Leases:
 
     cdef Due* first_due(self) noexcept nogil:
         return self.heap[1] if self.due_count else NULL
+
+    cdef list keys_due(self, uint64_t time_ms):
+        """Walk the heap in order and leave it as it is: the places that may come next are in a small heap."""
+        cdef uint32_t[EXPIRED_AT_ONCE + 2] places
+        cdef uint32_t count = 0, place, at, first = 1, last = 1
+        cdef list keys = []
+        cdef Due* due
+        time_ms = max(time_ms, self.time_ms)
+        while len(keys) < EXPIRED_AT_ONCE and count < EXPIRED_AT_ONCE:
+            for place in range(first, min(last, self.due_count) + 1):
+                if self.heap[place].deadline <= time_ms:
+                    count += 1
+                    rise(self.heap, places, count, place)
+            if not count:
+                break
+            due, first, last = self.heap[places[1]], 2 * places[1], 2 * places[1] + 1
+            if due.is_lease:
+                keys += self.keys_of(<Lease*>due)
+            else:
+                keys.append(PyBytes_FromStringAndSize(<const char*>held_key(<Held*>due), (<Held*>due).key_len))
+            at = 1                  # the hole sinks to the bottom, and the last one rises from there
+            while 2 * at < count:
+                at = 2 * at + (
+                    2 * at + 1 < count and precedes(self.heap[places[2 * at + 1]], self.heap[places[2 * at]]))
+                places[at // 2] = places[at]
+            rise(self.heap, places, at, places[count])
+            count -= 1
+        return keys
 
     cdef int push(self, Due* due) except -1:
         cdef uint32_t room

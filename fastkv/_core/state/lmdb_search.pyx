@@ -24,6 +24,12 @@ cdef extern from "<sys/mman.h>" nogil:
 cdef extern from "<time.h>" nogil:
     int CLOCK_MONOTONIC_COARSE
 
+cdef extern from *:
+    """
+    #define fastkv_read_byte(at) ((void)*(const volatile unsigned char *)(at))
+    """
+    void read_byte "fastkv_read_byte"(const uint8_t* at) noexcept nogil
+
 cdef enum:
     PAGE_HEADER = 16
     NODE_HEADER = 8
@@ -31,10 +37,23 @@ cdef enum:
     LEAF = 0x02
     BIG = 0x01                      # of a node: its value is on overflow pages
     WRONG = -1                      # beside what a search answers
+    READ_BEYOND = 2                 # records behind a span that its reader looks at, to know whether there are more
     AT_ONCE = 512                   # pages that the kernel is asked for together
     TRUSTED_S = 8                   # for so long a page that was in memory is taken to be there still
 
 cdef uint64_t NO_PAGE = <uint64_t>-1
+
+
+# A walk over the pages of a Span.
+cdef struct Walk:
+    const uint8_t* start
+    Py_ssize_t start_len
+    const uint8_t* end
+    Py_ssize_t end_len
+    bint reverse
+    Py_ssize_t left                 # records
+    Py_ssize_t left_bytes
+    uint8_t now                     # see `moment`; 0 for who waits for the disk
 
 
 cdef class LmdbSearch(Finder):
@@ -76,11 +95,12 @@ cdef class LmdbSearch(Finder):
         """Let go of the map. Nothing is found any more."""
         self.root = NO_PAGE
 
-    def fetch(self, list keys not None):
-        """Wait for the disk to give all that leads to these keys, and their records. For a thread of its own.
+    def fetch(self, list wanted not None):
+        """Wait for the disk to give all that leads to these keys and spans, and their records. For a thread.
 
         The tree may change meanwhile: what is wrong with it then is left to those who search.
         """
+        cdef list keys = [each for each in wanted if isinstance(each, bytes)]
         cdef Py_ssize_t i, count = len(keys)
         cdef const uint8_t** at = <const uint8_t**>malloc(count * sizeof(uint8_t*) + 1)
         cdef Py_ssize_t* lengths = <Py_ssize_t*>malloc(count * sizeof(Py_ssize_t) + 1)
@@ -97,17 +117,96 @@ cdef class LmdbSearch(Finder):
         finally:
             free(at)
             free(lengths)
+        for span in {each for each in wanted if not isinstance(each, bytes)}:
+            self.walk(span, 0)
 
-    cdef int touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        """Have a byte of each page of a record read."""
+    cdef void touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        """Have each page of a record read."""
         cdef const uint8_t* record = NULL
-        cdef Py_ssize_t nbytes = 0, at = 0
-        cdef int touched = 0
-        if self.locate(key, key_len, &record, &nbytes, True) == FOUND:
-            while at < nbytes:
-                touched ^= record[at]
-                at += self.page_bytes
-        return touched
+        cdef Py_ssize_t nbytes = 0
+        cdef uint64_t page
+        if self.locate(key, key_len, &record, &nbytes, True) == FOUND and nbytes:
+            page = <size_t>(record - self.map) // self.page_bytes
+            self.reach(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
+
+    # -- spans -------------------------------------------------------------------------------------------------------
+
+    def is_warm(self, span):
+        """Whether the records of a `Span` can be read without waiting for the disk."""
+        return self.walk(span, moment()) != ON_DISK
+
+    cdef int walk(self, span, uint8_t now) except -2:
+        cdef bytes start = span.start, end = span.end
+        cdef Walk walk = Walk(
+            <const uint8_t*>PyBytes_AS_STRING(start), len(start), <const uint8_t*>PyBytes_AS_STRING(end), len(end),
+            span.reverse, span.limit + READ_BEYOND, span.limit_bytes, now)
+        if now:         # the event loop keeps the interpreter's lock: it might have to wait to get it back
+            return self.visit(&walk, self.root, self.depth)
+        with nogil:
+            return self.visit(&walk, self.root, self.depth)
+
+    cdef int visit(self, Walk* walk, uint64_t page, int levels) noexcept nogil:
+        """Walk what is below a page: FOUND if the span goes on behind that, NO_RECORD at its end; ON_DISK, WRONG."""
+        cdef bint is_branch = levels > 1, equal = False
+        cdef const uint8_t* at
+        cdef const uint8_t* node
+        cdef const uint8_t* first = NULL
+        cdef Py_ssize_t i, count
+        cdef int found = self.reach(page, 1, walk.now)
+        if found != FOUND:
+            return found
+        at = self.map + page * self.page_bytes
+        count = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2
+        if load_u16(at + 10) != (BRANCH if is_branch else LEAF) or load_u16(at + 12) > self.page_bytes:
+            return WRONG
+        if not walk.reverse:
+            first = self.place_of(at, walk.start, walk.start_len, is_branch, &equal)
+        elif walk.end_len:
+            first = self.place_of(at, walk.end, walk.end_len, is_branch, &equal)
+        for i in range(count):
+            node = self.node_at(at, count - 1 - i if walk.reverse else i)
+            if node == NULL:
+                return WRONG
+            if first == NULL or node == first:
+                first = NULL
+                found = self.visit(walk, child_of(node), levels - 1) if is_branch else self.pass_by(walk, at, node)
+                if found != FOUND:
+                    return found
+        return FOUND
+
+    cdef int pass_by(self, Walk* walk, const uint8_t* leaf, const uint8_t* node) noexcept nogil:
+        """Count one record, and answer as `visit`. The first one beyond the range is read, too."""
+        cdef Py_ssize_t nbytes = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
+        cdef const uint8_t* value = node + NODE_HEADER + load_u16(node + 6)
+        cdef bint below = order_of(node, walk.start, walk.start_len) < 0
+        cdef bint above = walk.end_len and order_of(node, walk.end, walk.end_len) >= 0
+        cdef int found
+        if above if walk.reverse else below:
+            return FOUND
+        if load_u16(node + 4) & BIG:
+            if value + 8 > leaf + self.page_bytes:
+                return WRONG
+            found = self.reach(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
+            if found != FOUND:
+                return found
+        walk.left -= 1
+        walk.left_bytes -= nbytes
+        if walk.left_bytes <= 0:
+            walk.left = min(walk.left, <Py_ssize_t>READ_BEYOND)
+        return NO_RECORD if below or above or walk.left <= 0 else FOUND
+
+    cdef int reach(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
+        """Whether so many pages are in memory `now`: FOUND, ON_DISK or WRONG. With 0, it has them read."""
+        cdef uint64_t i
+        if page >= self.pages or count > self.pages - page:
+            return WRONG
+        if now:
+            return FOUND if self.is_here(page, count, now) else ON_DISK
+        for i in range(page, page + count):
+            read_byte(self.map + i * self.page_bytes)
+        return FOUND
+
+    # -- keys --------------------------------------------------------------------------------------------------------
 
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
@@ -143,7 +242,7 @@ cdef class LmdbSearch(Finder):
             if node == NULL:
                 return self.stray(page)
             if is_branch:
-                page = load_u16(node) | <uint64_t>load_u16(node + 2) << 16 | <uint64_t>load_u16(node + 4) << 32
+                page = child_of(node)
         if not equal:
             return NO_RECORD
         nbytes[0] = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
@@ -198,9 +297,7 @@ cdef class LmdbSearch(Finder):
             node = self.node_at(at, middle)
             if node == NULL:
                 return NULL
-            order = memcmp(node + NODE_HEADER, key, min(<Py_ssize_t>load_u16(node + 6), key_len))
-            if order == 0:
-                order = (load_u16(node + 6) > key_len) - (load_u16(node + 6) < key_len)
+            order = order_of(node, key, key_len)
             if order == 0:
                 equal[0] = True
                 return node
@@ -216,6 +313,16 @@ cdef class LmdbSearch(Finder):
         if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
             return NULL
         return at + offset
+
+
+cdef inline uint64_t child_of(const uint8_t* node) noexcept nogil:
+    return load_u16(node) | <uint64_t>load_u16(node + 2) << 16 | <uint64_t>load_u16(node + 4) << 32
+
+
+cdef inline int order_of(const uint8_t* node, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    """Negative, 0 or positive: the node's key is below this one, equal to it, or above."""
+    cdef int order = memcmp(node + NODE_HEADER, key, min(<Py_ssize_t>load_u16(node + 6), key_len))
+    return order if order else (load_u16(node + 6) > key_len) - (load_u16(node + 6) < key_len)
 
 
 cdef uint8_t moment() noexcept nogil:

@@ -60,12 +60,13 @@ cdef int transact(Keys keys, const uint8_t* at, size_t nbytes, WriteBuffer out, 
 
 
 cdef int look_ahead(Keys keys, const uint8_t* at, size_t nbytes) except -1:
-    """Have all keys that a transaction names fetched together, whichever branch is done."""
+    """Have all keys and ranges that a transaction names fetched together, whichever branch is done."""
     cdef Cursor cursor
     cdef Outline outline
     cdef Compare compare
     cdef Command command
     cdef Step step
+    cdef ScanStep scan
     cdef const uint8_t* key = NULL
     cdef uint16_t key_len = 0
     cdef int _
@@ -73,18 +74,30 @@ cdef int look_ahead(Keys keys, const uint8_t* at, size_t nbytes) except -1:
     read_outline(&cursor, &outline)
     for _ in range(outline.compares):
         read_compare(&cursor, &compare)
-        if not compare.is_range:
+        if compare.is_range:
+            keys.look_ahead_range(
+                taken(compare.key, compare.key_len), taken(compare.end, compare.end_len), False, KEYS_AT_ONCE, 0)
+        else:
             keys.look_ahead(compare.key, compare.key_len)
     for _ in range(outline.then + <int>outline.otherwise):
         read_step(&cursor, &step)
         if step.opcode == Opcode.GET:
             read_get_step(&step, &key, &key_len)
             keys.look_ahead(key, key_len)
-        elif step.opcode != Opcode.SCAN:
+        elif step.opcode == Opcode.SCAN:
+            read_scan_step(&step, &scan)
+            keys.look_ahead_range(
+                taken(scan.start, scan.start_len), taken(scan.end, scan.end_len), scan.flags & ScanFlag.REVERSE,
+                scan.limit or KEYS_AT_ONCE, 0 if scan.flags & ScanFlag.KEYS_ONLY else LONGEST_ANSWER)
+        else:
             parse_command(asked_by(step.opcode), step.body, step.nbytes, UINT32_MAX, &command)
             if step.opcode == Opcode.TXN:
                 look_ahead(keys, command.value, command.value_len)
-            elif step.opcode != Opcode.DELETE_RANGE:
+            elif step.opcode == Opcode.DELETE_RANGE:
+                keys.look_ahead_range(
+                    taken(command.key, command.key_len), taken(command.value, command.value_len), False,
+                    KEYS_AT_ONCE, 0)
+            else:
                 keys.look_ahead(command.key, command.key_len)
     return 0
 

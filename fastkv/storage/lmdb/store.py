@@ -23,6 +23,7 @@ from itertools import chain
 from pathlib import Path
 
 import lmdb
+from fastkv._core.state.finder import Span
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv.errors import StorageError, WrongDirectory
 from fastkv.kv.store import (
@@ -187,9 +188,13 @@ class LmdbStore:
         """What the store's file takes."""
         return (self._path / DATA_FILE).stat().st_blocks * 512
 
-    def fetch(self, keys: list[bytes], done: Callable[[], object]) -> None:
-        """Bring what leads to these keys, and their records, into the page cache; see `kv.store.Store`."""
-        self._fetching = self._fetcher.submit(self.get.fetch, keys)
+    def is_warm(self, span: Span) -> bool:
+        """Whether the page cache has these records of the last completed checkpoint."""
+        return self.get.is_warm(span)
+
+    def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
+        """Bring what leads to these keys and spans, and their records, into the page cache; see `kv.store.Store`."""
+        self._fetching = self._fetcher.submit(self.get.fetch, wanted)
         self._fetching.add_done_callback(lambda _: self._poster(done))
 
     def sessions(self) -> list[tuple[bytes, bytes]]:

@@ -1,0 +1,78 @@
+"""No kind of read waits for the disk on the event loop: it is answered once its records have been fetched."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from fastkv._core.codes import Consistency, Opcode, Status
+from fastkv.config import NodeConfig
+from fastkv.kv import fetches
+from fastkv.service.caller import NOBODY
+from fastkv.service.local import LocalService
+from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
+from tests.core.test_transactions import within
+from tests.node.conftest import Answer, Bench
+from tests.reference.steps import get, scan
+
+
+def listing(bench: Bench) -> list[Answer]:
+    answers: list[Answer] = []
+    service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
+    service.scan(NOBODY, encode_scan_request(ScanRequest(start=b"cold")), lambda *answer: answers.append(answer))
+    return answers
+
+
+READS: dict[str, Callable[[Bench], list[Answer]]] = {
+    "stale": lambda bench: bench.get(b"cold", Consistency.STALE_READ),
+    "past": lambda bench: bench.ask(Opcode.GET, encode_get_as_of(b"cold", 1)),
+    "key of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [get(b"cold")]).body),
+    "range of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [scan(b"cold")]).body),
+    "listing": listing,
+}
+
+
+@pytest.fixture
+def bench() -> Bench:
+    """A single node whose key `cold` is on the disk alone."""
+    made = Bench(("node-1",), protocol_version=3)
+    made.lead()
+    made.put(b"cold", b"from the disk")
+    made.node.pump()
+    made.sync()
+    made.machine.start_checkpoint()
+    made.store.complete()
+    made.store._is_cold = lambda key: key == b"cold"
+    return made
+
+
+@pytest.mark.parametrize("kind", READS)
+def test_a_read_waits_for_its_fetch_and_others_do_not(bench: Bench, kind: str) -> None:
+    cold, warm = READS[kind](bench), bench.get(b"warm")
+    bench.node.pump()
+    assert warm
+    assert not cold
+    bench.store.step()
+    bench.node.pump()
+    ((status, _, _, payload),) = cold
+    assert status == Status.OK
+    assert payload.endswith(b"from the disk")
+
+
+@pytest.mark.parametrize("kind", READS)
+def test_a_node_that_stops_answers_it(bench: Bench, kind: str) -> None:
+    cold = READS[kind](bench)
+    bench.node.pump()
+    bench.node.stop()
+    bench.store.step()
+    assert [answer[0] for answer in cold] == [Status.SHUTTING_DOWN]
+
+
+def test_only_so_many_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(fetches, "MOST_PUT_OFF", 2)
+    asked = [READS["stale"](bench) for _ in range(3)]
+    while bench.store.jobs:
+        bench.store.step()
+    bench.node.pump()
+    assert [answer[0] for (answer,) in asked] == [Status.OK, Status.OK, Status.OVERLOADED]
