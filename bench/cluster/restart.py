@@ -2,9 +2,9 @@
 
     python -m bench.cluster.restart --keys 1000000 --rounds 3
 
-The time runs from the start of the process until /readyz says that it knows a leader and has applied what it had: the
-interpreter, the store, the log behind it, and finding the others. A killed node has all of its log since the last
-checkpoint to apply again; a node that was stopped as well, since a stop writes no checkpoint.
+The time runs from the start of the process until /readyz says that it knows a leader: the interpreter, the store, the
+log behind it, and finding the others. Then it runs on until the node has answered a linearizable read, for which it has
+to apply its log since the last checkpoint again. That is the same after a stop, which writes no checkpoint.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from bench.cluster.nodes import Nodes, running
 from fastkv._core.load.workload import Workload
 from fastkv.client import load
 
+PROBE = "probe"
 POLL_S = 0.005
 PATIENCE_S = 60.0
 
@@ -33,6 +34,7 @@ class Round:
     killed: bool
     wal_mb: float
     ready_s: float
+    read_s: float
 
 
 def main() -> int:
@@ -49,12 +51,12 @@ def main() -> int:
         running("restart", options.data_dir, settings=program.storage_of(options)) as nodes,
     ):
         nodes.fill(options.keys, options.value_bytes)
-        print("| | log MB | s until ready |\n|---|---:|---:|")
+        print("| | log MB | s until ready | until a read |\n|---|---:|---:|---:|")
         for number in range(2 * options.rounds):
             found = measure(nodes, options, killed=number % 2 == 1)
             rounds.append(found)
             how = "killed" if found.killed else "stopped"
-            print(f"| {how} | {found.wal_mb:,.0f} | {found.ready_s:.2f} |", flush=True)
+            print(f"| {how} | {found.wal_mb:,.0f} | {found.ready_s:.2f} | {found.read_s:.2f} |", flush=True)
         said["rounds"] = rounds
     for killed in (False, True):
         median = statistics.median(found.ready_s for found in rounds if found.killed == killed)
@@ -71,6 +73,7 @@ def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round
     )  # fmt: skip
     if written["ok"] != options.overwrites:
         raise RuntimeError(f"the overwrites failed: {written}")
+    nodes.ask(leader, "PUT", f"/kv/{PROBE}", {"value": "the last write"})
     name = next(name for name in nodes.names if name != leader)
     wal_mb = nodes.metric(name, "fastkv_wal_bytes") / 1e6
     if killed:
@@ -83,7 +86,10 @@ def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round
         if time.monotonic() - began > PATIENCE_S:
             raise TimeoutError(f"{name} was not ready in {PATIENCE_S} s")
         time.sleep(POLL_S)
-    return Round(killed, wal_mb, time.monotonic() - began)
+    ready_s = time.monotonic() - began
+    if "value" not in (answer := nodes.ask(name, "GET", f"/kv/{PROBE}")):
+        raise RuntimeError(f"{name} is ready, and does not read: {answer}")
+    return Round(killed, wal_mb, ready_s, time.monotonic() - began)
 
 
 def is_ready(nodes: Nodes, name: str) -> bool:

@@ -35,6 +35,7 @@ from fastkv.kv.store import (
     StoreMeta,
     StorePinned,
 )
+from fastkv.storage.lmdb import early_check
 from fastkv.storage.lmdb.bursts import write_in_bursts
 from fastkv.storage.lmdb.commit import commit
 from fastkv.storage.lmdb.errors import cannot_open, is_input_output, is_no_space
@@ -47,7 +48,7 @@ from fastkv.storage.lmdb.format import (
     encode_meta,
     identity_of,
 )
-from fastkv.storage.lmdb.pages import leased, turn_to, verify
+from fastkv.storage.lmdb.pages import leased, turn_to
 from fastkv.storage.lmdb.snapshot import KIND, Incoming, LmdbSnapshot, exchange, make_snapshot, reserve_lock_file
 from fastkv.storage.lmdb.start import can_map, create, make_durable
 from fastkv.storage.lmdb.stream import CLOSING, TOO_SLOW, StreamDone, Streams
@@ -95,7 +96,7 @@ class LmdbStore:
         exchange(path)      # an installation that a crash has interrupted; the log has restarted behind it by now
         path.mkdir(parents=True, exist_ok=True)
         if make_durable(path):
-            verify(path / DATA_FILE, content_limit_bytes=verify_bytes)
+            early_check.finish(path / DATA_FILE, verify_bytes)
         self._path = path
         self._cluster = cluster
         self._node_id = node_id

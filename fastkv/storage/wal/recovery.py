@@ -45,6 +45,7 @@ from fastkv.storage.wal.format import (
 from fastkv.storage.wal.index import EXTENT_BYTES, LogIndex
 from fastkv.storage.wal.seal import read_seal
 from fastkv.storage.wal.tail import Tail, holds_configuration
+from fastkv.storage.whole_file import read_whole
 
 _SEGMENT_NAME = re.compile(r"([0-9a-f]{16})\.wal")
 
@@ -116,7 +117,7 @@ def scan(
             raise DamagedLog(advice(f"the segments of the log in {directory} are gone"))
         return None
     follower = _Follower(identity, keep_above, keep_bytes)
-    contents = ((segment_id, path, path.read_bytes()) for segment_id, path in paths)
+    contents = ((segment_id, path, read_whole(path)) for segment_id, path in paths)
     last = next(contents)
     follower.follow(*last)
     for content in contents:
@@ -157,7 +158,7 @@ class _Follower:
         self._tail = Tail(keep_above, keep_bytes)
         self._commit = 0
 
-    def follow(self, segment_id: int, path: Path, data: bytes) -> bool:
+    def follow(self, segment_id: int, path: Path, data: memoryview) -> bool:
         """Follow the log through one file. False where the log has ended before it."""
         result, first = self.result, not self.result.found
         if len(data) < MIN_SEGMENT_BYTES:
@@ -193,7 +194,7 @@ class _Follower:
             record = self._next_record(view, segment_id, offset)
         return True
 
-    def _follow_run(self, segment_id: int, record: RecordHeader, begin: int, start: int, data: bytes) -> int:
+    def _follow_run(self, segment_id: int, record: RecordHeader, begin: int, start: int, data: memoryview) -> int:
         """Take the records that only go on where `record` ended, as far as an extent goes. Where the next begins."""
         result, last_index = self.result, record.last_index
         end, run_index, chain, durable_position, commit, payload = wal_record.follow_run(
@@ -293,7 +294,7 @@ class _Follower:
         return result
 
 
-def _judge_end(result: Scan, contents: Iterable[tuple[int, Path, bytes]]) -> None:
+def _judge_end(result: Scan, contents: Iterable[tuple[int, Path, memoryview]]) -> None:
     """Is what lies behind the end of the log nothing, torn, or damage? `contents` begins with the last segment."""
     last_path = result.found[-1].path
     for number, (segment_id, path, data) in enumerate(contents):
@@ -311,7 +312,7 @@ def _judge_end(result: Scan, contents: Iterable[tuple[int, Path, bytes]]) -> Non
             result.surplus.append(path)
 
 
-def records_behind(data: bytes, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
+def records_behind(data: bytes | memoryview, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
     """Every self-valid record at `start` or behind it, wherever it begins, in order."""
     offset = start + -start % ALIGNMENT
     while (offset := wal_record.find_header(data, offset, log_position(segment_id, offset))) >= 0:
