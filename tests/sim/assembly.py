@@ -20,6 +20,7 @@ from tests.sim.truth import Truth
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
+    from tests.sim.real_store import RealStore
 
 
 class ObservedMachine(StateMachine):
@@ -67,7 +68,7 @@ class ObservedLog(MemoryLogStore):
 class Parts:
     """What one life of a node consists of."""
 
-    store: MemoryStore
+    store: MemoryStore | RealStore
     state: ObservedMachine
     log: ObservedLog
     raft: Raft
@@ -85,10 +86,12 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
     """A node on what its machine's disk has."""
     machine, world = process.machine, process.world
     plan, rng = world.plan, world.events.rng
-    pending = machine.stored.pending_install()
+    real, disk = world.real_stores, machine.disk_number
+    pending = real.pending_install(disk) if real else machine.stored.pending_install()
     if pending is not None:             # as the server does: what a crash interrupted is completed, the log first
         MemoryLogStore(machine.disk, keep_above=pending[0], restart_at=pending)
-    store = MemoryStore(machine.stored, is_cold=coldness(machine.disk_number))
+    is_cold = coldness(disk)
+    store = real.open(machine.node_id, disk, is_cold) if real else MemoryStore(machine.stored, is_cold=is_cold)
     state = ObservedMachine(
         store,
         memtable_bytes=1 << 19,         # two chunks of an arena; it is the log's length that asks for checkpoints

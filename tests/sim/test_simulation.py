@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 from collections import Counter
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,9 +14,11 @@ import pytest
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.state.history import Cause
+from tests.postgres.engines import Engine
 from tests.seeds import seeds
 from tests.sim.events import MS
 from tests.sim.plan import FAULTS, draw
+from tests.sim.real_store import RealStores
 from tests.sim.world import World
 
 ROOT = Path(__file__).parents[2]
@@ -59,6 +62,22 @@ def test_crashes_that_tear_real_logs(seed: int, tmp_path: Path) -> None:
     world = World(seed, nodes=5, plan=plan, real_logs=tmp_path)
     world.run(operations=800)
     assert sum("crashes" in line for line in world.journal) > 5
+
+
+@pytest.mark.slow
+def test_seeds_over_real_stores(engine: Engine, tmp_path: Path) -> None:
+    """Three of them, and more until a snapshot has been installed."""
+    installed, faults = 0, (("crash", 4), ("crash all", 1), ("split", 2), ("weather", 1))
+    for number, seed in enumerate(range(61, 90), 1):
+        # The smallest file has some ten pages.
+        plan = replace(draw(seed), snapshot_chunk_bytes=20_000, snapshot_log_bytes=1, checkpoint_age_ticks=10)
+        plan = replace(plan, faults=faults, lasting_us=4 * plan.election_us)
+        with closing(RealStores(tmp_path, engine)) as stores:
+            World(seed, plan=plan, real_stores=stores).run(operations=600)
+        installed += stores.installed
+        if number >= 3 and installed:
+            return
+    pytest.fail("no node has needed a snapshot")
 
 
 @pytest.mark.slow

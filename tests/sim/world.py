@@ -14,6 +14,7 @@ import hashlib
 from collections import deque
 from itertools import count
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from fastkv.chaos.operations import Operation
 from fastkv.raft import Member, Membership
@@ -32,6 +33,9 @@ from tests.sim.truth import Truth, Violation
 from tests.sim.watchers import Watcher
 from tests.sim.workers import Worker
 
+if TYPE_CHECKING:
+    from tests.sim.real_store import RealStores
+
 __all__ = ["Violation", "World"]
 
 TRACED = 60
@@ -49,10 +53,13 @@ class World:
         plan: Plan | None = None,
         skip_faults: frozenset[int] = frozenset(),
         real_logs: Path | None = None,
+        real_stores: RealStores | None = None,
     ) -> None:
         self.seed = seed
         self.real_logs = real_logs
         """Where to tear real logs in a crash; None: as if they had been torn."""
+        self.real_stores = real_stores
+        """Where the nodes have real stores; None: they are in memory."""
         self.plan = plan or draw(seed)
         self.events = Events(seed)
         self.network = Network(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)

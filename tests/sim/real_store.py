@@ -1,0 +1,156 @@
+"""The real store in a simulation: LMDB's files, with or without PostgreSQL, at the simulator's pace.
+
+What the node asks of the store is held back until the simulator says that it is done. Then the store's threads do it,
+while the simulation stands still. So a seed is still one run.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from fastkv._core.state.finder import Span, WouldWait
+from fastkv.kv.store import Changes, SnapshotInfo, StoreAway, StoreMeta
+from fastkv.storage.lmdb.pages import EVERYTHING
+from fastkv.storage.lmdb.snapshot import Incoming, pending_install
+from fastkv.storage.lmdb.store import Done, SnapshotDone
+from tests.e2e.cluster import eventually
+from tests.postgres.engines import Engine
+from tests.sim.truth import Violation
+from tests.storage.stores import Opened
+
+
+@dataclass
+class RealStores:
+    """Where the stores of a run are: each disk has a directory, and a schema. It counts installed snapshots."""
+
+    directory: Path
+    engine: Engine
+    installed: int = 0
+    opened: dict[int, RealStore] = field(default_factory=dict)
+
+    def path_of(self, disk: int) -> Path:
+        return self.directory / str(disk) / "store"
+
+    def engine_of(self, disk: int) -> Engine:
+        return Engine(self.engine.postgres and replace(self.engine.postgres, schema=f"disk_{disk}"))
+
+    def pending_install(self, disk: int) -> tuple[int, int] | None:
+        return pending_install(self.path_of(disk), EVERYTHING)
+
+    def open(self, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> RealStore:
+        """The store of a disk, for a new process. That of the one before is closed."""
+        if disk in self.opened:
+            self.opened.pop(disk).close()
+        self.opened[disk] = RealStore(self, node_id, disk, is_cold)
+        return self.opened[disk]
+
+    def close(self) -> None:
+        for store in self.opened.values():
+            store.close()
+
+
+class RealStore:
+    """An `LmdbStore` that is driven like a `MemoryStore`. `is_cold` stands for what the page cache gives up."""
+
+    def __init__(self, stores: RealStores, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> None:
+        self._stores, self._is_cold = stores, is_cold
+        self._copy = stores.engine_of(disk).copy(node_id=node_id, disk=disk)
+        self._opened = Opened(stores.path_of(disk), node_id=node_id, copy=self._copy)
+        self._store = self._opened.store
+        self._fetched: set[bytes | Span] = set()
+        self._incoming: Incoming | None = None
+        self._pending: tuple[Changes, StoreMeta, Done] | None = None
+        self.jobs: deque[Callable[[], object]] = deque()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._store, name)
+
+    def get(self, key: bytes) -> bytes | None:
+        return self._store.get(key)
+
+    def peek(self, key: bytes) -> bytes | None:
+        if key not in self._fetched and self._is_cold(key):
+            raise WouldWait(key)
+        return self.get(key)
+
+    def is_warm(self, span: Span) -> bool:
+        return span in self._fetched or not self._is_cold(span.start)
+
+    # -- what takes a while --------------------------------------------------------------------------------------------
+
+    def step(self) -> None:
+        """The oldest of `jobs` is done."""
+        self.jobs.popleft()()
+
+    def _outcome(self, begin: Callable[[Any], None]) -> tuple[Any, ...]:
+        """What `begin(done)` calls `done` with."""
+        told: list[tuple[Any, ...]] = []
+        begin(lambda *outcome: told.append(outcome))
+        while not told:
+            self._opened.run_one()
+        return told[0]
+
+    def _later(self, begin: Callable[[Any], None], done: Callable[..., object]) -> None:
+        self.jobs.append(lambda: done(*self._outcome(begin)))
+
+    def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
+        def fetched() -> None:
+            self._fetched.update(wanted)
+            done()
+
+        self._later(partial(self._store.fetch, wanted), fetched)
+
+    def snapshot(self, done: SnapshotDone) -> None:
+        self._later(self._store.snapshot, done)
+
+    def receive(self, info: SnapshotInfo) -> Incoming:
+        incoming = self._incoming = self._store.receive(info)
+        incoming.finish = partial(self._later, incoming.finish)     # type: ignore[method-assign]
+        return incoming
+
+    def install(self) -> StoreMeta:
+        self._stores.installed += 1
+        return self._store.install()
+
+    # -- checkpoints ---------------------------------------------------------------------------------------------------
+
+    @property
+    def pending(self) -> bool:
+        """Whether a checkpoint waits for `complete`."""
+        return self._pending is not None
+
+    def checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
+        self._pending = changes, meta, done
+
+    def complete(self) -> None:
+        """The checkpoint under way is durable. Violation if PostgreSQL has something else than the file then."""
+        assert self._pending is not None
+        (changes, meta, done), self._pending = self._pending, None
+
+        def is_written() -> bool:
+            (error,) = self._outcome(partial(self._store.checkpoint, changes, meta))
+            assert error is None or isinstance(error, StoreAway), error
+            return error is None
+
+        eventually(is_written, within_s=60, what="PostgreSQL to notice the end of the node's last life")
+        if self._copy is not None:
+            self._copy.read(self._compare)
+        self._fetched.clear()
+        done(None)
+
+    def _compare(self, tables: Changes, meta: StoreMeta) -> None:
+        found = meta, dict(tables.data()), list(tables.sessions())
+        wanted = self._store.meta, self._opened.contents(), self._store.sessions()
+        if found != wanted:
+            raise Violation(f"PostgreSQL has {found}, and the file {wanted}")
+
+    def close(self) -> None:
+        """A checkpoint under way is lost, as in a crash."""
+        if self._incoming is not None:
+            self._incoming.close()
+        self._store.close()
