@@ -86,7 +86,8 @@ FULL = (Load("put", 64, 16), Load("get", 64, 16))
 def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, Shape, tuple[Load, ...]]]:
     """The points of a curve: x, the cluster, and the loads."""
     if name == "keys":
-        yield from ((keys, Shape(keys=keys), (FIRST, *FULL)) for keys in sizes)
+        # Reads first: behind the puts, they would share the processors with the checkpoints that those have left.
+        yield from ((keys, Shape(keys=keys), (FIRST, *reversed(FULL))) for keys in sizes)
     elif name == "values":
         for value_bytes in (16, 128, 1024, 16 << 10, 128 << 10, 1 << 20):
             shape = Shape(keys=min(100_000, FILL_BYTES // value_bytes), value_bytes=value_bytes)
