@@ -1238,6 +1238,7 @@ components:
         revision: {$ref: "#/components/schemas/Revision"}
         keys: {type: integer, minimum: 0}
         log_bytes: {type: integer, minimum: 0}
+        engine: {enum: [lmdb, postgres]}
         certificate_days_left: {type: number, description: "With TLS: until the first of its certificates ends."}
         problems: {type: array, items: {type: string}}
         snapshot:

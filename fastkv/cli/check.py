@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,9 +11,10 @@ from typing import Any
 
 import click
 
-from fastkv.cli.options import GivenPath, check_endpoints, json_option, timeout_option
+from fastkv.cli.options import GivenPath, check_endpoints, config_option, json_option, timeout_option
 from fastkv.cli.output import Exit, fail, reported, say_json
-from fastkv.errors import DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
+from fastkv.config import load_config
+from fastkv.errors import ConfigError, DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
 from fastkv.wire.members import MemberNow
 
 directory_argument = click.argument("directory", type=GivenPath(file_okay=False))
@@ -20,13 +22,17 @@ directory_argument = click.argument("directory", type=GivenPath(file_okay=False)
 
 @click.command()
 @directory_argument
+@config_option
 @json_option
-def check(directory: Path, as_json: bool) -> None:
+def check(directory: Path, config: Path | None, as_json: bool) -> None:
     """Check whether a stopped node's data in DIRECTORY is whole.
 
     Reads every record of the log, every page of the store and every snapshot, and verifies their checksums and the hash
     of the content. Prints what is there and what is damaged, and changes nothing. Exit status: 0 whole, 1 damaged, 2
     DIRECTORY has no node's data, cannot be read, or is in use by a node.
+
+    If the node's configuration says `storage.engine: postgres`, its tables there are read and verified as well. Exit
+    status 1 also if they cannot be reached.
 
     \b
     Example:
@@ -36,12 +42,30 @@ def check(directory: Path, as_json: bool) -> None:
 
     with reported(as_json=as_json), _usable(as_json):
         described = examine(directory)
+        tables = described["postgres"] = _tables(described["identity"], config)
+    problem = tables and tables["problem"]
     if as_json:
         say_json(described)
     else:
         _show(described)
-        _show_damages(described)
-    sys.exit(Exit.DONE if described["whole"] else Exit.FAILED)
+        if not (problem and described["whole"]):
+            _show_damages(described)
+    sys.exit(Exit.DONE if described["whole"] and not problem else Exit.FAILED)
+
+
+def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, Any] | None:
+    """What the node has in PostgreSQL; None with the other engine, or where nobody knows whose directory it is."""
+    from fastkv.offline import postgres
+
+    if not identity or "disk" not in identity:
+        return None
+    try:
+        settings = load_config(config, os.environ, {"node_id": identity["node_id"]})
+    except ConfigError:
+        if config is None:      # the environment may be another node's
+            return None
+        raise
+    return postgres.examine(settings, identity["disk"]) if settings.storage.engine == "postgres" else None
 
 
 @click.command()
@@ -140,6 +164,9 @@ def _show(described: dict[str, Any]) -> None:
         _line("", "was set aside by a repair; the node fetches a snapshot when it is started")
     for copy in described["snapshots"]:
         _line("snapshot", f"{copy['file']}: entry {copy['applied_index']}, {copy['bytes']:,} bytes, {copy['state']}")
+    if tables := described["postgres"]:
+        held = "schema {schema} at {place}: applied up to entry {applied_index}, {keys:,} keys, content checked"
+        _line("postgres", tables["problem"] or held.format(**tables), fg="red" if tables["problem"] else None)
 
 
 def _show_damages(described: dict[str, Any]) -> None:

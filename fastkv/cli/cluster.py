@@ -52,7 +52,8 @@ def cluster() -> None:
 @click.option("--base-raft-port", type=int, help="node-i serves raw TCP on this port + i - 1.")
 @click.option(
     "--postgres", metavar="DSN",
-    help="Keep the nodes' stores in this PostgreSQL database, too, a schema for each: postgresql://USER:PASSWORD@HOST/DB.",
+    help="Keep the nodes' stores in this PostgreSQL database, too, a schema for each: postgresql://USER@HOST/DB. "
+    "Give the password in KV_DB_PASSWORD: other users can see arguments.",
 )
 @click.option("--clean", "clean_first", is_flag=True, help="Remove the data of the cluster that was here before.")
 @click.option("--detach", is_flag=True, help="Return once there is a leader; `fastkv cluster stop` ends it.")

@@ -21,7 +21,7 @@ from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.view import TableView
 from fastkv.errors import Compacted, FutureRevision
 from fastkv.kv.fetches import Fetches
-from fastkv.kv.store import Changes, Store, StoreFull, StoreMeta, StorePinned
+from fastkv.kv.store import Changes, Store, StoreAway, StoreFull, StoreMeta, StorePinned
 from fastkv.kv.views import Cursor, HeldViews, Underlay
 from fastkv.log_types import Segment
 
@@ -30,6 +30,9 @@ HARD_LIMIT = 2
 
 SETTLED_A_TICK = 2000
 """Keys that the cache takes over from a checkpoint in a tick: a few tenths of a millisecond."""
+
+SLOW_RETRIES = 30
+"""A copy is called slow once a checkpoint has taken as long as so many pauses between two tries."""
 
 BEYOND_LIMIT_BYTES = 128 << 20
 """More than a leader has under way when it begins to refuse writes."""
@@ -128,6 +131,7 @@ class StateMachine:
         self._age = 0
         self._frozen: _Frozen | None = None
         self._writing = False
+        self._writing_ticks = 0
         self._retry_in = 0
         self._wanted: deque[tuple[int, Callable[[BaseException | None], None]]] = deque()
 
@@ -274,6 +278,16 @@ class StateMachine:
         return self.table.active_bytes > HARD_LIMIT * self._stretched(self._memtable_bytes) + BEYOND_LIMIT_BYTES
 
     @property
+    def store_away(self) -> str:
+        """Why checkpoints do not reach the store's copy; empty while they do, or if there is none."""
+        if isinstance(self.checkpoint_error, StoreAway):
+            return str(self.checkpoint_error)
+        overdue = self.over_limit or self._writing_ticks > SLOW_RETRIES * self._retry_ticks
+        if self._has_copy and self._writing and overdue:
+            return "a checkpoint is overdue: PostgreSQL is slow, or does not answer"
+        return ""
+
+    @property
     def writing(self) -> bool:
         """Whether a checkpoint is on its way into the store."""
         return self._frozen is not None
@@ -321,6 +335,7 @@ class StateMachine:
         history.now += passed
         history.trim(self._history_bytes, max(0, history.now - self._history_age_ticks))
         self._retry_in -= passed
+        self._writing_ticks += passed
         self._age = self._age + passed if self.applied_index != self.durable_applied_index else 0
 
     def start_checkpoint(self) -> None:
@@ -338,7 +353,7 @@ class StateMachine:
             self.held.part()
             self._log_bytes = self._age = 0
             self._copy_due = False
-        self._writing = True
+        self._writing, self._writing_ticks = True, 0
         self._store.checkpoint(self._frozen.changes, self._frozen.meta, self._checkpoint_done)
 
     def _is_behind(self) -> bool:

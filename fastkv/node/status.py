@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from fastkv._core.codes import Status
 from fastkv._core.door.ingress import Ingress
 from fastkv.kv.state import StateMachine
-from fastkv.kv.store import StoreAway
 from fastkv.node.audit import Audit
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.gossip import Gossip
@@ -179,7 +178,7 @@ class StatusMaker:
             keys=machine.key_count,
             state_hash=machine.state_hash,
             store_keeps_up=not machine.over_limit,
-            store_away=str(error) if isinstance(error := machine.checkpoint_error, StoreAway) else "",
+            store_away=machine.store_away,
             views_open=len(machine.held),
             time_known=self._time.known,
             leases=leases.count,

@@ -12,27 +12,22 @@ import random
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from fastkv.config import OFF, NodeConfig
-from fastkv.errors import ConfigError, StorageError
 from fastkv.kv.state import StateMachine
-from fastkv.kv.store import Changes, StoreAway, StoreMeta
 from fastkv.node import Addresses, Node, NodeParameters, Transport
 from fastkv.node.descriptions import founders
 from fastkv.node.versions import check_speaks
+from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.server.usable_memory import usable_bytes
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
-from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.wal.wal import Wal
 from fastkv.storage.write_back import Pace
-
-if TYPE_CHECKING:
-    from fastkv.storage.postgres.copy import PostgresCopy
 
 log = logging.getLogger(__name__)
 
@@ -89,8 +84,7 @@ class Assembly:
             # A crash has interrupted the installation of a snapshot. The log restarts behind it first, then the store.
             log.info("completing the installation of a snapshot that ends with entry %d", pending[0])
             self._open_log(pending[0], restart_at=pending).close()
-        copy = self._postgres() if storage.engine == "postgres" else None
-        lost = not (directory.store_path / DATA_FILE).exists() and any(directory.wal_path.glob("*.wal"))
+        copy = postgres.copy_of(config, directory.disk) if storage.engine == "postgres" else None
         self.store = LmdbStore(
             directory.store_path,
             cluster=config.cluster.name,
@@ -103,8 +97,8 @@ class Assembly:
             pace=Pace(lambda: self.log),
             copy=copy,
         )
-        if copy is not None and lost and not directory.awaits_snapshot:
-            self._fill_from(copy)
+        if copy is not None:
+            postgres.fill_if_lost(self.store, copy, directory)
         memory_bytes = usable_bytes()
         self.machine = StateMachine(
             self.store,
@@ -123,28 +117,6 @@ class Assembly:
         )
         self.log = self._open_log(self.machine.applied_index)
         self.archive = self._open_archive()
-
-    def _postgres(self) -> PostgresCopy:
-        try:
-            from fastkv.storage.postgres.copy import PostgresCopy
-        except ImportError as error:
-            missing = f"storage.engine needs more than there is: pip install 'fastkv-raft[postgres]' ({error})"
-            raise ConfigError(missing) from None
-        config = self._config
-        return PostgresCopy(
-            config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=self._directory.disk
-        )
-
-    def _fill_from(self, copy: PostgresCopy) -> None:
-        try:
-            copy.read(self._fill)
-        except StoreAway as away:
-            path = self._directory.store_path
-            raise StorageError(f"the store in {path} is gone, and cannot be made anew now: {away}") from None
-
-    def _fill(self, changes: Changes, meta: StoreMeta) -> None:
-        log.info("making the store in %s anew from PostgreSQL, %d keys", self._directory.store_path, meta.key_count)
-        self.store.fill(changes, meta)
 
     def _open_log(self, keep_above: int, restart_at: tuple[int, int] | None = None) -> Wal:
         return Wal(

@@ -362,6 +362,7 @@ class LocalService:
             "revision": node.revision,
             "keys": node.keys,
             "log_bytes": node.log_bytes,
+            "engine": self.config.storage.engine,
             "problems": [text for text in self._problems(node) if text],
             "snapshot": node.fetch_progress,
             **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),

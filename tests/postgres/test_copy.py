@@ -80,6 +80,19 @@ def test_what_is_there_already_is_not_written_again(server: Server, copy: Postgr
     assert rows(server, schema_name) == {"a": "newer"}
 
 
+def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    old, brief = (b"old", b"1"), (b"brief", b"2")
+    copy.write(StoreMeta(), NOTHING, Changes(tuple, lambda: [old, brief]), StoreMeta(9))
+    # A crash left the file at entry 5. The node applies the beginning of the lease again, and then its end.
+    copy.write(StoreMeta(5), Changes(tuple, lambda: [old]), NOTHING, StoreMeta(12))
+    assert server.ask(f"SELECT key, record FROM {schema_name}.state") == [old]
+
+
+def test_a_survey_makes_no_tables(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    assert copy.survey() == (None, "")
+    assert not server.ask("SELECT 1 FROM pg_namespace WHERE nspname = %s", schema_name)
+
+
 def test_all_can_be_read_back(copy: PostgresCopy) -> None:
     records = {b"key-%04d" % number: record(number, bytes([number % 256]) * 50) for number in range(2500)}
     sessions = {b"\0" * 7 + b"\x01": b"a session"}

@@ -12,11 +12,16 @@ from pathlib import Path
 
 import psycopg
 import pytest
+from click.testing import CliRunner
 
 import fastkv
-from fastkv.errors import OutcomeUnknown, Overloaded
+from fastkv.cli import cli
+from fastkv.cli.local.postgres import in_postgres
+from fastkv.errors import ConfigError, OutcomeUnknown, Overloaded
 from tests.cli.conftest import free_range
 from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
+from tests.e2e.restoring import restore, save
+from tests.e2e.scrape import Scrape
 from tests.postgres.server import PASSWORD, Server
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -73,11 +78,53 @@ def test_the_tables_follow_and_the_server_may_go(server: Server, tmp_path: Path)
         kv.put("while it is away", "1")
         assert kv.get("user:1").value
         eventually(lambda: "PostgreSQL at" in str(leader.request("GET", "/health")[1]), within_s=60, what="the cause")
+        inspected = CliRunner().invoke(cli, ["inspect", "status", "--endpoints", cluster.endpoints]).output
+        assert inspected.count(" postgres ") == 3
+        assert f"{leader.node_id}: PostgreSQL at" in inspected
+        assert Scrape(leader)["store_away"] == 1
+        eventually(lambda: "checkpoints wait: PostgreSQL at" in leader.log_text(), within_s=60, what="a line")
+        assert PASSWORD not in leader.log_text()
         leader.kill()
         kv.put("and a leader too", "2")
         server.start()
         leader.start()
         until_shown(server, cluster, wanted | {"while it is away": "1", "and a leader too": "2"})
+
+
+def checked(node: Node, *, status: int) -> str:
+    """What `fastkv check` says of a stopped node's tables."""
+    done = CliRunner().invoke(cli, ["check", str(node.data_path), "--config", str(node.config)])
+    assert done.exit_code == status, done.output
+    return next(line for line in done.output.splitlines() if line.startswith("postgres"))
+
+
+def refusal_of(node: Node) -> str:
+    """The last words of a node that does not start."""
+    node.start()
+    assert node.process is not None
+    assert node.process.wait(timeout=60) == 1
+    return node.log_text().splitlines()[-1]
+
+
+def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, extra=storage(server)) as cluster:
+        (node,) = cluster
+        node.put("saved", "1")
+        save(tmp_path / "backup", node.endpoint)
+        node.put("later", "2")
+        until_shown(server, [node], {"saved": "1", "later": "2"})
+        assert node.stop() == 0
+        server.ask("UPDATE node_1.kv SET value = 'edited', version = -1 RETURNING key")
+        advice = checked(node, status=1).split("`")[1]
+        server.ask(f"{advice} RETURNING 1")
+        node.start()
+        until_shown(server, [node], {"saved": "1", "later": "2"})
+
+        node.kill()
+        shutil.rmtree(node.data_path)
+        assert restore(tmp_path / "backup", cluster, node.node_id, "--keep-name")[0] == 0
+        node.start()
+        until_shown(server, [node], {"saved": "1"})
 
 
 def test_a_node_finds_its_store_there_again(server: Server, tmp_path: Path) -> None:
@@ -89,8 +136,18 @@ def test_a_node_finds_its_store_there_again(server: Server, tmp_path: Path) -> N
         with fastkv.connect(node.endpoint, timeout=60) as kv:
             kv.put_many(values)
         until_shown(server, [node], values)
+        eventually(lambda: not any(node.data_path.glob("wal/*00001.wal")), within_s=60, what="a log that is cut")
         assert node.stop() == 0
+        assert checked(node, status=0).endswith("3,000 keys, content checked")
         shutil.rmtree(node.data_path / "store")
+
+        server.stop()
+        assert "is gone, and cannot be made anew now: PostgreSQL at" in refusal_of(node)
+        assert "onnection refused" in checked(node, status=1)
+        server.start()
+        server.ask("UPDATE node_1.kv SET value = upper(value) WHERE key = 'key-0007' RETURNING key")
+        assert "are not as the node wrote them" in refusal_of(node)
+        server.ask("UPDATE node_1.kv SET value = lower(value) RETURNING key")
         node.start()
         with fastkv.connect(node.endpoint, timeout=60) as kv:
             assert {item.key.decode(): item.value.decode() for item in kv.scan()} == values
@@ -107,12 +164,6 @@ def test_a_server_that_is_away_at_a_start_is_no_hindrance(server: Server, tmp_pa
         cluster.start()
         assert node.put("early", "1")[0] == 201
         assert node.stop() == 0
-        shutil.move(node.data_path / "store", tmp_path / "store")
-        node.start()
-        assert node.process is not None
-        assert node.process.wait(timeout=60) == 1
-        assert "is gone, and cannot be made anew now: PostgreSQL at" in node.log_text()
-        shutil.move(tmp_path / "store", node.data_path / "store")
         node.start()
         server.start()
         until_shown(server, [node], {"early": "1"})
@@ -227,6 +278,7 @@ def test_writes_are_refused_before_memory_runs_out(server: Server, tmp_path: Pat
         try:
             done = write_until_refused(kv)
             assert kv.get("first").value == b"1"
+            assert "PostgreSQL" in str(cluster.leader().request("GET", "/health")[1]["problems"])
         finally:
             server.thaw()
         kv.put("again", "1", timeout=60)
@@ -249,3 +301,10 @@ def test_a_local_cluster_takes_a_connection_string(server: Server, tmp_path: Pat
         eventually(lambda: server.ask(nodes) == [(3,)], within_s=60, what="a schema for each node")
     finally:
         subprocess.run([*command, "stop", *where], env=environ, check=True)
+
+
+@pytest.mark.parametrize("text", ["postgresql://me:hidden%@127.0.0.1/db", "postgresql:/me:hidden@127.0.0.1/db"])
+def test_a_wrong_connection_string_is_not_quoted(text: str, tmp_path: Path) -> None:
+    with pytest.raises(ConfigError) as raised:
+        in_postgres(text, tmp_path)
+    assert "hidden" not in str(raised.value)

@@ -12,7 +12,7 @@ from fastkv.cli.output import Exit, reported, say_json
 from fastkv.cli.tables import table
 from fastkv.errors import FastKVError
 
-HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision", "keys", "log", "health")
+HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision", "keys", "log", "engine", "health")
 
 
 @click.command()
@@ -56,7 +56,7 @@ def view_of(endpoints: str, timeout_s: float) -> dict[str, Any]:
 
 def _node(endpoint: str, answer: dict[str, Any] | FastKVError) -> dict[str, Any]:
     if isinstance(answer, FastKVError):
-        nothing = dict.fromkeys(("term", "commit_index", "applied_index", "revision", "keys", "log_bytes"))
+        nothing = dict.fromkeys(("term", "commit_index", "applied_index", "revision", "keys", "log_bytes", "engine"))
         unreachable = {"id": None, "address": endpoint, "state": "Unreachable", **nothing}
         return {**unreachable, "health": "unreachable", "problems": [str(answer)]}
     from fastkv.cli.endpoints import own_state
@@ -69,6 +69,7 @@ def _node(endpoint: str, answer: dict[str, Any] | FastKVError) -> dict[str, Any]
         "state": own_state(answer)[0],
         "term": health["term"],
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
+        "engine": health.get("engine"),     # an older release does not say
         "health": health["status"],
         "problems": [*(f"check {name!r} fails" for name in failed), *health["problems"]],
     }
@@ -81,7 +82,7 @@ def _show(view: dict[str, Any]) -> None:
         log = "" if node["log_bytes"] is None else f"{node['log_bytes'] / (1 << 20):,.0f} MiB"
         cells = [node["id"] or "?", node["address"], node["state"], *("" if n is None else f"{n:,}" for n in numbers)]
         style = "green" if node["state"] == "Leader" else None
-        rows.append(([*cells, log, node["health"]], style if node["health"] == "ok" else "red"))
+        rows.append(([*cells, log, node["engine"] or "", node["health"]], style if node["health"] == "ok" else "red"))
     table(HEADINGS, rows)
     for node in view["nodes"]:
         for problem in node["problems"]:

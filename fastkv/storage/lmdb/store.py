@@ -31,6 +31,7 @@ from fastkv.kv.store import (
     CheckpointCopy,
     SnapshotInfo,
     SnapshotRefused,
+    StoreAway,
     StoreFull,
     StoreMeta,
     StorePinned,
@@ -105,6 +106,7 @@ class LmdbStore:
         self._on_checkpoint = on_checkpoint
         self._pace = pace or Pace()
         self._copy = copy
+        self._away = ""
         self._views = 0
         self._closed = False
         self._wanted_map_bytes = map_bytes
@@ -320,6 +322,9 @@ class LmdbStore:
     def _finished(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
             return          # posted just before `close`: durable or not, the next start will see
+        if (away := str(error) if isinstance(error, StoreAway) else "") != self._away:
+            self._away = away
+            log.warning("%s", f"checkpoints wait: {away}" if away else "checkpoints reach PostgreSQL again")
         if isinstance(error, lmdb.MapFullError):
             self._wanted_map_bytes = 2 * self._environment.info()["map_size"]
             error = StoreFull(f"the store's map is full; it grows to {self._wanted_map_bytes} bytes")

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import socket
+import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +19,7 @@ from typing import Any
 import psycopg
 from xxhash import xxh3_64_intdigest
 
+from fastkv._core.state.state_hash import hash_of
 from fastkv.config import OFF, PostgresSettings
 from fastkv.kv.store import Changes, StoreAway, StoreMeta
 from fastkv.storage.lmdb.bursts import paced
@@ -60,6 +62,10 @@ class PostgresCopy:
                 connection.execute("DELETE FROM kv")
                 connection.execute("DELETE FROM state")
                 self._change(connection, whole)
+            elif there.applied_index > before.applied_index:
+                # A lease or a session that has begun and ended since `before` is not among the changes.
+                connection.execute("DELETE FROM state")
+                self._merge(connection, "state", "record", whole.sessions())
             self._change(connection, changes)
             connection.execute("DELETE FROM about")
             connection.execute(
@@ -76,6 +82,19 @@ class PostgresCopy:
             there = self._about(connection)
             if there is not None:
                 take(Changes(lambda: self._records(connection), lambda: self._state(connection)), there)
+
+    def survey(self) -> tuple[StoreMeta | None, str]:
+        """How far the tables go, as `read` finds them, and what is wrong with their content. It changes nothing."""
+        with self._explained(), self._dial() as connection, connection.transaction(force_rollback=True):
+            prepare(connection, self._schema)
+            there = self._about(connection)
+            try:
+                found = there and hash_of(self._records(connection), self._state(connection))
+            except (ValueError, struct.error):      # a row that no node writes
+                found = None
+        if there is None or found == there.state_hash:
+            return there, ""
+        return there, f"the tables of schema {self._schema} at {self._settings.place} are not as the node wrote them"
 
     def interrupt(self) -> None:
         """End the connection under a call that waits for the server; that fails then."""
@@ -95,11 +114,17 @@ class PostgresCopy:
     @contextmanager
     def _transaction(self) -> Iterator[psycopg.Connection]:
         """A transaction on the connection, which is opened where there is none."""
-        try:
+        with self._explained():
             if self._connection is None or self._connection.closed:
                 self._connection = self._connect()
             with self._connection.transaction():
                 yield self._connection
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        """Turn what goes wrong with the server into StoreAway."""
+        try:
+            yield
         except (psycopg.Error, OSError) as error:
             self.close()
             said = str(error).strip().partition("\n")[0] or type(error).__name__
@@ -107,9 +132,9 @@ class PostgresCopy:
                 said += f" ({error.diag.message_hint})"     # of a full disk, this alone says so
             raise StoreAway(f"PostgreSQL at {self._settings.place}: {said}") from error
 
-    def _connect(self) -> psycopg.Connection:
+    def _dial(self) -> psycopg.Connection:
         settings = self._settings
-        connection = psycopg.connect(
+        return psycopg.connect(
             host=settings.host,
             port=settings.port,
             dbname=settings.database,
@@ -122,6 +147,9 @@ class PostgresCopy:
             client_encoding="UTF8",
             application_name=f"fastkv {self._whose[1]}",
         )
+
+    def _connect(self) -> psycopg.Connection:
+        connection = self._dial()
         try:
             self._take_possession(connection)
         except BaseException:

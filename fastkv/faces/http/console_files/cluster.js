@@ -11,13 +11,14 @@ export function showTiles(view, history) {
   const rate = (value) => (value === null || value === undefined ? UNKNOWN : short(value));
   const p99 = now.write99;
   const failing = now.failed ? [`${short(now.failed)} failed a second`, 'bad'] : ['last 5 s', ''];
+  const store = health.engine === 'postgres' ? 'Store, in PostgreSQL' : 'Store';
   const tiles = [
     ['Leader', health.leader ?? 'none', `term ${whole(health.term)}`, health.leader ? '' : 'bad'],
     ['Reads', rate(now.reads), 'a second', ''],
     ['Writes', rate(now.writes), 'a second', ''],
     ['Write p99', p99 === null || p99 === undefined ? UNKNOWN : milliseconds(p99), ...failing],
     ['Keys', whole(health.keys), `revision ${whole(health.revision)}`, ''],
-    ['Store', size(view.store_bytes), `${size(view.disk_free_bytes)} of the disk free`, ''],
+    [store, size(view.store_bytes), `${size(view.disk_free_bytes)} of the disk free`, ''],
   ];
   reconcile($('tiles'), tiles, ([name]) => name, ([name]) => make('div', {}, make('dt', {}, name), make('dd'),
     make('dd', { class: 'sub' })), (tile, [, value, sub, tone]) => {
