@@ -197,8 +197,9 @@ def test_nobody_can_choose_keys_that_are_slow_to_find() -> None:
 
 
 def test_a_table_of_many_keys_goes_on_in_large_chunks() -> None:
-    table = Memtable()
     records = {b"%d" % number: bytes(32) + b"%d" % number * 200 for number in range(70_000)}
-    for key, record in records.items():
-        table.write(key, record, 0)
-    assert list(table.items()) == sorted(records.items())
+    for _ in range(2):      # the second one has those of the first
+        table = Memtable()
+        for key, record in records.items():
+            table.write(key, record, 0)
+        assert list(table.items()) == sorted(records.items())

@@ -20,6 +20,7 @@
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport load_u64
+from fastkv._core.state.arena cimport Arena
 
 
 cdef struct Record:
@@ -84,16 +85,11 @@ cdef struct Place:
     int at
 
 
-cdef class Memtable:
+cdef class Memtable(Arena):
     cdef Node* root
     cdef Part[PARTS] parts              # of the index
-    cdef list chunks
-    cdef uint8_t* free_at
-    cdef Py_ssize_t free_bytes
-    cdef readonly Py_ssize_t nbytes     # taken from the arena
     cdef readonly Py_ssize_t count      # keys, deleted ones included
 
-    cdef void* allocate(self, Py_ssize_t nbytes) except NULL
     cdef Node* new_node(self, bint leaf) except NULL
     cdef Slot* find_slot(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # A slot for a key that has none.

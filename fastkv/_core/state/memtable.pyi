@@ -1,7 +1,8 @@
 from collections.abc import Iterator
 
-class Memtable:
-    nbytes: int
+from fastkv._core.state.arena import Arena
+
+class Memtable(Arena):
     count: int
     def __len__(self) -> int: ...
     def write(self, key: bytes, record: bytes | None, revision: int, newest_view: int = 0) -> None: ...

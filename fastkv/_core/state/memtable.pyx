@@ -2,16 +2,15 @@
 
 import os
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memmove, memset
 
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u64
-from fastkv._core.state.large_pages cimport wish_large_pages
+from fastkv._core.state.arena cimport Arena
 
-cdef Py_ssize_t CHUNK_BYTES = 1 << 18
-cdef Py_ssize_t MANY_KEYS = 1 << 15, LARGE_CHUNK_BYTES = 32 << 20     # a table of many keys takes large pages
+cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than the caches of a processor hold
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
 cdef uint64_t NO_REVISION_LIMIT = <uint64_t>-1
 cdef size_t FIRST_PLACES = 8
@@ -88,6 +87,8 @@ cdef void set_bounds(Node* node, Slot* low, Slot* high) noexcept nogil:
     if node.shared != shared:
         node.shared = <uint16_t>shared
         for i in range(node.count):
+            prefetch(slot_key(node.slots[i]) + shared)
+        for i in range(node.count):
             node.prefixes[i] = prefix_of(slot_key(node.slots[i]), node.slots[i].key_len, shared)
 
 
@@ -142,41 +143,12 @@ cdef void take_place(Part* part, Slot* slot) noexcept nogil:
     part.places[at] = slot
 
 
-cdef class Memtable:
+cdef class Memtable(Arena):
     """Keys in order, each with its newest record; see the design page."""
 
     def __cinit__(self):
-        self.chunks = []
-        self.free_at = NULL
-        self.free_bytes = 0
-        self.nbytes = 0
         self.count = 0
         self.root = self.new_node(True)
-
-    cdef void* allocate(self, Py_ssize_t nbytes) except NULL:
-        """Uninitialised memory that lives as long as the table, 8-byte aligned."""
-        cdef bytes chunk
-        cdef void* at
-        cdef Py_ssize_t room = LARGE_CHUNK_BYTES if self.count >= MANY_KEYS else CHUNK_BYTES
-        nbytes = (nbytes + 7) & ~7
-        if nbytes > self.free_bytes:
-            # What is large gets a chunk of its own and leaves the open one open.
-            room = nbytes if nbytes > room // 4 else room
-            # A bytes object is a block of memory that the list frees with the table.
-            chunk = PyBytes_FromStringAndSize(NULL, room + 8)
-            self.chunks.append(chunk)
-            at = <void*>((<size_t>PyBytes_AS_STRING(chunk) + 7) & ~<size_t>7)
-            if room == nbytes:
-                self.nbytes += nbytes
-                return at
-            self.free_at = <uint8_t*>at
-            self.free_bytes = room
-            wish_large_pages(at, room)
-        at = self.free_at
-        self.free_at += nbytes
-        self.free_bytes -= nbytes
-        self.nbytes += nbytes
-        return at
 
     cdef Node* new_node(self, bint leaf) except NULL:
         cdef Node* node = <Node*>self.allocate(LEAF_BYTES if leaf else sizeof(Node))
@@ -252,6 +224,7 @@ cdef class Memtable:
         self.insert(slot)
         self.index_slot(slot)
         self.count += 1
+        self.is_large = self.count >= MANY_KEYS
         return slot
 
     cdef int insert(self, Slot* slot) except -1:

@@ -1,0 +1,2 @@
+class Arena:
+    nbytes: int
