@@ -190,9 +190,14 @@ class StateMachine:
         """A view of the present state. The caller closes it."""
         return self.table.view(self._store.view())
 
-    def read_steps(self, steps: bytes) -> tuple[int, bytes]:
-        """The status and the answer of a transaction that only reads."""
-        return self.table.read_steps(steps)
+    def read_steps(self, steps: bytes, done: Callable[[int, bytes], object]) -> None:
+        """Call `done` with the status and the answer of a transaction that only reads: now, or after a fetch."""
+        try:
+            status, answer = self.table.read_steps(steps, patient=False)
+        except WouldWait as away:
+            self.fetches.put_off(away.args[0], lambda: done(*self.table.read_steps(steps)), lambda why: done(why, b""))
+        else:
+            done(status, answer)
 
     def changed_since(self, key: bytes, revision: int) -> bool:
         """Whether the history has a change of the key behind that revision."""

@@ -189,12 +189,13 @@ class LocalService:
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
         """Read keys from what this node has; see `service.Service.read_stale`."""
-        status, payload = self._node.ingress.refuse_reads, b""
+        status = self._node.ingress.refuse_reads
         if not all(_may_read(caller, key, key + b"\0") for key in keys):
             status = Status.PERMISSION_DENIED
         if status == Status.OK:
-            status, payload = self._node.machine.read_steps(encode_reads(keys))
-        deliver(status, 0, 0, payload)
+            self._node.machine.read_steps(encode_reads(keys), lambda status, answer: deliver(status, 0, 0, answer))
+        else:
+            deliver(status, 0, 0, b"")
 
     def changed_since(self, key: bytes, revision: int) -> bool:
         """Whether the history has a later change of a key; see `service.Service.changed_since`."""

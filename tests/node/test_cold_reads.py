@@ -17,10 +17,10 @@ from tests.node.conftest import Answer, Bench
 from tests.reference.steps import get, scan
 
 
-def listing(bench: Bench) -> list[Answer]:
+def of_service(bench: Bench, ask: Callable[..., None], wanted: object) -> list[Answer]:
     answers: list[Answer] = []
     service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
-    service.scan(NOBODY, encode_scan_request(ScanRequest(start=b"cold")), lambda *answer: answers.append(answer))
+    ask(service, NOBODY, wanted, lambda *answer: answers.append(answer))
     return answers
 
 
@@ -29,7 +29,8 @@ READS: dict[str, Callable[[Bench], list[Answer]]] = {
     "past": lambda bench: bench.ask(Opcode.GET, encode_get_as_of(b"cold", 1)),
     "key of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [get(b"cold")]).body),
     "range of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [scan(b"cold")]).body),
-    "listing": listing,
+    "listing": lambda bench: of_service(bench, LocalService.scan, encode_scan_request(ScanRequest(start=b"cold"))),
+    "several stale": lambda bench: of_service(bench, LocalService.read_stale, [b"cold"]),
 }
 
 

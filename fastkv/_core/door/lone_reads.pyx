@@ -37,7 +37,7 @@ cdef class LoneRead:
             if self.opcode == Opcode.GET:
                 status, answer = self.table.get_as_of(self.wanted, self.revision)
             else:
-                status, answer = self.table.read_steps(self.wanted)
+                status, answer = self.table.read_steps(self.wanted, patient)
         except WouldWait as away:
             self.table.put_off(away.args[0], partial(self.serve, True), self.fail)
             return

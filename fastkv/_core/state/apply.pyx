@@ -105,11 +105,15 @@ cdef class Table(Keys):
             record = self.get(key)
         return (Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record)
 
-    def read_steps(self, bytes steps not None):
-        """(status, answer) of a transaction that changes nothing."""
+    def read_steps(self, bytes steps not None, bint patient=True):
+        """(status, answer) of a transaction that changes nothing. Who is not `patient` may get WouldWait."""
         cdef Result result = Result(0, NULL, 0, Status.OK, 0)
-        if transact(self, <const uint8_t*>PyBytes_AS_STRING(steps), PyBytes_GET_SIZE(steps), self.told, &result):
-            raise AssertionError("a transaction that was to read only has changed something")
+        self.patient, patient = patient, self.patient
+        try:
+            if transact(self, <const uint8_t*>PyBytes_AS_STRING(steps), PyBytes_GET_SIZE(steps), self.told, &result):
+                raise AssertionError("a transaction that was to read only has changed something")
+        finally:
+            self.patient = patient
         return result.status, (<const char*>result.answer)[:result.answer_len] if result.answer_len else b""
 
     # -- applying ----------------------------------------------------------------------------------------------------
