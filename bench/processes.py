@@ -10,7 +10,9 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import NoReturn, Self
+from typing import NoReturn, Self, TypeVar
+
+Found = TypeVar("Found")
 
 STOP_TIMEOUT_S = 45.0
 POLL_S = 0.05
@@ -71,15 +73,16 @@ class Servers:
         process.kill()
         process.wait()
 
-    def until(self, ready: Callable[[], bool], timeout_s: float = 60.0) -> None:
-        """Poll until `ready()`; TimeoutError with the end of the logs where a server ends or time does."""
+    def until(self, ready: Callable[[], Found], timeout_s: float = 60.0) -> Found:
+        """Poll until `ready()` finds something. TimeoutError, with the logs, where a server ends or time does."""
         deadline = time.monotonic() + timeout_s
-        while not ready():
+        while not (found := ready()):
             ended = [name for name, process in self._processes.items() if process.poll() is not None]
             if ended or time.monotonic() > deadline:
                 logs = "\n".join(f"--- {name}\n{self.output(name)[-1500:]}" for name in self._processes)
                 raise TimeoutError(f"{', '.join(ended) or 'the servers'}: not ready\n{logs}")
             time.sleep(POLL_S)
+        return found
 
     def cpu_seconds(self) -> dict[str, float]:
         """User and system time of each process so far."""

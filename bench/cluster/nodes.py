@@ -101,7 +101,6 @@ class Nodes:
             "PYTHONPATH": str(self._checkout),
             # An installed package has its bytecode: a second start does not translate the sources again.
             "PYTHONDONTWRITEBYTECODE": "",
-            "PYTHONPYCACHEPREFIX": str(self._directory / "bytecode"),
         }
         if join:
             environ["KV_JOIN"] = "true"
@@ -113,8 +112,7 @@ class Nodes:
 
     def wait_for_leader(self) -> str:
         """The leader, once every node knows it."""
-        self.servers.until(lambda: bool(self.leader()))
-        return self.leader()
+        return self.servers.until(self.leader)
 
     # -- looking and asking --------------------------------------------------------------------------------------------
 

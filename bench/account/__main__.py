@@ -1,0 +1,99 @@
+"""`python -m bench.account`: see the package's docstring."""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import sys
+import tempfile
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+
+from bench import account
+from bench.account import perf, threads, way
+from bench.processes import Servers
+from bench.rivals.fastkv import FastKV
+from bench.rivals.floor import Floor
+from bench.rivals.loads import Data, Load
+from bench.rivals.rival import RivalError
+
+RIVALS = {rival.name: rival for rival in (FastKV, Floor)}
+DATA = Data(keys=100_000, value_bytes=128)
+TRACED_S = 0.5
+
+
+def main() -> int:
+    """A table for each rival and load."""
+    parser = argparse.ArgumentParser(
+        "python -m bench.account", description=account.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("--rivals", default=",".join(RIVALS), help="(default: %(default)s)")
+    parser.add_argument("--loads", default="put-c1,put-c64,get-c1", help="(default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=3.0, help="of each run (default: %(default)s)")
+    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
+    options = parser.parse_args()
+    try:
+        loads = [Load.parse(text) for text in options.loads.split(",")]
+        rivals = [RIVALS[name]() for name in options.rivals.split(",")]
+    except ValueError as error:
+        parser.error(str(error))
+    except KeyError as error:
+        parser.error(f"--rivals knows {', '.join(RIVALS)}, not {error}")
+    if not shutil.which("perf"):
+        parser.error("missing, and not installed by this program: perf (Debian: linux-perf)")
+    options.data_dir.mkdir(parents=True, exist_ok=True)
+    for rival in rivals:
+        with tempfile.TemporaryDirectory(dir=options.data_dir.resolve()) as made, Servers(Path(made)) as servers:
+            rival.start(Path(made), servers)
+            rival.fill(DATA)
+            for load in filter(rival.supports, loads):
+                show(rival, servers.pids, load, options.seconds, Path(made) / "perf.data")
+    return 0
+
+
+def show(rival: FastKV | Floor, pids: Mapping[str, int], load: Load, seconds: float, recorded: Path) -> None:
+    """Measure one load, and print its account."""
+    run, leader = partial(rival.run, load, DATA), pids[rival.leader()]
+    before = {pid: threads.counted(pid) for pid in pids.values()}
+    measured = run(seconds)
+    counts = {pid: threads.counted(pid) - before[pid] for pid in before}
+    perf.record(perf.SAMPLES, counts, recorded, partial(run, seconds))
+    samples = perf.samples(perf.lines_of(recorded, "pid,ip,dso"))
+    traced = perf.record(perf.CALLS, counts, recorded, partial(run, TRACED_S))
+    calls = sorted(perf.calls(perf.lines_of(recorded, "pid,tid,time,event,trace")))
+
+    def column(pid: int) -> dict[str, float]:
+        each = {name: count / measured.operations for name, count in counts[pid].items()}
+        own = [call for call in calls if call.pid == pid]
+        syncs = [call.ended_us - call.began_us for call in own if call.kind == "sync"]
+        locks = [call.ended_us - call.began_us for call in own if call.kind == "lock" and call.on_loop]
+        return {
+            "processor, µs": each["ran"],
+            **{f"… {part}": each["ran"] * samples[pid][part] / max(samples[pid].total(), 1) for part in perf.PARTS},
+            "system calls": len(own) / traced.operations,
+            "wake-ups": each["wake-ups"],
+            "syncs": len(syncs) / traced.operations,
+            "waiting for the disk, µs": sum(syncs) / traced.operations,
+            "the loop waits for a processor, µs": each.get("loop queued", 0),
+            "threads wait for a processor, µs": each.get("threads queued", 0),
+            "the loop wakes threads or waits for their locks, µs": sum(locks) / traced.operations,
+        }
+
+    columns = [column(pid) for pid in sorted(counts, key=lambda pid: (pid != leader, -counts[pid]["ran"]))]
+    print(f"\n{rival.name}, {load}: {measured.throughput:,.0f} a second", end=", ")
+    print(f"p50 {measured.p50_us:,.0f} µs, p99 {measured.p99_us:,.0f} µs\n")
+    print("| for one request | leader | follower | follower |\n|---|---:|---:|---:|")
+    for name in columns[0]:
+        print(f"| {name} |", *(f"{each[name]:,.2f} |" for each in columns))
+    if load == Load("put", 1, 1):
+        print(f"\n| its way, traced: {traced.p50_us:,.0f} µs | µs |\n|---|---:|")
+        for leg, took_us in zip(way.LEGS, way.legs_us(calls, leader), strict=True):
+            print(f"| {leg} | {took_us:,.0f} |")
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except RivalError as error:
+        sys.exit(str(error))

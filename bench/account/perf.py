@@ -1,0 +1,85 @@
+"""What `perf` sees of processes while they work: whose code runs, and their system calls."""
+
+from __future__ import annotations
+
+import re
+import signal
+import subprocess
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple, TypeVar
+
+from bench.rivals.rival import RivalError
+
+Result = TypeVar("Result")
+
+PARTS = {"kernel": r"\[kernel", "compiled core": r"/_core/", "interpreter": r"python[\d.]*(\.so[\d.]*)?\)", "other": ""}
+"""Whose code a file has: the first of these that its name matches. The others are mostly uvloop and libc."""
+KINDS = {
+    "read": "receive", "recvfrom": "receive", "write": "send", "sendto": "send", "writev": "send",
+    "pwritev": "store", "pwrite64": "store", "fdatasync": "sync", "futex": "lock",
+}  # fmt: skip
+"""The system calls that are told apart. Threads wait for each other by `futex`, also for the interpreter's lock."""
+SAMPLES = ["-e", "cpu-clock", "-F", "2999"]
+CALLS = ["-m", "64M", "-e", ",".join([*(f"syscalls:sys_enter_{name}" for name in KINDS), "raw_syscalls:sys_exit"])]
+
+_EVENT = re.compile(r"\s*(\d+)/(\d+)\s+([\d.]+):\s+(?:syscalls:sys_enter_(\w+):(?:.*?fd[:=] ?(\w+))?|raw_syscalls)")
+
+
+class Call(NamedTuple):
+    """A system call. Of one that is not among `KINDS`, only the end is known."""
+
+    began_us: float
+    ended_us: float
+    pid: int
+    on_loop: bool
+    kind: str
+    fd: int
+
+
+def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[], Result]) -> Result:
+    """Do some work while `perf` records these processes."""
+    command = ["perf", "record", "-q", "-B", "-N", "-D", "-1", "--control", "fd:0,1", "-o", str(into), *events]
+    command += ["-p", ",".join(map(str, pids))]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as perf:
+        assert perf.stdin is not None
+        assert perf.stdout is not None
+        perf.stdin.write(b"enable\n")
+        if b"ack" not in perf.stdout.readline():
+            raise RivalError("perf cannot record: it needs the right to watch the kernel, and its tracepoints")
+        try:
+            return work()
+        finally:
+            perf.send_signal(signal.SIGINT)
+            perf.wait()
+
+
+def lines_of(recorded: Path, fields: str) -> list[str]:
+    """A line for each event, with these fields."""
+    done = subprocess.run(["perf", "script", "-i", recorded, "-F", fields], capture_output=True, encoding="latin-1")
+    if done.returncode:
+        raise RivalError(f"perf cannot read what it has recorded: {done.stderr}")
+    return done.stdout.splitlines()
+
+
+def samples(lines: Iterable[str]) -> dict[int, Counter[str]]:
+    """How often each process was found in each of the `PARTS`, from lines of `pid,ip,dso`."""
+    found: dict[int, Counter[str]] = defaultdict(Counter)
+    for line in lines:
+        pid, _, file = line.split(maxsplit=2)
+        found[int(pid)][next(part for part, pattern in PARTS.items() if re.search(pattern, file))] += 1
+    return found
+
+
+def calls(lines: Iterable[str]) -> Iterator[Call]:
+    """The system calls in lines of `pid,tid,time,event,trace`, as they end."""
+    under_way: dict[str, tuple[float, str, int]] = {}
+    for event in filter(None, map(_EVENT.match, lines)):
+        pid, thread, seconds, name, fd = event.groups()
+        now_us = float(seconds) * 1e6
+        if name:
+            under_way[thread] = now_us, KINDS[name], int(fd or "-1", 0)
+        else:
+            began_us, kind, number = under_way.pop(thread, (now_us, "", -1))
+            yield Call(began_us, now_us, int(pid), pid == thread, kind, number)
