@@ -161,10 +161,19 @@ class RaftSettings:
         "read-index",
         Rule(
             str,
-            "How linearizable reads are confirmed: by a round of messages, or by the leader's lease. The lease needs "
+            "How linearizable reads are confirmed: by a round of messages, or by the leader's lease, which saves "
+            "each read on the leader that round trip. The round assumes nothing. The lease needs "
             "clocks that run at rates within 10 % of each other and never stand still, so it is not for virtual "
             "machines that are paused or migrated while they run.",
             choices=("read-index", "lease"),
+        ),
+    )
+    spares: bool = setting(
+        True,
+        Rule(
+            bool,
+            "Under load, a follower that the majority does not need gets its entries together, five times in a "
+            "heartbeat. That saves work and syncs; if another node stalls, requests wait so long for it to step in.",
         ),
     )
 

@@ -30,6 +30,7 @@ from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.eligibility import LeaderEligibility
 from fastkv.node.gossip import Gossip
 from fastkv.node.guard import Guard
+from fastkv.node.inbox import Inbox
 from fastkv.node.installation import Installation
 from fastkv.node.members import Members
 from fastkv.node.moves import Moves
@@ -46,7 +47,6 @@ from fastkv.node.versions import Versions
 from fastkv.node.watches import Watches
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
-from fastkv.raft.messages import APPEND, COUNTED, HEARTBEAT
 from fastkv.storage.interfaces import LogStore
 from fastkv.wire.peer import decode_append, decode_forward, decode_raft, encode_message
 
@@ -132,6 +132,7 @@ class Node:
         self._installation = Installation(
             raft, machine, store, log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
         )
+        self._inbox = Inbox(raft, log, self._members, self._installation, self._staleness)
         self._refusals = Refusals(self.ingress, machine, log, self._writes, self._audit)
         self.resting = Resting(
             parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installation,
@@ -205,11 +206,9 @@ class Node:
             return
         self._count_time()
         if opcode == Opcode.APPEND:
-            self._heard_append(decode_append(node_id, self.parameters.node_id, body, Message))
+            self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == Opcode.RAFT:
-            message = decode_raft(node_id, self.parameters.node_id, body, Message)
-            if message.kind not in COUNTED or node_id not in self._members.doubtful:
-                self._step(message)
+            self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
             if not (self.raft.has_ready() or self.resting.busy):
                 return          # most answers to heartbeats
         elif opcode == Opcode.FORWARD:
@@ -366,17 +365,6 @@ class Node:
     def _send(self, messages: list[Message]) -> None:
         for message in messages:
             self.transport.send(message.to, encode_message(message))
-
-    def _step(self, message: Message) -> None:
-        if message.kind in (APPEND, HEARTBEAT) and message.term >= self.raft.term:
-            self._staleness.heard()
-        if not self._installation.restarting:
-            self.raft.step(message)
-
-    def _heard_append(self, message: Message) -> None:
-        if message.segments and not self.log.has_room(sum(segment.nbytes for segment in message.segments)):
-            return      # not acknowledged, so the leader sends it again; its heartbeats still count as contact
-        self._step(message)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 

@@ -99,6 +99,9 @@ def heard_vote_request(raft: Raft, message: Message) -> None:
         grant = up_to_date and message.term > raft.term
         term = message.term if grant else raft.term
         raft.send(Message(PRE_VOTE_REPLY, raft.node_id, message.frm, term, reject=not grant))
+        if not up_to_date and raft.leader and raft.parameters.election_ticks <= raft.since_leader:
+            # Both miss their leader, and the sender lacks entries, as a spare does: do not wait for a second timeout.
+            raft.campaign()
         return
     free = raft.vote == message.frm or (raft.vote == "" and raft.leader == "")
     grant = free and up_to_date and raft.office is None

@@ -52,6 +52,7 @@ def tick(raft: Raft, office: Office) -> None:
     transfer.tick(raft, office)
     if raft.office is not office:
         return
+    recall_spares(raft, office)
     office.since_quorum_check += 1
     if office.since_quorum_check >= parameters.election_ticks:
         office.since_quorum_check = 0
@@ -71,9 +72,22 @@ def tick(raft: Raft, office: Office) -> None:
 
 def silent_ticks(raft: Raft, office: Office) -> int:
     """How many ticks may pass at once: until the next heartbeat, if there is anybody to hear it."""
-    if office.transfer is not None:
+    if office.transfer is not None or office.spares.entries or office.spares.rounds:
         return 1
     return (raft.parameters.heartbeat_ticks if raft.peers else raft.parameters.election_ticks) - office.since_heartbeat
+
+
+def recall_spares(raft: Raft, office: Office) -> None:
+    """Send the spare followers what they have missed, and count on all followers again."""
+    spares = office.spares
+    if spares.entries:
+        spares.entries.clear()
+        office.replicate_due = True
+    if spares.rounds:
+        for peer in raft.peers:
+            if peer in spares.rounds and office.reads.under_way:
+                _send_heartbeat(raft, office, peer)
+        spares.rounds.clear()
 
 
 def _quorum_active(raft: Raft, office: Office) -> bool:
@@ -113,39 +127,44 @@ def members_changed(raft: Raft, office: Office) -> None:
     if office.transfer is not None and office.transfer.to not in raft.membership.voters:
         office.transfer = None
     office.replicate_due = True
+    recall_spares(raft, office)
     maybe_commit(raft, office)
 
 
 def send_heartbeats(raft: Raft, office: Office) -> None:
-    """Send heartbeats to all peers, as a new round: an answer confirms that round and all before it."""
+    """Send heartbeats, as a new round: an answer confirms that round and all before it."""
     raft.newest_round = newest_round = raft.newest_round + 1
     office.leader_lease.round_sent(newest_round, raft.now_ns)
     office.reads.begin(newest_round, raft.commit_index)
     _acknowledged(raft, office, raft.node_id, newest_round)     # a single voter is its own majority
-    low_water = _low_water(raft, office)
+    _raise_low_water(raft, office)
     for peer in raft.peers:
-        raft.send(
-            Message(
-                HEARTBEAT,
-                raft.node_id,
-                peer,
-                raft.term,
-                index=office.progress[peer].match,
-                commit=raft.commit_index,
-                context=newest_round,
-                low_water=low_water,
-            )
+        if peer not in office.spares.rounds:
+            _send_heartbeat(raft, office, peer)
+
+
+def _send_heartbeat(raft: Raft, office: Office, peer: str) -> None:
+    raft.send(
+        Message(
+            HEARTBEAT,
+            raft.node_id,
+            peer,
+            raft.term,
+            index=office.progress[peer].match,
+            commit=raft.commit_index,
+            context=raft.newest_round,
+            low_water=raft.low_water,
         )
+    )
 
 
-def _low_water(raft: Raft, office: Office) -> int:
-    """The last entry that every member has on disk. It only grows: a member that falls behind it has lost its disk."""
+def _raise_low_water(raft: Raft, office: Office) -> None:
+    """Note the last entry that every member has on disk. It only grows: who falls behind it has lost its disk."""
     lowest = raft.log.durable_index
     for progress in office.progress.values():
         if progress.match < lowest:
             lowest = progress.match
     raft.low_water = max(raft.low_water, lowest)
-    return raft.low_water
 
 
 def replicate(raft: Raft, office: Office) -> None:
@@ -166,7 +185,7 @@ def send_entries(raft: Raft, office: Office, peer: str, *, even_empty: bool = Fa
     progress = office.progress[peer]
     parameters = raft.parameters
     room = parameters.max_append_bytes
-    if progress.state == PROBE and progress.probing:
+    if peer in office.spares.entries or (progress.state == PROBE and progress.probing):
         return
     while progress.inflight_bytes < parameters.max_inflight_bytes:
         first = progress.next
@@ -223,6 +242,7 @@ def heard_append_reply(raft: Raft, message: Message) -> None:
         # Skip our own terms that the follower's log cannot have, too (paper 5.3, end).
         next_index = raft.log.last_not_above(message.hint_index, message.hint_term)[0] + 1
         if progress.refused(message.index, next_index):
+            office.spares.entries.discard(message.frm)
             send_entries(raft, office, message.frm, even_empty=True)
         return
     if message.index > raft.log.last_index:
@@ -259,9 +279,23 @@ def heard_heartbeat_reply(raft: Raft, message: Message) -> None:
 
 
 def heard_read_index(raft: Raft, message: Message) -> None:
-    """A follower asks for a read index on behalf of its clients."""
-    if raft.office is not None:
-        ask(raft, raft.office, message.frm, message.context)
+    """A follower asks for a read index on behalf of its clients.
+
+    The question shows that the follower was in this term after its reads had arrived, which is all that its answer to
+    a heartbeat would. So if the two of them are a majority, as two of three are, no round is needed.
+    """
+    office = raft.office
+    if office is None:
+        return
+    if message.frm in office.spares.entries:        # its reads wait for them
+        office.spares.entries.remove(message.frm)
+        send_entries(raft, office, message.frm)
+    witnesses = {raft.node_id: True, message.frm: not message.reject}
+    confirmed = quorum.tally(raft.membership.voters, witnesses, raft.membership.outgoing) == quorum.WON
+    if confirmed and office.knows_commit(raft.commit_index):
+        _send_read_index(raft, message.frm, message.context, raft.commit_index)
+    else:
+        ask(raft, office, message.frm, message.context)
 
 
 def ask(raft: Raft, office: Office, node_id: str, context: int) -> None:
@@ -276,7 +310,10 @@ def _acknowledged(raft: Raft, office: Office, node_id: str, round_number: int) -
     confirmed = office.reads.acknowledged(node_id, round_number, raft.membership)
     if confirmed:
         office.leader_lease.round_confirmed(confirmed)
-        answer_reads(raft, office, confirmed)
+        if office.reads.under_way:
+            answer_reads(raft, office, confirmed)
+            if raft.parameters.spares and node_id != raft.node_id:
+                office.spares.confirmed(confirmed, raft.peers, office.reads.answered)
 
 
 def answer_reads(raft: Raft, office: Office, round_number: int) -> None:
@@ -285,17 +322,12 @@ def answer_reads(raft: Raft, office: Office, round_number: int) -> None:
         if asked.node_id == raft.node_id:
             raft.answer_read(asked.context, asked.index)
         else:
-            raft.send(
-                Message(
-                    READ_INDEX_REPLY,
-                    raft.node_id,
-                    asked.node_id,
-                    raft.term,
-                    index=asked.index,
-                    commit=raft.commit_index,
-                    context=asked.context,
-                )
-            )
+            _send_read_index(raft, asked.node_id, asked.context, asked.index)
+
+
+def _send_read_index(raft: Raft, to: str, context: int, index: int) -> None:
+    commit = raft.commit_index
+    raft.send(Message(READ_INDEX_REPLY, raft.node_id, to, raft.term, index=index, commit=commit, context=context))
 
 
 def maybe_commit(raft: Raft, office: Office) -> None:
@@ -305,6 +337,8 @@ def maybe_commit(raft: Raft, office: Office) -> None:
         raft.commit_to(index)
         office.uncommitted.committed(index)
         office.reads.committed()
+        if raft.parameters.spares and office.transfer is None:
+            office.spares.committed(index, office.progress)
         reconfigure.go_on(raft, office)
         transfer.go_on(raft, office)
 

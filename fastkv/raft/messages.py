@@ -10,7 +10,7 @@ Kinds are plain ints so that a dispatch is one table look-up. What a field means
 | APPEND_REPLY | last entry that is durable and matches; rejected: the `index` of the APPEND | | where to look next | |
 | HEARTBEAT | the receiver's last entry known to match | the leader's | | newest read round |
 | HEARTBEAT_REPLY | the follower's last index | | | the round it confirms |
-| READ_INDEX | | | | the asker's context |
+| READ_INDEX | `reject`, set by the receiver: the asker does not count towards a majority | | | the asker's context |
 | READ_INDEX_REPLY | the read index | the leader's | | the asker's context |
 | TIMEOUT_NOW | | | | why the leader hands over, as its caller has numbered reasons |
 | SNAPSHOT | the entry up to which the sender has cut its log | | | |

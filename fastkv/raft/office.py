@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.progress import Progress
 from fastkv.raft.reads import ReadRounds
+from fastkv.raft.spares import Spares
 
 
 class Uncommitted:
@@ -61,6 +62,7 @@ class Office:
         "replicate_due",
         "since_heartbeat",
         "since_quorum_check",
+        "spares",
         "transfer",
         "uncommitted",
     )
@@ -75,6 +77,7 @@ class Office:
         self.replicate_due = False
         """Whether the next Ready has to look for entries that followers can be sent."""
         self.reads = ReadRounds(newest_round)
+        self.spares = Spares()
         self.leader_lease = LeaderLease(leader_lease_ns)
         self.transfer: Transfer | None = None
         """None while leadership is not being handed over."""

@@ -277,6 +277,7 @@ class Raft:
         if self.office is not None and (progress := self.office.progress.get(node_id)) is not None:
             progress.back_to_probe()
             self.office.replicate_due = True
+            leader.recall_spares(self, self.office)
 
     # -- output ------------------------------------------------------------------------------------------------------
 

@@ -40,11 +40,12 @@ class ReadRounds:
     `newest_round` is the last round of this member's earlier terms: answers to those confirm nothing.
     """
 
-    __slots__ = ("_acknowledged", "_confirmed", "_early", "_unsent", "_waiting")
+    __slots__ = ("_confirmed", "_early", "_unsent", "_waiting", "answered")
 
     def __init__(self, newest_round: int) -> None:
         self._confirmed = newest_round
-        self._acknowledged: dict[str, int] = {}
+        self.answered: dict[str, int] = {}
+        """The newest round that each member has answered."""
         self._early: list[tuple[str, int]] = []
         self._unsent: list[tuple[str, int]] = []
         self._waiting: deque[Asked] = deque()
@@ -53,6 +54,11 @@ class ReadRounds:
     def round_due(self) -> bool:
         """Whether reads wait for a round to begin."""
         return bool(self._unsent)
+
+    @property
+    def under_way(self) -> bool:
+        """Whether reads wait for a round to be confirmed."""
+        return bool(self._waiting)
 
     def ask(self, node_id: str, context: int, *, knows_commit: bool) -> bool:
         """Somebody asks for a read index. False where too many wait already."""
@@ -78,10 +84,10 @@ class ReadRounds:
 
     def acknowledged(self, node_id: str, round_number: int, membership: Membership) -> int:
         """A member accepted this leader after that round began. Returns the round that this confirms, or 0."""
-        if round_number <= self._acknowledged.get(node_id, 0):
+        if round_number <= self.answered.get(node_id, 0):
             return 0
-        self._acknowledged[node_id] = round_number
-        confirmed = quorum.reached(membership.voters, self._acknowledged, membership.outgoing)
+        self.answered[node_id] = round_number
+        confirmed = quorum.reached(membership.voters, self.answered, membership.outgoing)
         if confirmed <= self._confirmed:
             return 0
         self._confirmed = confirmed

@@ -47,6 +47,7 @@ def begin(raft: Raft, to: str, reason: int) -> str:
 def _start(raft: Raft, office: Office, transfer: Transfer) -> None:
     office.leader_lease.give_up()
     office.transfer = transfer
+    leader.recall_spares(raft, office)
     go_on(raft, office)
 
 

@@ -76,6 +76,8 @@ class RaftParameters:
     than `election_ticks`, because clocks may run fast and ticks may come late. 0: no leader leases."""
     pre_vote: bool = True
     check_quorum: bool = True
+    spares: bool = True
+    """Whether followers that a majority does not need wait for the next tick: see `spares`."""
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_ticks < self.election_ticks:

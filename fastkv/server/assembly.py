@@ -168,6 +168,7 @@ class Assembly:
                 max_inflight_bytes=raft.max_inflight_bytes,
                 max_uncommitted_bytes=raft.max_uncommitted_bytes,
                 leader_lease_ns=self._leader_lease_ns,
+                spares=raft.spares,
             ),
             recovered.hard_state,
             RaftLog(recovered.base_index, recovered.base_term, recovered.segments, self.log),

@@ -56,10 +56,17 @@ def test_a_read_that_comes_during_a_round_waits_for_the_next(three: Bench) -> No
     three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_one.context))
     assert len(first) == 1
     assert second == [], "that round began before it was asked"
-    (round_two, _) = heartbeats(three)
+    (round_two,) = heartbeats(three)
     assert round_two.context > round_one.context
     three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_two.context))
     assert len(second) == 1
+
+
+def test_the_question_of_a_doubtful_member_confirms_nothing(three: Bench) -> None:
+    three.lead()
+    three.node._members.doubtful = {"node-2"}
+    three.hear(Message(READ_INDEX, "node-2", "node-1", 1, context=7))
+    assert {message.kind for message in three.wire.messages()} == {HEARTBEAT}
 
 
 def test_a_follower_asks_the_leader_and_waits_until_it_has_applied(three: Bench) -> None:

@@ -12,7 +12,7 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.log_types import HardState, Segment
-from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters, Ready
+from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters, Ready, leader
 
 
 def batch(*keys: str) -> EntryBatch:
@@ -222,7 +222,7 @@ class Cluster:
         return now
 
     def calm(self, *, without: Iterable[str] = ()) -> None:
-        """Deliver and sync until nothing moves; messages from and to `without` are lost."""
+        """Deliver and sync until nothing moves and no spare waits; messages from and to `without` are lost."""
         lost = set(without)
         for _ in range(1000):
             for name in self.names:
@@ -230,11 +230,19 @@ class Cluster:
                     self.settle(name)
                     while self.disks[name].under_way:
                         self.sync(name)
+                    self.recall_spares(name)
             self.wire = [m for m in self.wire if m.frm not in lost and m.to not in lost]
             if not self.wire:
                 return
             self.deliver()
         raise AssertionError("the messages never end")
+
+    def recall_spares(self, name: str) -> None:
+        """What a leader's next tick does for its spares, without letting time pass."""
+        raft = self.rafts[name]
+        if raft.office is not None:
+            leader.recall_spares(raft, raft.office)
+            self.settle(name)
 
     def elect(self, name: str, *, without: Iterable[str] = ()) -> Raft:
         """Make a member leader, by its campaign."""

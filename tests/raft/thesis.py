@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections import deque
+from collections.abc import Iterable
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
@@ -49,7 +50,7 @@ def all_acknowledge(member: Alone) -> list[Message]:
 
 def state_of(raft: Raft) -> object:
     """Equal before and after whatever leaves no trace: not in the log, the outbox, the timers, nor in the dice."""
-    return {name: _value(value) for name, value in vars(raft).items()}
+    return _value(raft)
 
 
 def _value(thing: object) -> object:
@@ -63,7 +64,12 @@ def _value(thing: object) -> object:
         return {key: _value(value) for key, value in thing.items()}
     if isinstance(thing, tuple | list | deque):
         return [_value(value) for value in thing]
-    if hasattr(thing, "__slots__"):
-        # What refers back to the member itself is skipped.
-        return {name: _value(getattr(thing, name)) for name in thing.__slots__ if name != "_raft"}
-    return {name: _value(value) for name, value in vars(thing).items()}
+    if isinstance(thing, set | frozenset):
+        return sorted(thing)
+    return {name: _value(getattr(thing, name)) for name in _attributes(thing)}
+
+
+def _attributes(thing: object) -> Iterable[str]:
+    """The names of all that an object holds, whether its class is compiled or not."""
+    names = getattr(thing, "__mypyc_attrs__", None) or getattr(thing, "__slots__", None) or vars(thing)
+    return [name for name in names if name not in ("__dict__", "_raft")]     # not back to the member itself

@@ -1,0 +1,115 @@
+"""Spare followers wait for a tick and no longer, and a follower's question for a read index counts as its answer."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.raft import FOLLOWER, PRE_CANDIDATE, AddMember, Member, ReadState
+from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, PRE_VOTE, READ_INDEX, READ_INDEX_REPLY
+from tests.raft.alone import Alone, of_kind
+from tests.raft.thesis import leader
+
+
+def appends(said):
+    return [(m.to, m.index + 1, m.segments[-1].last_index) for m in of_kind(said, APPEND)]
+
+
+@pytest.fixture
+def busy():
+    """Leader a has committed entries 2 to 4 with b. Only the first of them was sent to c."""
+    member = leader()
+    for index, receivers in ((2, "bc"), (3, "b"), (4, "b")):
+        assert appends(member.propose("x")) == [(to, index, index) for to in receivers]
+        member.acknowledge("b", index)
+    assert member.raft.commit_index == 4
+    return member
+
+
+def test_a_spare_gets_what_it_missed_in_one_message_at_the_next_tick(busy):
+    assert busy.raft.silent_ticks() == 1
+    assert appends(busy.tick()) == [("c", 3, 4)]
+    assert busy.raft.silent_ticks() > 1
+    assert appends(busy.propose("x")) == [("b", 5, 5), ("c", 5, 5)]
+
+
+def test_it_takes_the_place_of_a_follower_that_stalls(busy):
+    busy.propose("x")
+    busy.tick()
+    busy.acknowledge("c", 5)
+    assert busy.raft.commit_index == 5
+    assert appends(busy.propose("x")) == [("c", 6, 6)]
+
+
+@pytest.mark.parametrize(
+    "event",
+    [
+        lambda raft: raft.unreachable("b"),
+        lambda raft: raft.transfer("c"),
+        lambda raft: raft.change(AddMember(Member("d"))),
+    ],
+    ids=["a link breaks", "a handover", "a change of members"],
+)
+def test_it_does_not_wait_where_it_may_be_needed(busy, event):
+    event(busy.raft)
+    assert ("c", 3, busy.raft.log.last_index) in appends(busy.act())
+
+
+def test_it_does_not_wait_where_its_own_clients_read(busy):
+    assert appends(busy.hear(READ_INDEX, "c", 1, context=7)) == [("c", 3, 4)]
+
+
+def test_a_follower_that_catches_up_is_no_spare():
+    member = leader(max_inflight_bytes=1, max_append_entries=1)
+    for index in (2, 3, 4):
+        member.tick()
+        member.propose("x")
+        member.acknowledge("b", index)
+    assert appends(member.acknowledge("c", 2)) == [("c", 3, 3)]
+
+
+def test_there_are_none_where_that_is_set():
+    member = leader(spares=False)
+    member.propose("x")
+    member.acknowledge("b", 2)
+    assert appends(member.propose("x")) == [("b", 3, 3), ("c", 3, 3)]
+
+
+def test_a_round_goes_to_who_answered_first_and_at_the_next_tick_to_the_others():
+    member = leader()
+    member.raft.read(1)
+    assert [m.to for m in member.act()] == ["b", "c"]
+    member.hear(HEARTBEAT_REPLY, "c", 1, context=1)
+    member.raft.read(2)
+    assert [m.to for m in member.act()] == ["c"]
+    assert [(m.to, m.context) for m in of_kind(member.tick(), HEARTBEAT)] == [("b", 2)]
+    member.hear(HEARTBEAT_REPLY, "b", 1, context=2)
+    assert member.reads == [ReadState(1, 1), ReadState(2, 1)]
+
+
+@pytest.mark.parametrize(("silent_ticks", "role"), [(19, FOLLOWER), (20, PRE_CANDIDATE)])
+def test_who_misses_the_leader_too_campaigns_in_the_place_of_a_spare(silent_ticks, role):
+    member = Alone(1, 1)
+    member.hear_leader("b", 1)
+    member.raft.election_timeout = 39
+    member.tick(silent_ticks)
+    member.hear(PRE_VOTE, "c", 2, index=1, log_term=1)
+    assert member.raft.role == role
+
+
+@pytest.mark.parametrize(
+    ("others", "asker", "doubtful", "kind"),
+    [
+        ("bc", "b", False, READ_INDEX_REPLY),
+        ("bc", "b", True, HEARTBEAT),
+        ("bc", "x", False, HEARTBEAT),
+        ("bcd", "b", False, HEARTBEAT),
+    ],
+)
+def test_a_read_needs_no_round_only_where_asker_and_leader_are_a_majority(others, asker, doubtful, kind):
+    assert {m.kind for m in leader(others).hear(READ_INDEX, asker, 1, context=7, reject=doubtful)} == {kind}
+
+
+def test_nor_before_the_leader_knows_what_is_committed():
+    member = Alone(pre_vote=False)
+    member.lead()
+    assert member.hear(READ_INDEX, "b", 1, context=7) == []
