@@ -19,11 +19,11 @@ WORKDIR /src
 COPY deploy/docker/build-requirements.txt deploy/docker/
 RUN python3 -m venv /build && /build/bin/pip install --require-hashes -r deploy/docker/build-requirements.txt
 
-# The compiled core by itself, so that a change elsewhere compiles nothing anew.
+# The compiled core by itself, so that a change elsewhere does not compile it anew.
 COPY pyproject.toml setup.py LICENSE ./
 COPY fastkv/version.py fastkv/
 COPY fastkv/_core fastkv/_core
-RUN touch README.md && CFLAGS=-g0 /build/bin/python setup.py --quiet build_ext
+RUN touch README.md && CFLAGS=-g0 FASTKV_ONLY=core /build/bin/python setup.py --quiet build_ext --inplace
 
 # /build has the tools, /usr/local/lib/fastkv what is delivered: no pip, no setuptools, no compiler.
 ARG WITH

@@ -1,22 +1,26 @@
-"""Builds the compiled leaf of fastkv: every `.pyx` below `fastkv/_core/` becomes one extension module.
+"""Builds what is compiled of fastkv. Cython makes an extension module of every `.pyx` below `fastkv/_core/`, and mypyc
+one library of the Python modules of a node's turn, which `fastkv/compiled.py` lists.
 
 The directives of all modules stand here and nowhere else, so that one place decides what is checked. Two builds:
 
 * the release build (default): no bounds checks, C division, assertions off;
 * the debug build (`FASTKV_DEBUG=1`): bounds, None and overflow checks, assertions and line tracing on, not optimised.
+  It leaves the turn to the interpreter.
 
-`FASTKV_ONLY=entry,buffer` builds just those modules, for quick work on one of them. An `-O` in `CFLAGS` takes the place
-of this file's.
+`FASTKV_ONLY=entry,buffer` builds just those modules, for quick work on one of them; `turn` names the library, `core`
+all the others. An `-O` in `CFLAGS` takes the place of this file's.
 
 The Cython sources are translated when modules are built, and not before: so a source distribution has the sources
 themselves, and whoever builds from it builds all of them, or is told what is missing.
 """
 
 import os
+import runpy
 import sys
 from pathlib import Path
 
 from Cython.Build import cythonize
+from mypyc.build import mypycify
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
 
@@ -53,10 +57,10 @@ def sources() -> list[Path]:
     if missing or not found:
         lacking = ", ".join(sorted(str(path.relative_to(CORE)) for path in missing))
         sys.exit(f"{CORE} lacks sources of the compiled core: {lacking or 'all of them'}")
-    unknown = set(ONLY) - {path.stem for path in found}
+    unknown = set(ONLY) - {"core", "turn", *(path.stem for path in found)}
     if unknown:
         sys.exit(f"FASTKV_ONLY names modules that do not exist: {', '.join(sorted(unknown))}")
-    return [path for path in found if not ONLY or path.stem in ONLY]
+    return [path for path in found if not ONLY or "core" in ONLY or path.stem in ONLY]
 
 
 def extension(source: Path) -> Extension:
@@ -71,25 +75,63 @@ def extension(source: Path) -> Extension:
     )
 
 
+def turn() -> list[Extension]:
+    """The library, and for each of its modules a small one that stands beside the source and loads it."""
+    if DEBUG or (ONLY and "turn" not in ONLY):
+        return []
+    listed = runpy.run_path("fastkv/compiled.py")
+    paths = [f"fastkv/{source}" for source in listed["SOURCES"]]
+    library = Extension(f"fastkv.{listed['LIBRARY']}", paths)
+    return [library, *(Extension(path.removesuffix(".py").replace("/", "."), [path]) for path in paths)]
+
+
+CORE_MODULES = [extension(source) for source in sources()]
+TURN = turn()
+
+
+def translate_core() -> None:
+    translated = cythonize(
+        CORE_MODULES,
+        compiler_directives=DIRECTIVES,
+        build_dir=f"build/cython-{'debug' if DEBUG else 'release'}",
+        force=DEBUG,
+    )
+    for module, in_c in zip(CORE_MODULES, translated, strict=True):
+        module.sources = in_c.sources
+
+
+def translate_turn() -> None:
+    # Without other packages' types, which an isolated build does not have: so every build makes the same code.
+    options = ["--config-file=", "--no-site-packages", "--ignore-missing-imports", "--follow-imports=silent"]
+    translated = mypycify(
+        [*options, "--cache-dir=build/mypyc/cache", *TURN[0].sources],
+        group_name=TURN[0].name.removesuffix("__mypyc"),
+        target_dir="build/mypyc",
+    )
+    by_name = {in_c.name: in_c for in_c in translated}
+    for module in TURN:
+        in_c = by_name[module.name]
+        module.sources, module.depends, module.include_dirs = in_c.sources, in_c.depends, in_c.include_dirs
+        kept = [flag for flag in in_c.extra_compile_args if not flag.startswith(("-O", "-g", "-Werror"))]
+        module.extra_compile_args = [*kept, *([] if OWN_LEVEL else ["-O2"]), "-g0", "-fvisibility=hidden"]
+
+
 class BuildCore(build_ext):
-    """Translates the Cython sources of all modules, and compiles them."""
+    """Translates the sources of all modules to C, and compiles them."""
 
     def run(self) -> None:
         if ONLY and not self.inplace:
             sys.exit("FASTKV_ONLY builds a part of the core, for `build_ext --inplace`; a package needs all of it")
-        translated = cythonize(
-            self.extensions,
-            compiler_directives=DIRECTIVES,
-            build_dir=f"build/cython-{'debug' if DEBUG else 'release'}",
-            force=DEBUG,
-        )
-        for module, in_c in zip(self.extensions, translated, strict=True):
-            module.sources = in_c.sources
+        translate_core()
+        if TURN:
+            translate_turn()
         super().run()
+        if TURN:
+            os.utime(self.get_ext_fullpath(TURN[0].name))       # it is current, also if a source has changed no code
 
 
 setup(
-    ext_modules=[extension(source) for source in sources()],
+    ext_modules=TURN + CORE_MODULES,      # the longest first
     cmdclass={"build_ext": BuildCore},
     options={
         "build_ext": {"build_temp": f"build/temp-{'debug' if DEBUG else 'release'}", "parallel": os.cpu_count() or 1}

@@ -13,6 +13,7 @@ from __future__ import annotations
 import importlib
 from typing import TYPE_CHECKING
 
+from fastkv import compiled
 from fastkv.version import __version__
 
 if TYPE_CHECKING:
@@ -70,6 +71,8 @@ if TYPE_CHECKING:
         WrittenTwice,
         WrongCluster,
     )
+
+compiled.choose()
 
 __all__ = [
     "AnswerLost",

@@ -13,7 +13,7 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 need gcc "gcc with its address sanitizer" gcc -print-file-name=libasan.so
 provide
 install_fastkv dev
-export PATH="$VENV/bin:$PATH"
+export PATH="$VENV/bin:$PATH" FASTKV_INTERPRETED=1
 python -c 'import atheris' 2>/dev/null || pip install --quiet atheris
 
 into="$ROOT/build/fuzzed"

@@ -75,7 +75,7 @@ _has_headers() { "$PYTHON" -c 'import os, sysconfig as s; open(os.path.join(s.ge
 # -- .venv ---------------------------------------------------------------------------------------------------------------
 
 # A digest of everything that the compiled core and the list of dependencies come from. Python sources are not in it: the
-# installation refers to them where they are.
+# installation refers to them where they are, and `_is_built` asks after those that are compiled.
 _build_digest() {
     (
         cd "$ROOT" || exit
@@ -84,6 +84,8 @@ _build_digest() {
         cat pyproject.toml setup.py fastkv/version.py fastkv/_core/**/*.p[yx][xd]
     ) | sha256sum | cut -d' ' -f1
 }
+
+_is_built() { "$VENV/bin/python" -c 'import fastkv._core; assert fastkv.compiled.is_current()' 2>/dev/null; }
 
 # install_fastkv [dev|chaos|docs]: make .venv and install fastkv into it, where that has not been done for these sources.
 install_fastkv() {
@@ -103,7 +105,7 @@ install_fastkv() {
     if [[ -r $STAMP ]]; then
         read -r digest extras <"$STAMP" || true
     fi
-    if [[ $digest != "$wanted" ]] || ! "$VENV/bin/python" -c 'import fastkv._core' 2>/dev/null; then
+    if [[ $digest != "$wanted" ]] || ! _is_built; then
         say "building and installing fastkv into .venv; the first time this takes a few minutes"
         rm -f "$STAMP"
         extras=''

@@ -95,10 +95,11 @@ debug_build_tests() {
     )
 }
 
-# Consensus is interpreted, so its coverage can be measured: that of its own tests, without the random lives, which take
-# long when every line is counted.
+# The tests of consensus once more, on its sources, so that their coverage can be measured. Without the random lives,
+# which take long when every line is counted.
 consensus_coverage() {
     local data=build/coverage
+    local -x FASTKV_INTERPRETED=1
     python -m coverage run --branch --source=fastkv/raft --data-file="$data" -m pytest -q -p no:cacheprovider tests/raft \
         -k 'not random' &&
         python -m coverage report --data-file="$data" --show-missing --skip-covered --fail-under=98
@@ -122,14 +123,17 @@ robust=(
     tests/core tests/kv tests/node tests/offline tests/raft tests/sim tests/storage tests/wire
     tests/faults/test_crash_then_power_loss.py tests/faults/test_damage_sweep.py tests/test_site.py
 )
-chosen=()
-[[ $quick == false ]] || chosen=(-m "not slow and not e2e")
+fast="not slow and not e2e"
+chosen=""
+[[ $quick == false ]] || chosen=$fast
+side_by_side=(python -m pytest -n "$(nproc)" --dist loadgroup)
 if [[ ${#arguments[@]} -gt 0 ]]; then
-    step "tests" python -m pytest "${chosen[@]}" "${arguments[@]}"
+    step "tests" python -m pytest -m "$chosen" "${arguments[@]}"
 else
-    step "tests side by side" python -m pytest "${chosen[@]}" -n "$(nproc)" --dist loadgroup "${robust[@]}"
-    step "quick tests side by side" python -m pytest -m "not slow and not e2e" -n "$(nproc)" --dist loadgroup \
-        "${robust[@]/#/--ignore=}"
+    step "tests side by side" "${side_by_side[@]}" -m "not interpreted${chosen:+ and $chosen}" "${robust[@]}"
+    step "tests that replace compiled code" env FASTKV_INTERPRETED=1 "${side_by_side[@]}" \
+        -m "interpreted${chosen:+ and $chosen}"
+    step "quick tests side by side" "${side_by_side[@]}" -m "not interpreted and $fast" "${robust[@]/#/--ignore=}"
     [[ $quick == true ]] || step "tests one after the other" python -m pytest -m "slow or e2e" "${robust[@]/#/--ignore=}"
 fi
 

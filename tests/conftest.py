@@ -11,9 +11,15 @@ from pathlib import Path
 
 import pytest
 
+from fastkv import compiled
 from fastkv.config import PostgresSettings
 from tests.postgres.engines import LMDB, Engine
 from tests.postgres.server import PASSWORD, Server
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if compiled.IN_USE and item.get_closest_marker("interpreted"):
+        pytest.skip("it replaces a part of what is compiled: FASTKV_INTERPRETED=1")
 
 
 @pytest.fixture(scope="session")

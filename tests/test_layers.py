@@ -17,6 +17,7 @@ LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "_core": set(),
     "version": set(),
+    "compiled": set(),
     "log_types": {"_core"},
     "errors": {"_core"},
     "config": {"errors", "version"},
@@ -35,7 +36,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "client": {"_core", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
     "cli": {"_core", "chaos", "client", "net", "offline", "server", "wire", *LEAVES},
-    "__init__": {"client", "errors", "version"},
+    "__init__": {"client", "compiled", "errors", "version"},
     "__main__": {"cli"},
 }
 """A package, and what of fastkv it may import beside itself."""

@@ -196,9 +196,14 @@ class Node:
         self.transport.flush()
 
     def durable(self) -> None:
-        """The log store has made more durable: release what waited for it."""
+        """The log store has made more durable: send what waited for it. On a follower that is mostly all."""
         self._persistence.release()
-        self._wake()
+        self.transport.flush()
+        if self._checkpoint_due or self._installation.busy or self._needs_turn():
+            self._wake()
+
+    def _needs_turn(self) -> bool:
+        return self.raft.has_ready() or self._persistence.listen()
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
         """Take a frame from a peer. ValueError if it breaks the protocol: the link has to be closed."""
@@ -209,8 +214,8 @@ class Node:
             self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == Opcode.RAFT:
             self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
-            if not (self.raft.has_ready() or self.resting.busy):
-                return          # most answers to heartbeats
+            if not self._needs_turn():
+                return          # most answers to heartbeats, and those of followers that were not needed
         elif opcode == Opcode.FORWARD:
             refuse = self.ingress.refuse_writes
             self._writes.take_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)

@@ -10,22 +10,18 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from fastkv.log_types import Segment
 from fastkv.raft import LEADER, Message, Raft
 from fastkv.storage.interfaces import LogStore
 
 
-@dataclass(slots=True)
 class _Held:
     """One write of the log, and the messages that wait for it."""
 
-    ticket: int
-    messages: list[Message]
-    index: int
-    term: int
-    since: int
+    def __init__(self, ticket: int, messages: list[Message], index: int, term: int, since: int) -> None:
+        self.ticket, self.messages, self.since = ticket, messages, since
+        self.index, self.term = index, term
 
 
 class Persistence:

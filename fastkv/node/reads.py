@@ -17,7 +17,6 @@ for that: a time to live is exact to the millisecond for whoever reads, and what
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 
 from fastkv._core.codes import Status
 from fastkv._core.door.ingress import Ingress
@@ -28,18 +27,16 @@ from fastkv.node.ports import NodeParameters
 from fastkv.raft import Raft
 
 
-@dataclass(slots=True)
 class _Question:
-    batch: ReadBatch
-    leader_deadline: int
-    deadline: int
-    asked: int = 0
-    first_context: int = 0
-    """The first try's. Each later try has the next number."""
-    context: int = 0
-    """The newest try's."""
-    refused: bool = False
-    """The newest try found nobody to ask."""
+    def __init__(self, batch: ReadBatch, leader_deadline: int, deadline: int) -> None:
+        self.batch, self.leader_deadline, self.deadline = batch, leader_deadline, deadline
+        self.asked = 0
+        self.first_context = 0
+        """The first try's. Each later try has the next number."""
+        self.context = 0
+        """The newest try's."""
+        self.refused = False
+        """The newest try found nobody to ask."""
 
 
 class Reads:

@@ -55,21 +55,19 @@ class RemoteAnswer:
         self.send(self.node_id, self.forward_id, status, b"")
 
 
-@dataclass(slots=True)
 class WaitingBatch:
     """A batch that no log has seen yet.
 
     It waits for a leader to be known, for this node's store, or until the cluster speaks the version of its operations.
     """
 
-    batch: EntryBatch
-    waiters: Waiters | RemoteAnswer
-    leader_deadline: int
-    deadline: int
-    version: int = 0
-    """The version of the protocol that the cluster has to speak first."""
-    stamp: int = 0
-    """Of the rules that have allowed it; see `guard`."""
+    def __init__(self, batch: EntryBatch, waiters: Waiters | RemoteAnswer, leader_deadline: int, deadline: int) -> None:
+        self.batch, self.waiters = batch, waiters
+        self.leader_deadline, self.deadline = leader_deadline, deadline
+        self.version = 0
+        """The version of the protocol that the cluster has to speak first."""
+        self.stamp = 0
+        """Of the rules that have allowed it; see `guard`."""
 
 
 @dataclass(slots=True)
@@ -86,15 +84,12 @@ class ForwardedBatch:
     stamp: int = 0
 
 
-@dataclass(slots=True)
 class Proposal:
     """A batch in this leader's log, entries `first_index` to `last_index`, not yet applied."""
 
-    first_index: int
-    last_index: int
-    term: int
-    answer: Answer
-    deadline: int
+    def __init__(self, first_index: int, last_index: int, term: int, answer: Answer, deadline: int) -> None:
+        self.first_index, self.last_index, self.term = first_index, last_index, term
+        self.answer, self.deadline = answer, deadline
 
 
 class Proposals:

@@ -18,22 +18,24 @@ Kinds are plain ints so that a dispatch is one table look-up. What a field means
 
 from __future__ import annotations
 
+from typing import Final
+
 from fastkv.log_types import Segment
 
-PRE_VOTE = 1
-PRE_VOTE_REPLY = 2
-VOTE = 3
-VOTE_REPLY = 4
-APPEND = 5
-APPEND_REPLY = 6
-HEARTBEAT = 7
-HEARTBEAT_REPLY = 8
-READ_INDEX = 9
-READ_INDEX_REPLY = 10
-TIMEOUT_NOW = 11
-SNAPSHOT = 12
+PRE_VOTE: Final = 1
+PRE_VOTE_REPLY: Final = 2
+VOTE: Final = 3
+VOTE_REPLY: Final = 4
+APPEND: Final = 5
+APPEND_REPLY: Final = 6
+HEARTBEAT: Final = 7
+HEARTBEAT_REPLY: Final = 8
+READ_INDEX: Final = 9
+READ_INDEX_REPLY: Final = 10
+TIMEOUT_NOW: Final = 11
+SNAPSHOT: Final = 12
 
-TRANSFERRED = 1
+TRANSFERRED: Final = 1
 """The `context` of a VOTE that the leader has asked for: members answer it even if they hear a leader."""
 
 COUNTED = frozenset({PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, APPEND_REPLY, HEARTBEAT_REPLY})
@@ -62,7 +64,7 @@ KIND_NAMES = {
     SNAPSHOT: "Snapshot",
 }
 
-NO_SEGMENTS: list[Segment] = []
+NO_SEGMENTS: Final[list[Segment]] = []
 
 
 class Message:

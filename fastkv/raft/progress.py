@@ -9,10 +9,11 @@
 from __future__ import annotations
 
 from collections import deque
+from typing import Final
 
-PROBE = 0
-REPLICATE = 1
-CUT = 2
+PROBE: Final = 0
+REPLICATE: Final = 1
+CUT: Final = 2
 
 
 class Progress:

@@ -14,7 +14,6 @@ covers them too.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
 
 from fastkv.raft import quorum
 from fastkv.raft.membership import Membership
@@ -23,15 +22,13 @@ WAITING_LIMIT = 1024
 """How many questions of one kind may wait; further ones fail."""
 
 
-@dataclass(frozen=True, slots=True)
 class Asked:
     """A read that takes part in a round."""
 
-    round: int
-    node_id: str
-    context: int
-    index: int
-    """What was committed when the round began: the read sees at least that."""
+    def __init__(self, round_number: int, node_id: str, context: int, index: int) -> None:
+        self.round, self.node_id, self.context = round_number, node_id, context
+        self.index = index
+        """What was committed when the round began: the read sees at least that."""
 
 
 class ReadRounds:

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-FOLLOWER = 0
-PRE_CANDIDATE = 1
-CANDIDATE = 2
-LEADER = 3
-LEARNER = 4
+FOLLOWER: Final = 0
+PRE_CANDIDATE: Final = 1
+CANDIDATE: Final = 2
+LEADER: Final = 3
+LEARNER: Final = 4
 
 ROLE_NAMES = ("follower", "pre-candidate", "candidate", "leader", "learner")
 
@@ -40,8 +40,7 @@ def require(holds: bool, invariant: str) -> None:
         raise InvariantBroken(invariant)
 
 
-@dataclass(frozen=True, slots=True)
-class ReadState:
+class ReadState(NamedTuple):
     """The read asked for under `context` may be served from any state that has applied `index`."""
 
     context: int

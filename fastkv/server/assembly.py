@@ -11,6 +11,7 @@ import os
 import random
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -55,13 +56,12 @@ def tick_s(config: NodeConfig) -> float:
     return config.raft.heartbeat_timeout_ms / 1000 / TICKS_A_HEARTBEAT
 
 
-def boot_time_ns() -> int:
-    """The clock of leader leases: nanoseconds since the machine was started, suspended or not.
+boot_time_ns = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
+"""The clock of leader leases: nanoseconds since the machine was started, suspended or not.
 
-    `time.monotonic` stands still while a machine is suspended, so a leader that wakes up would believe in a lease that
-    has run out.
-    """
-    return time.clock_gettime_ns(time.CLOCK_BOOTTIME)
+`time.monotonic` stands still while a machine is suspended, so a leader that wakes up would believe in a lease that has
+run out.
+"""
 
 
 class Assembly:

@@ -302,9 +302,10 @@ class PeerLinks:
 
     def flush(self) -> None:
         """Send what is queued, with one write for each connection."""
-        dirty, self._dirty = self._dirty, []
-        for link in dirty:
-            link.flush(self._output_limit_bytes)
+        if self._dirty:
+            dirty, self._dirty = self._dirty, []
+            for link in dirty:
+                link.flush(self._output_limit_bytes)
 
     def nudge(self, node_id: str) -> None:
         """The peer has just dialled us, so it is there: dial it now rather than after the backoff."""

@@ -28,9 +28,9 @@ from fastkv.faces.redis.server import RedisServer
 from fastkv.logs import lost_lines, set_node_context, setup_logging, write_last_words
 from fastkv.node import Addresses, Transport
 from fastkv.offline.first_start import look_for_data
-from fastkv.raft import LEADER, Leadership
+from fastkv.raft import LEADER
 from fastkv.server import descriptors, memory, service_manager, signals
-from fastkv.server.assembly import TICKS_A_HEARTBEAT, Assembly, tick_s
+from fastkv.server.assembly import Assembly, tick_s
 from fastkv.server.certificates import encryption_of
 from fastkv.server.disk_space import DiskSpace
 from fastkv.server.metrics import (
@@ -42,12 +42,11 @@ from fastkv.server.metrics import (
 )
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
-from fastkv.server.ticker import Ticker
+from fastkv.server.turns import Turns
 from fastkv.service.callers import example_of_signing_in
 from fastkv.service.local import LocalService
 from fastkv.service.request_counts import Distribution, RawRequests, Requests
 from fastkv.service.roles import ROLE_NAMES
-from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
 
@@ -117,19 +116,9 @@ class Runtime:
         self.config = config
         self.stopped: asyncio.Future[int] = asyncio.get_running_loop().create_future()
         self._loop = asyncio.get_running_loop()
-        self._ticker = Ticker(
-            self._loop, tick_s(config), self._tick, most=TICKS_A_HEARTBEAT, may_rest=lambda: self.node.resting.ticks()
-        )
-        self._turn_scheduled = False
-        self._closed = False
-        """Whether log and store are closed: what the loop has still scheduled must not reach them."""
-        self._announced: Leadership | None = None
         self._leadership: tuple[object, ...] = ()
         self._leader_changes = 0
-        self._alarm = ""
         self._bootstrapping = False
-        self._idle: asyncio.Future[None] | None = None
-        """Done once nobody waits for an answer of this node."""
         self._open(directory)
 
     # -- construction ------------------------------------------------------------------------------------------------
@@ -145,6 +134,10 @@ class Runtime:
             on_checkpoint=self._checkpoint_seconds.observe,
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
+        self._turns = Turns(
+            self.log, self.archive, tick_s(config),
+            on_leadership=self._announce, on_alarm=self._announce_alarm, on_broken=self._broken,
+        )  # fmt: skip
         self.links = PeerLinks(
             config.node_id,
             config.cluster.name,
@@ -163,10 +156,10 @@ class Runtime:
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
             self._tracing, transport = _traced(config, self.links)
-        self.node = parts.node(
+        self.node = self._turns.node = parts.node(
             transport,
-            self._wake,
-            count_time=self._ticker.count,
+            self._turns.wake,
+            count_time=self._turns.ticker.count,
             on_members=self._members_changed,
             on_removed=self._removed,
             report=lambda: self.overview.report(),
@@ -216,10 +209,9 @@ class Runtime:
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
         if config.server.redis_port:
             await self._listen("Redis clients", self.redis.start, config.server.host, config.server.redis_port)
-        self._loop.add_reader(self.log.fileno(), self._on_durable)
         self.links.start()
         self._bootstrap_if_linked()
-        self._ticker.start()
+        self._turns.start()
         log.info(
             "fastkv %s serves raw TCP on %s and HTTP on %s, data in %s",
             __version__,
@@ -238,7 +230,7 @@ class Runtime:
 
     async def close(self) -> None:
         """Answer whoever waits, close sockets, make the log durable, release the directory's files."""
-        self._ticker.stop()
+        self._turns.ticker.stop()
         self.node.stop()
         await self.service.relay.close()
         self.service.callers.close()
@@ -246,11 +238,10 @@ class Runtime:
         await self.redis.close()
         await self.raw.close()
         await self.links.close()
-        self._loop.remove_reader(self.log.fileno())
-        self._closed = True
+        self._turns.close()
         self.log.close()
         if self.archive is not None:
-            self._offer_to_archive(self.archive)
+            self._turns.offer_to_archive()
             self.archive.close()
         self.machine.close()
         self.store.close()
@@ -306,11 +297,9 @@ class Runtime:
         self.raw.stop_taking()
         self.redis.stop_taking()
         await self.http.close()
-        self._idle = self._loop.create_future()
-        self._wake()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):
-                await self._idle
+                await self._turns.until_idle()
 
     def _broken(self, error: BaseException) -> None:
         """Stop at once: an invariant is broken or the disk has failed, so nothing more may be acknowledged."""
@@ -323,7 +312,7 @@ class Runtime:
         """Have the loop call a thread's callback. An exception in it stops the node, as in a turn."""
 
         def call() -> None:
-            if self._closed:
+            if self._turns.closed:
                 return
             try:
                 callback(*arguments)
@@ -332,54 +321,7 @@ class Runtime:
 
         self._loop.call_soon_threadsafe(call)
 
-    # -- the turn of the loop ----------------------------------------------------------------------------------------
-
-    def _wake(self) -> None:
-        if not self._turn_scheduled:
-            self._turn_scheduled = True
-            self._loop.call_soon(self._turn)
-
-    def _turn(self) -> None:
-        if self._closed:
-            return
-        self._ticker.count()
-        self._turn_scheduled = False
-        try:
-            self.node.pump()
-        except Exception as error:
-            self._broken(error)
-        self._ticker.review()
-        if self.node.leadership is not self._announced:
-            self._announce()
-        if self.node.alarm != self._alarm:
-            self._announce_alarm()
-        if self._idle is not None and not self.node.resting.busy and not self._idle.done():
-            self._idle.set_result(None)
-
-    def _tick(self, passed: int) -> None:
-        """Have the node count the ticks that have passed.
-
-        After a pause (a stopped process, a suspended machine, a busy one) that is one heartbeat's worth at most. The
-        node first has to read what arrived meanwhile, before it may conclude that anybody is silent. That holds for a
-        follower and its leader, and for a leader and its quorum. Leader leases are safe all the same: they are measured
-        on a clock that does not pause.
-        """
-        try:
-            self.node.tick(passed)
-            if self.archive is not None:
-                self._offer_to_archive(self.archive)
-        except Exception as error:
-            self._broken(error)
-
-    def _offer_to_archive(self, archive: LogArchive) -> None:
-        archive.offer(self.log.durable_position, self.node.commit_index)
-
-    def _on_durable(self) -> None:
-        try:
-            self.log.collect()
-            self.node.durable()
-        except Exception as error:
-            self._broken(error)
+    # -- what the links and the node report ----------------------------------------------------------------------------
 
     def _on_linked(self, peer: str, disk: int) -> bool:
         if not self.node.peer_linked(peer, disk):
@@ -423,7 +365,6 @@ class Runtime:
         )
 
     def _announce(self) -> None:
-        self._announced = self.node.leadership
         node = self.node.status()
         set_node_context(term=node.term, role=ROLE_NAMES[node.role])
         if node.leader and (node.term, node.leader) != self._leadership:
@@ -436,8 +377,7 @@ class Runtime:
         log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "not known", extra=why)
 
     def _announce_alarm(self) -> None:
-        self._alarm = self.node.alarm
-        if self._alarm:
-            log.critical("serving nothing from now on: %s", self._alarm)
+        if self.node.alarm:
+            log.critical("serving nothing from now on: %s", self.node.alarm)
         else:
             log.warning("serving again: the state was replaced by a snapshot")

@@ -75,7 +75,7 @@ def encode_message(message: MessageFields) -> bytes:
 
 
 def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:
-    """The message of an APPEND frame, made by `make(kind=…, frm=…, …)`. ValueError for anything else."""
+    """The message of an APPEND frame, made by `make`, which is `raft.Message`. ValueError for anything else."""
     term, prev_index, prev_term, commit, low_water, context, batches = parse_append(body)
     segments = []
     index = prev_index + 1
@@ -83,16 +83,7 @@ def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., A
         segments.append(Segment(index, batch_term, batch))
         index += batch.count
     return make(
-        kind=APPEND_KIND,
-        frm=sender,
-        to=receiver,
-        term=term,
-        index=prev_index,
-        log_term=prev_term,
-        commit=commit,
-        low_water=low_water,
-        context=context,
-        segments=segments,
+        APPEND_KIND, sender, receiver, term, prev_index, prev_term, commit, False, 0, 0, context, low_water, segments
     )
 
 
@@ -107,19 +98,9 @@ def decode_raft(sender: str, receiver: str, body: bytes, make: Callable[..., Any
         raise ValueError("a RAFT body has reserved bits set")
     if kind == APPEND_KIND:
         raise ValueError("entries travel in APPEND frames")
+    reject = bool(flags & REJECT)
     return make(
-        kind=kind,
-        frm=sender,
-        to=receiver,
-        term=term,
-        index=index,
-        log_term=log_term,
-        commit=commit,
-        reject=bool(flags & REJECT),
-        hint_index=hint_index,
-        hint_term=hint_term,
-        context=context,
-        low_water=low_water,
+        kind, sender, receiver, term, index, log_term, commit, reject, hint_index, hint_term, context, low_water
     )
 
 

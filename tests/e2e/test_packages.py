@@ -85,6 +85,8 @@ def check_that_it_works(commands: Path, source: Path) -> None:
     fastkv, beside = commands / "fastkv", source.parent
     found = run(commands / "python", "-c", "import fastkv; print(fastkv.__file__, fastkv.connect)", cwd=beside)
     assert "site-packages" in found
+    found = run(commands / "python", "-c", "import fastkv.raft.leader as it; print(it.__file__)", cwd=beside)
+    assert found.endswith(".so\n")
     http, raft = free_ports(2)
     endpoint = {"FASTKV_ENDPOINTS": f"127.0.0.1:{raft}"}
     serve = [fastkv, "serve", "--data-dir", commands.parent / "data"]

@@ -19,6 +19,8 @@ from fastkv.raft import FOLLOWER, LEADER, Raft
 from fastkv.storage.memory_store import MemoryStore, StoredState
 from fastkv.wire.transactions import OWN_TIME
 
+pytestmark = pytest.mark.interpreted
+
 MS, HOUR_MS = 1_000_000, 3_600_000
 BEGIN_MS = 1_000 * HOUR_MS
 DRIFT = 0.1

@@ -13,6 +13,8 @@ from fastkv.node.gossip import Gossip
 from fastkv.node.ports import NodeParameters
 from fastkv.raft import Raft
 
+pytestmark = pytest.mark.interpreted
+
 PARAMETERS = NodeParameters(
     node_id="node-1", disk=1, tick_ms=5.0, request_timeout_ticks=1, leader_wait_ticks=1, read_retry_ticks=1,
     status_ticks=100, status_expiry_ticks=300, waiting_limit_bytes=1, log_memory_bytes=1, snapshot_log_bytes=1,

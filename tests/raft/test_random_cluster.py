@@ -196,11 +196,13 @@ def caught(seeds: int = 120, *, size: int = 3, steps: int = 8000) -> bool:
     return False
 
 
+@pytest.mark.interpreted
 def test_an_acknowledgement_before_the_disk_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Raft, "send_once_durable", Raft.send)
     assert caught()
 
 
+@pytest.mark.interpreted
 def test_a_vote_for_everybody_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     heard = election.heard_vote_request
 
@@ -212,11 +214,13 @@ def test_a_vote_for_everybody_is_caught(monkeypatch: pytest.MonkeyPatch) -> None
     assert caught()
 
 
+@pytest.mark.interpreted
 def test_a_vote_for_an_old_log_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(RaftLog, "is_up_to_date", lambda self, index, term: True)
     assert caught()
 
 
+@pytest.mark.interpreted
 def test_truncation_by_any_append_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     take = follower._take
 
@@ -230,6 +234,7 @@ def test_truncation_by_any_append_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
     assert caught()
 
 
+@pytest.mark.interpreted
 def test_a_read_without_a_round_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     replicate = leader.replicate
 
@@ -241,6 +246,7 @@ def test_a_read_without_a_round_is_caught(monkeypatch: pytest.MonkeyPatch) -> No
     assert caught()
 
 
+@pytest.mark.interpreted
 def test_an_eviction_of_what_is_not_durable_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     evict = RaftLog.evict
 

@@ -187,6 +187,7 @@ def caught(first_seed: int = 0, seeds: int = 150) -> bool:
 
 
 @pytest.mark.slow
+@pytest.mark.interpreted
 def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the joint majority, old and new voters can decide apart."""
     reached, tally = quorum.reached, quorum.tally
@@ -195,6 +196,7 @@ def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatc
     assert caught(first_seed=210)       # one life of forty shows it
 
 
+@pytest.mark.interpreted
 def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     propose = reconfigure.propose
 
@@ -210,6 +212,7 @@ def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.interpreted
 def test_a_suffix_kept_behind_another_log_s_snapshot_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MemberLife, "keeps_log", lambda self, raft, index, term: raft.log.last_index >= index)
     assert caught(first_seed=60)        # the first life that shows it is the 65th

@@ -13,6 +13,7 @@ from fastkv.server.runtime import Runtime
 from fastkv.storage.directory import DataDirectory
 
 
+@pytest.mark.interpreted
 def test_no_turn_reaches_a_closed_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     turns: list[str] = []
     raft_port, http_port = free_ports(2)
@@ -25,7 +26,7 @@ def test_no_turn_reaches_a_closed_log(tmp_path: Path, monkeypatch: pytest.Monkey
             await runtime.start()
             await runtime.close()
             monkeypatch.setattr(runtime.node, "pump", lambda: turns.append("a turn"))
-            runtime.node.durable()
+            runtime.node.campaign()
             await asyncio.sleep(0.01)
 
     asyncio.run(live())

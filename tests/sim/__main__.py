@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import argparse
 import gc
+import os
 import sys
 import time
 
+from fastkv import compiled
 from tests.sim.bugs import BUGS, LIMIT, STARTS, seeds_of_all_starts, seeds_until_caught, table
 from tests.sim.report import report
 from tests.sim.shrink import run, shrink
@@ -31,6 +33,8 @@ def arguments() -> argparse.Namespace:
 def main() -> int:
     """0 when no seed breaks a promise, and where bugs are asked for: when they are all caught."""
     asked = arguments()
+    if (asked.bug or asked.bugs) and compiled.IN_USE:       # a bug replaces a function, which needs the interpreter
+        os.execve(sys.executable, sys.orig_argv, {**os.environ, "FASTKV_INTERPRETED": "1"})
     if asked.bugs:
         medians = {name: seeds_of_all_starts(name) for name in BUGS}
         print(table(medians))
@@ -44,6 +48,7 @@ def main() -> int:
 
 def run_seeds(asked: argparse.Namespace) -> int:
     """Run them one after another; 1 where one fails."""
+    gc.set_threshold(100_000)       # a run keeps nearly all that it makes
     broken, began = 0, time.monotonic()
     skipped = frozenset(int(number) for number in asked.skip.split(",") if number)
     for number, seed in enumerate(range(asked.seed, asked.seed + asked.count), 1):

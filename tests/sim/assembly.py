@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from fastkv._core.log.entry import EntryBatch
 from fastkv.kv.state import StateMachine
 from fastkv.log_types import HardState, Segment
 from fastkv.node import Node, NodeParameters
@@ -35,18 +34,6 @@ class ObservedMachine(StateMachine):
         return applied
 
 
-class ObservedRaft(Raft):
-    """Production consensus; what it proposes is told to the truth."""
-
-    def observe(self, truth: Truth) -> None:
-        self._truth = truth
-
-    def propose(self, batch: EntryBatch) -> tuple[int, int]:
-        index, term = super().propose(batch)
-        self._truth.proposes(index, term)
-        return index, term
-
-
 class ObservedLog(MemoryLogStore):
     """The log store; what is appended to it is told to the truth."""
 
@@ -59,6 +46,7 @@ class ObservedLog(MemoryLogStore):
         for segment in segments:
             if segment.first_index != index + 1:
                 term = held.term_at(segment.first_index - 1)
+            self._truth.proposes(segment)
             self._truth.wrote(self._node, segment, term)
             index, term = segment.last_index, segment.term
         return super().append(hard_state, segments)
@@ -107,7 +95,7 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
     state.observe(machine.node_id, world.truth)
     log = ObservedLog(machine.disk, machine.node_id, world.truth, keep_above=state.applied_index)
     recovered = log.recovered
-    raft = ObservedRaft(
+    raft = Raft(
         RaftParameters(
             node_id=machine.node_id,
             election_ticks=plan.election_ticks,
@@ -117,6 +105,7 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
             max_inflight_bytes=plan.max_inflight_bytes,
             max_uncommitted_bytes=plan.max_uncommitted_bytes,
             leader_lease_ns=plan.leader_lease_ns,
+            spares=plan.spares,
         ),
         recovered.hard_state,
         RaftLog(recovered.base_index, recovered.base_term, recovered.segments, log),
@@ -125,7 +114,6 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
         applied=state.applied_index,
         configurations=recovered.configurations,
     )
-    raft.observe(world.truth)
     node = Node(
         NodeParameters(
             node_id=machine.node_id,

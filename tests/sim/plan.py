@@ -102,6 +102,7 @@ class Plan:
     watchers: int
     watch_unread_bytes: int
     history_bytes: int
+    spares: bool
 
     @property
     def leader_lease_ns(self) -> int:
@@ -183,4 +184,5 @@ def draw(seed: int) -> Plan:
         watchers=rng.choice([0, 5, 15]),
         watch_unread_bytes=rng.choice([500, 5000, 1 << 20]),
         history_bytes=rng.choice([2000, 1 << 20, 1 << 20]),
+        spares=rng.random() < 0.75,
     )

@@ -105,6 +105,7 @@ class Process:
             return
         for opcode, _, code, request_id, body in self._reader.feed(frame):
             self.node.peer_frame(sender, opcode, code, request_id, body)
+        self._note_proposals()
 
     def lost(self, peer: str) -> None:
         """Somebody notices that the link to a peer broke."""
@@ -199,6 +200,7 @@ class Process:
             action(*arguments)
         except DiskFailed:
             self.world.ends(self.machine, "its disk failed")
+        self._note_proposals()
 
     def wake(self) -> None:
         """The node has something to do."""
@@ -273,6 +275,11 @@ class Process:
         self._note_walls()
         if self.node.alarm:
             raise Violation(f"{self.node_id} raises an alarm: {self.node.alarm}")
+
+    def _note_proposals(self) -> None:
+        """Those that wait for the next turn; the log store notes the others."""
+        for segment in self.raft.next_ready.segments:
+            self.world.truth.proposes(segment)
 
     def _note_walls(self) -> None:
         if not self._knows_time and self.node.time.known:

@@ -6,6 +6,8 @@ import pytest
 
 from tests.sim.bugs import BUGS, seeds_until_caught
 
+pytestmark = pytest.mark.interpreted
+
 RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice"}
 """They need several things to come together: they are hunted in plans that are made for them."""
 

@@ -8,6 +8,8 @@ from tests.sim.bugs import BUGS
 from tests.sim.report import report
 from tests.sim.shrink import run, shrink
 
+pytestmark = pytest.mark.interpreted
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize(

@@ -94,9 +94,9 @@ class Truth:
                 )
             before = term
 
-    def proposes(self, index: int, term: int) -> None:
-        """A leader appends entries from this index on."""
-        self.proposed_at[index, term] = self._now()
+    def proposes(self, segment: Segment) -> None:
+        """A node has appended these entries. The first to say so is their leader."""
+        self.proposed_at.setdefault((segment.first_index, segment.term), self._now())
 
     def commits(self, index: int, term: int) -> None:
         """A node that is in `term` knows the entries up to `index` to be committed."""

@@ -31,7 +31,7 @@ from fastkv.wire.peer import (
 )
 from tests.core.strategies import damaged, entry_lists, u8, u64
 
-FIELDS = [name for name in Message.__slots__ if name != "segments"]
+FIELDS = [name for name in dir(Message) if name != "segments" and not name.startswith("_")]
 raft_messages = st.builds(
     Message,
     kind=st.integers(0, 255).filter(lambda kind: kind != APPEND_KIND),
