@@ -14,8 +14,11 @@ from bench.rivals.rival import RivalError
 
 Result = TypeVar("Result")
 
-PARTS = {"kernel": r"\[kernel", "compiled core": r"/_core/", "interpreter": r"python[\d.]*(\.so[\d.]*)?\)", "other": ""}
-"""Whose code a file has: the first of these that its name matches. The others are mostly uvloop and libc."""
+PARTS = {
+    "kernel": r"\[kernel", "Cython core": r"/_core/", "compiled turn": r"__mypyc",
+    "Python's runtime": r"python[\d.]*(\.so[\d.]*)?\)", "libc, uvloop": "",
+}  # fmt: skip
+"""Whose code a file has: the first of these that its name matches."""
 KINDS = {
     "read": "receive", "recvfrom": "receive", "write": "send", "sendto": "send", "writev": "send",
     "pwritev": "store", "pwrite64": "store", "fdatasync": "sync", "futex": "lock",
@@ -42,12 +45,13 @@ def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[]
     """Do some work while `perf` records these processes."""
     command = ["perf", "record", "-q", "-B", "-N", "-D", "-1", "--control", "fd:0,1", "-o", str(into), *events]
     command += ["-p", ",".join(map(str, pids))]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as perf:
+    pipe = subprocess.PIPE
+    with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0) as perf:
         assert perf.stdin is not None
         assert perf.stdout is not None
         perf.stdin.write(b"enable\n")
         if b"ack" not in perf.stdout.readline():
-            raise RivalError("perf cannot record: it needs the right to watch the kernel, and its tracepoints")
+            raise RivalError(f"perf cannot record: {perf.communicate()[1].decode()}")
         try:
             return work()
         finally:

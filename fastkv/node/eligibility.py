@@ -31,20 +31,32 @@ FORBEARANCE = 4
 
 
 class DiskLag:
-    """For how long a majority has had entries that this leader's own disk lacks. Times are ticks."""
+    """For how long a majority has had entries that this leader's own disk lacks. Times are ticks.
 
-    def __init__(self) -> None:
+    Time does not count once the others have kept entries waiting for `stall_ticks`: they stall as well, and were only
+    a write ahead when it began.
+    """
+
+    def __init__(self, stall_ticks: int) -> None:
+        self._stall_ticks = stall_ticks
         self._commits: deque[tuple[int, int]] = deque()
-        """(tick, commit index): when each commit index that this disk has not reached was first seen."""
+        """(counted time, commit index): when each commit index that this disk has not reached was first seen."""
+        self._counted = self._measured_at = self._kept_up_at = 0
 
-    def measure(self, now: int, commit_index: int, durable_index: int) -> int:
+    def measure(self, now: int, commit_index: int, durable_index: int, last_index: int) -> int:
         """The lag. To be called each tick while this node leads."""
         commits = self._commits
-        if not commits or commits[-1][1] < commit_index:
-            commits.append((now, commit_index))
+        advanced = not commits or commits[-1][1] < commit_index
+        if advanced or commit_index == last_index:
+            self._kept_up_at = now
+        if now - self._kept_up_at < self._stall_ticks:
+            self._counted += now - self._measured_at
+        self._measured_at = now
+        if advanced:
+            commits.append((self._counted, commit_index))
         while commits and commits[0][1] <= durable_index:
             commits.popleft()
-        return now - commits[0][0] if commits else 0
+        return self._counted - commits[0][0] if commits else 0
 
     def forget(self) -> None:
         """Start anew, because the node does not lead."""
@@ -57,7 +69,7 @@ class LeaderEligibility:
     def __init__(self, raft: Raft, *, patience: int) -> None:
         self._raft = raft
         self._patience = patience
-        self._lag = DiskLag()
+        self._lag = DiskLag(raft.parameters.election_ticks)
         self._leads = False
         self._moved: int | None = None
         """When leadership moved last because of a slow disk, from this node or to it."""
@@ -118,7 +130,7 @@ class LeaderEligibility:
                 self._moved = now
         settled = self._moved is None or now - self._moved >= REST * self._patience
         patience = self._patience if settled else FORBEARANCE * self._patience
-        return self._lag.measure(now, raft.commit_index, raft.log.durable_index) >= patience
+        return self._lag.measure(now, raft.commit_index, raft.log.durable_index, raft.log.last_index) >= patience
 
     # -- handing over --------------------------------------------------------------------------------------------------
 

@@ -40,7 +40,8 @@ def require(holds: bool, invariant: str) -> None:
         raise InvariantBroken(invariant)
 
 
-class ReadState(NamedTuple):
+@dataclass(slots=True)
+class ReadState:
     """The read asked for under `context` may be served from any state that has applied `index`."""
 
     context: int

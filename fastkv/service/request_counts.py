@@ -35,6 +35,7 @@ _OPS: dict[int, str] = {
     Opcode.WATCH: "watch",
     Opcode.LEASES: "leases",
 }
+_CODES = {int(status): status.name for status in Status}
 _UNASKED = frozenset({Opcode.GOODBYE})
 """What a node says without being asked."""
 
@@ -116,11 +117,10 @@ class RawRequests:
     @property
     def totals(self) -> Counter[tuple[str, str]]:
         """Requests by operation and code."""
-        names = {int(status): status.name for status in Status}
         totals: Counter[tuple[str, str]] = Counter()
         for (opcode, status), count in self._tally.answered().items():
             if opcode not in _UNASKED:
-                totals[_OPS.get(opcode, OTHER), names.get(status, "UNKNOWN")] += count
+                totals[_OPS.get(opcode, OTHER), _CODES.get(status, "UNKNOWN")] += count
         return totals
 
     @property

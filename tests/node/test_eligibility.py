@@ -50,6 +50,18 @@ def test_a_leader_whose_disk_is_silent_goes_on_serving_for_a_while_and_then_hand
     assert told_to_campaign(three)[:1] == ["node-3"]
 
 
+def test_time_in_which_the_others_stall_too_does_not_count_against_it(three: Bench) -> None:
+    three.lead()
+    put_on_the_others_disks(three)
+    three.put(b"on no disk")
+    alive(three, 2 * PATIENCE)
+    hear_from_both(three, index=three.node.raft.log.last_index)
+    alive(three, PATIENCE * 3 // 4)
+    assert told_to_campaign(three) == []
+    alive(three, PATIENCE // 4)
+    assert told_to_campaign(three)
+
+
 def test_the_successor_is_told_why(three: Bench) -> None:
     three.lead()
     put_on_the_others_disks(three)
