@@ -40,8 +40,8 @@ def _way(calls: Sequence[Call], leader: int, client: int) -> list[float] | None:
     """When each leg begins, by the follower that syncs first. None if these calls do not show a whole way."""
 
     def first(pid: int, kind: str, after_us: float) -> float:
-        return min(c.began_us for c in calls if (c.pid, c.kind) == (pid, kind) and c.began_us >= after_us and
-                   (c.on_loop or kind == "store"))  # fmt: skip
+        alike = (call for call in calls if (call.pid, call.kind) == (pid, kind) and call.began_us >= after_us)
+        return min(call.began_us for call in alike if call.on_loop or kind == "store")
 
     try:
         sent = first(leader, "send", 0)

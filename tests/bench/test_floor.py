@@ -1,0 +1,20 @@
+"""The floor does what it is said to: what it has answered is in the logs of a majority."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.processes import Servers
+from bench.rivals.floor import Floor
+from bench.rivals.loads import Data, Load
+
+
+@pytest.mark.e2e
+def test_what_was_answered_is_in_two_logs(tmp_path):
+    floor, data = Floor(), Data(keys=1, value_bytes=128)
+    with Servers(tmp_path) as servers:
+        floor.start(tmp_path, servers)
+        floor.fill(data)
+        answered = sum(floor.run(Load.parse(load), data, 0.1).operations for load in ("put-c1", "put-c64"))
+    assert answered >= 65
+    assert [log.read_bytes().count(b"v") for log in tmp_path.glob("*.wal")].count(answered * 144) >= 2
