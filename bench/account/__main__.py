@@ -6,17 +6,20 @@ import argparse
 import shutil
 import sys
 import tempfile
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
 from bench import account
 from bench.account import perf, threads, way
+from bench.cluster.idle import REST_S
 from bench.processes import Servers
 from bench.rivals.fastkv import FastKV
 from bench.rivals.floor import Floor
 from bench.rivals.loads import Data, Load
-from bench.rivals.rival import RivalError
+from bench.rivals.rival import Measurement, RivalError
+from fastkv.config.settings import RaftSettings
 
 RIVALS = {rival.name: rival for rival in (FastKV, Floor)}
 DATA = Data(keys=100_000, value_bytes=128)
@@ -32,6 +35,7 @@ def main() -> int:
     parser.add_argument("--loads", default="put-c1,put-c64,get-c1", help="(default: %(default)s)")
     parser.add_argument("--seconds", type=float, default=3.0, help="of each run (default: %(default)s)")
     parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
+    parser.add_argument("--idle", action="store_true", help="first the account of a heartbeat, without any load")
     options = parser.parse_args()
     try:
         loads = [Load.parse(text) for text in options.loads.split(",")]
@@ -46,15 +50,33 @@ def main() -> int:
     for rival in rivals:
         with tempfile.TemporaryDirectory(dir=options.data_dir.resolve()) as made, Servers(Path(made)) as servers:
             rival.start(Path(made), servers)
+            recorded = Path(made) / "perf.data"
+            if options.idle and isinstance(rival, FastKV):
+                time.sleep(REST_S)
+                show(rival, servers.pids, "heartbeats", heartbeats, options.seconds, recorded)
             rival.fill(DATA)
             for load in filter(rival.supports, loads):
-                show(rival, servers.pids, load, options.seconds, Path(made) / "perf.data")
+                show(rival, servers.pids, str(load), partial(rival.run, load, DATA), options.seconds, recorded)
     return 0
 
 
-def show(rival: FastKV | Floor, pids: Mapping[str, int], load: Load, seconds: float, recorded: Path) -> None:
-    """Measure one load, and print its account."""
-    run, leader = partial(rival.run, load, DATA), pids[rival.leader()]
+def heartbeats(seconds: float) -> Measurement:
+    """No load: each heartbeat counts as a request."""
+    time.sleep(seconds)
+    rate = 1000 / RaftSettings().heartbeat_timeout_ms
+    return Measurement(rate, 0, 0, None, 0, round(rate * seconds), seconds, 0, {})
+
+
+def show(
+    rival: FastKV | Floor,
+    pids: Mapping[str, int],
+    load: str,
+    run: Callable[[float], Measurement],
+    seconds: float,
+    recorded: Path,
+) -> None:
+    """Measure one load, which `run` makes for so many seconds, and print its account."""
+    leader = pids[rival.leader()]
     before = {pid: threads.counted(pid) for pid in pids.values()}
     measured = run(seconds)
     counts = {pid: threads.counted(pid) - before[pid] for pid in before}
@@ -86,7 +108,7 @@ def show(rival: FastKV | Floor, pids: Mapping[str, int], load: Load, seconds: fl
     print("| for one request | leader | follower | follower |\n|---|---:|---:|---:|")
     for name in columns[0]:
         print(f"| {name} |", *(f"{each[name]:,.2f} |" for each in columns))
-    if load == Load("put", 1, 1):
+    if load == "put-c1":
         print(f"\n| its way, traced: {traced.p50_us:,.0f} µs | µs |\n|---|---:|")
         for leg, took_us in zip(way.LEGS, way.legs_us(calls, leader), strict=True):
             print(f"| {leg} | {took_us:,.0f} |")

@@ -14,7 +14,7 @@ Whatever happens (a peer's frame, a client's request, a tick, a durable ticket) 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Final
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.door.ingress import Ingress
@@ -49,6 +49,9 @@ from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.storage.interfaces import LogStore
 from fastkv.wire.peer import decode_append, decode_forward, decode_raft, encode_message
+
+_APPEND: Final = int(Opcode.APPEND)
+_RAFT: Final = int(Opcode.RAFT)
 
 
 class Node:
@@ -210,9 +213,9 @@ class Node:
         if node_id in self._members.impostors:
             return
         self._count_time()
-        if opcode == Opcode.APPEND:
+        if opcode == _APPEND:
             self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
-        elif opcode == Opcode.RAFT:
+        elif opcode == _RAFT:
             self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
             if not self._needs_turn():
                 return          # most answers to heartbeats, and those of followers that were not needed

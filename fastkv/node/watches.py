@@ -124,7 +124,7 @@ class Watches:
 
     def advance(self) -> None:
         """Tell everybody what has been applied since the last time."""
-        revision = self._machine.revision
+        revision = self._machine.table.revision
         if revision != self._seen:
             if self._shared:
                 self._tell_new(revision)

@@ -27,7 +27,7 @@ import ssl
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import cast
+from typing import Final, cast
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
@@ -52,9 +52,9 @@ OFFERED_BYTES = 4 << 20
 """So much may wait for a peer for it to get what may be lost."""
 PING_INTERVAL_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
-_OPCODE_AT = 4
-_RAFT = int(Opcode.RAFT)
-_KIND_AT = len(_PING)
+_OPCODE_AT: Final = 4
+_RAFT: Final = int(Opcode.RAFT)
+_KIND_AT: Final = len(_PING)
 """Where a RAFT frame has its message's kind: the first byte behind the header."""
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 from xxhash import xxh3_64_intdigest
 
@@ -19,11 +19,14 @@ from fastkv._core.log.append import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
 from fastkv.log_types import Segment
 
-RAFT_BODY = struct.Struct("<BBHIQQQQQQQQ")
-FORWARD_HEADER = struct.Struct("<IIQ")
-REJECT = 0x01
+_APPEND: Final = int(Opcode.APPEND)
+_RAFT: Final = int(Opcode.RAFT)
 
-APPEND_KIND = 5
+RAFT_BODY: Final = struct.Struct("<BBHIQQQQQQQQ")
+FORWARD_HEADER = struct.Struct("<IIQ")
+REJECT: Final = 0x01
+
+APPEND_KIND: Final = 5
 """The kind of message that carries entries, `raft.messages.APPEND`. It has an opcode of its own."""
 
 
@@ -56,7 +59,7 @@ def encode_message(message: MessageFields) -> bytes:
             message.context,
             batches,
         )
-        return encode_frame(Opcode.APPEND, 0, 0, 0, body)
+        return encode_frame(_APPEND, 0, 0, 0, body)
     body = RAFT_BODY.pack(
         message.kind,
         REJECT if message.reject else 0,
@@ -71,7 +74,7 @@ def encode_message(message: MessageFields) -> bytes:
         message.context,
         message.low_water,
     )
-    return encode_frame(Opcode.RAFT, 0, 0, 0, body)
+    return encode_frame(_RAFT, 0, 0, 0, body)
 
 
 def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:

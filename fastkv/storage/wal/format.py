@@ -14,7 +14,7 @@ from __future__ import annotations
 import os
 import struct
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
@@ -23,33 +23,33 @@ from fastkv.log_types import HardState
 
 Buffer = bytes | bytearray | memoryview
 
-MAGIC = b"fkvwal1\0"
-VERSION = 1
+MAGIC: Final = b"fkvwal1\0"
+VERSION: Final = 1
 
-ENTRIES = wal_record.ENTRIES
+ENTRIES: Final = wal_record.ENTRIES
 """A record whose payload is an `EntryBatch`: it cuts the log behind `first_index - 1` and appends to it."""
-STATE = wal_record.STATE
+STATE: Final = wal_record.STATE
 """A record of term, vote and commit index, and of where the log ends."""
 
-RESTART = wal_record.RESTART
+RESTART: Final = wal_record.RESTART
 """A STATE record that drops every entry: a snapshot ends where it says that the log ends."""
 
-SEGMENT_HEADER_BYTES = 64
-RECORD_HEADER_BYTES = wal_record.RECORD_HEADER_BYTES
-ALIGNMENT = 8
+SEGMENT_HEADER_BYTES: Final = 64
+RECORD_HEADER_BYTES: Final = wal_record.RECORD_HEADER_BYTES
+ALIGNMENT: Final = 8
 
-MAX_PAYLOAD_BYTES = wal_record.MAX_PAYLOAD_BYTES
+MAX_PAYLOAD_BYTES: Final = wal_record.MAX_PAYLOAD_BYTES
 """Of one record: far above any batch, and low enough that no length read from a disk can ask for much."""
-MAX_SEGMENT_BYTES = 1 << 32
+MAX_SEGMENT_BYTES: Final = 1 << 32
 """An offset has 32 bits."""
-MIN_SEGMENT_BYTES = 4096
-MAX_VOTE_BYTES = 0xFFFF
+MIN_SEGMENT_BYTES: Final = 4096
+MAX_VOTE_BYTES: Final = 0xFFFF
 
-_SEGMENT_HEADER = struct.Struct("<8sIIQQQQQQ")
-_SEGMENT_CHECKED = SEGMENT_HEADER_BYTES - 8
-_RECORD_HEADER = struct.Struct("<IBBHQQIIQQQQQ")     # without its own checksum
-_STATE = struct.Struct("<QQQQH")
-_CHECKSUM = struct.Struct("<Q")
+_SEGMENT_HEADER: Final = struct.Struct("<8sIIQQQQQQ")
+_SEGMENT_CHECKED: Final = SEGMENT_HEADER_BYTES - 8
+_RECORD_HEADER: Final = struct.Struct("<IBBHQQIIQQQQQ")     # without its own checksum
+_STATE: Final = struct.Struct("<QQQQH")
+_CHECKSUM: Final = struct.Struct("<Q")
 
 
 def log_position(segment_id: int, offset: int) -> int:
@@ -245,4 +245,4 @@ def is_zero(data: memoryview) -> bool:
     return all(bytes(data[at : at + step]) == _ZEROS[: len(data) - at] for at in range(0, len(data), step))
 
 
-_ZEROS = bytes(1 << 16)
+_ZEROS: Final = bytes(1 << 16)
