@@ -31,7 +31,7 @@ ONLY = [name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
 OWN_LEVEL = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
 RELEASE_ARGS = [*([] if OWN_LEVEL else ["-O3"]), "-fno-strict-aliasing"]
 SANITIZER = ["-fsanitize=undefined"]
-DEBUG_ARGS = ["-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined"]
+DEBUG_ARGS = ["-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow"]
 
 DIRECTIVES: dict[str, object] = {
     "language_level": "3",

@@ -23,7 +23,8 @@ cdef enum:
     LONGEST_NAME = 8
     LEASES_SINCE = 3                # the version of the protocol that brought keys that end
     NUMBERS_SINCE = 3               # and INCR
-    MOST_SECONDS = 1 << 40          # far beyond what is possible, and no overflow in milliseconds
+
+cdef int64_t MOST_SECONDS = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
 
 
 cdef struct Row:

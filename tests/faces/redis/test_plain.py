@@ -93,6 +93,19 @@ def test_a_pipeline_of_reads_and_writes_has_their_order():
     run(scenario)
 
 
+def test_a_time_to_live_needs_no_transaction():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            client.send("SET a v EX 100", "SET b v PX 100000", "SETEX c 100 v", "PSETEX d 100000 v")
+            assert await client.answers(4) == [b"OK"] * 4
+            assert counted(served, Opcode.PUT) == 4
+            client.send(*(f"TTL {key}" for key in "abcd"))
+            assert await client.answers(4) == [100] * 4
+
+    run(scenario)
+
+
 def test_a_long_pipeline_is_one_batch_after_the_other():
     async def scenario():
         async with serving() as served:
