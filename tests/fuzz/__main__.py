@@ -17,6 +17,8 @@ with contextlib.redirect_stderr(io.StringIO()), atheris.instrument_imports(inclu
 
 LONGEST = 4096
 """Longer inputs find nothing more, and slowly."""
+ANEW_EVERY = 4
+"""One of so many inputs is made from a file of the corpus, whatever libFuzzer has chosen."""
 
 
 def main() -> int:
@@ -55,13 +57,22 @@ def fuzz(name: str, decoder: Decoder, seconds: int, again: Path | None, into: Pa
     for number, seed in enumerate(decoder.seeds):
         (corpus / f"seed-{number}").write_bytes(seed)
 
+    known = [file.read_bytes() for file in sorted(corpus.iterdir())]
+
+    def mutate(data: bytes, most_bytes: int, chance: int) -> bytes:
+        # libFuzzer drops a file that reaches nothing new as far as it sees. It sees no compiled code, and beside gcc's
+        # sanitizer nothing at all: then it begins with a single byte, and never comes past a decoder's first check.
+        if len(data) <= 1 or chance % ANEW_EVERY == 0:
+            data = known[chance // ANEW_EVERY % len(known)][:most_bytes]
+        return bytes(atheris.Mutate(data, most_bytes))
+
     def decode(data: bytes) -> None:
         with contextlib.suppress(*decoder.refusals):
             decoder.decode(data)
 
     what = [str(again)] if again else [str(corpus), f"-max_len={LONGEST}"]
     found = f"-artifact_prefix={into}/found/{name.replace(' ', '-')}-"
-    atheris.Setup([sys.argv[0], *what, found, "-print_final_stats=1", "-verbosity=0"], decode)
+    atheris.Setup([sys.argv[0], *what, found, "-print_final_stats=1", "-verbosity=0"], decode, custom_mutator=mutate)
     # libFuzzer's own limit goes by the wall clock, which says little on a busy machine. At SIGUSR1 it ends in order.
     signal.signal(signal.SIGPROF, lambda *_: signal.raise_signal(signal.SIGUSR1))
     signal.setitimer(signal.ITIMER_PROF, seconds, 1)
