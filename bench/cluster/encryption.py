@@ -2,8 +2,8 @@
 
     python -m bench.cluster.encryption
 
-Three clusters, measured in turn: an open one, one that asks who its clients are, and one whose clients speak TLS as
-well. In the second, only the links between the nodes are encrypted, so that clients' connections are as in the first.
+Three clusters, measured in turn: an open one, one that asks who its clients are, and one that also encrypts every
+connection, those between its nodes included.
 
 A ratio is the median of those of the rounds, which are many and short: a shared machine changes its speed within
 seconds. All gets come before the puts, whose checkpoints would go on beside whatever is measured next.
@@ -32,13 +32,15 @@ from fastkv.net.certificates import EVERY_NODE
 KEYS = 100_000
 PASSWORD = "of the benchmark"
 FILES = {"ca": "ca.crt", "cert": f"{SHARED}.crt", "key": f"{SHARED}.key"}
+LOADS = ("get", "put")
 KINDS = ("open", "signed in", "encrypted")
 
 
 def main() -> int:
     """A line for each load."""
     parser = program.options_of("encryption", __doc__, rounds=15)
-    parser.add_argument("--seconds", type=float, default=0.5, help="of each load (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=0.3, help="of each load (default: %(default)s)")
+    parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="(default: both)")
     options = parser.parse_args()
     with program.measured(options) as said, ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -57,12 +59,15 @@ def main() -> int:
         }
         clear = stack.enter_context(running("open", options.data_dir))
         closed = stack.enter_context(running("closed", options.data_dir, settings=settings, credentials=credentials))
-        clusters = {"open": clear, "signed in": closed, "encrypted": closed}
-        for nodes, way in ((clear, ways["open"]), (closed, ways["signed in"])):
-            load.fill(nodes.leader_address(), keys=KEYS, **way)
+        asking = stack.enter_context(
+            running("asking", options.data_dir, settings={"auth": settings["auth"]}, credentials=credentials)
+        )
+        clusters = {"open": clear, "signed in": asking, "encrypted": closed}
+        for kind, nodes in clusters.items():
+            load.fill(nodes.leader_address(), keys=KEYS, **ways[kind])
         found: dict[str, dict[str, list[float]]] = {}
         said["throughput"] = found
-        for operation in ("get", "put"):
+        for operation in options.loads:
             for number in range(options.rounds):
                 for kind in KINDS if number % 2 else reversed(KINDS):
                     speed = _speed(clusters[kind], operation, options.seconds, ways[kind])

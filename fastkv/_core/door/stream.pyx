@@ -115,6 +115,8 @@ cdef class Stream(Sink):
         if sent < self.out.length:
             self.queued = True
             self.transport.write((<char*>self.out.data)[sent:self.out.length])
+            # One that encrypts has mostly passed it all on. Else it would be asked again for each answer.
+            self.queued = self.direct or self.transport.get_write_buffer_size() != 0
         self.out.clear()
         return 0
 
