@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
+import codecs
 import sys
 import time
-from collections.abc import Iterable
 
 import click
 import orjson
 
-from fastkv._core.client.text import lines
-from fastkv.cli.output import as_fields, on_terminal
-from fastkv.client import Client, Item
+from fastkv.cli.output import as_fields, on_terminal, shown
+from fastkv.client import Client, Item, SyncScan
 
 
 class Deadlines:
@@ -46,20 +45,33 @@ def item_fields(item: Item, deadlines: Deadlines | None = None) -> dict[str, obj
     return {**as_fields("key", item.key), **value, **numbers, **lease, **ttl, **stale}
 
 
-def say_items(pages: Iterable[list[Item]], deadlines: Deadlines | None, *, as_json: bool) -> None:
+def say_items(scan: SyncScan, deadlines: Deadlines | None, *, as_json: bool) -> None:
     """Print each item on a line of its own. How long a key still lives is for people and for JSON.
 
     A program that reads lines gets the key and the value alone, whoever gives a key a time to live.
     """
-    for_people = on_terminal()
-    for page in pages:
-        if as_json:
+    if as_json:
+        while page := scan.next_page():
             click.echo(b"\n".join(orjson.dumps(item_fields(item, deadlines)) for item in page))
-        elif for_people:
-            click.echo("\n".join(lines([item]) + _time_left(item, deadlines) for item in page))
-        else:
-            sys.stdout.write(lines(page) + "\n")     # click would look for colours in all of it
-            sys.stdout.flush()
+    elif on_terminal():
+        while page := scan.next_page():
+            click.echo("\n".join(_line(item) + _time_left(item, deadlines) for item in page))
+    else:
+        while lines := scan.next_lines():
+            _write(lines)
+
+
+def _line(item: Item) -> str:
+    return shown(item.key) if item.value is None else f"{shown(item.key)}\t{shown(item.value)}"
+
+
+def _write(text: bytes) -> None:
+    """Print UTF-8 in the output's encoding. Not by click, which would look for colours in all of it."""
+    if codecs.lookup(sys.stdout.encoding).name == "utf-8":
+        sys.stdout.buffer.write(text)
+    else:
+        sys.stdout.write(text.decode())
+    sys.stdout.flush()
 
 
 def _time_left(item: Item, deadlines: Deadlines | None) -> str:

@@ -264,7 +264,7 @@ def scan(
             consistency=consistency,
             revision=revision,
         )
-        say_items(iter(items.next_page, []), Deadlines(kv) if revision is None else None, as_json=as_json)
+        say_items(items, Deadlines(kv) if revision is None else None, as_json=as_json)
 
 
 def _say_former(former: Item, as_json: bool) -> None:

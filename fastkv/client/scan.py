@@ -11,9 +11,11 @@ pages there. If the view is gone, the scan ends with CursorExpired instead of go
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
+from typing import TypeVar
 
+from fastkv._core.client.text import lines
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.client.cluster import Cluster
@@ -22,6 +24,8 @@ from fastkv.client.requests import ITEMS, answer_error, key_bytes
 from fastkv.client.results import Item, Text
 from fastkv.errors import ProtocolError, Unavailable
 from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_request
+
+T = TypeVar("T")
 
 PAGE_ITEMS = 1000
 """Items asked for in one page; the server's byte limit may end a page earlier."""
@@ -35,13 +39,13 @@ class Scan:
     def __init__(self, cluster: Cluster, request: ScanRequest, limit: int | None, timeout_s: float | None) -> None:
         self._cluster = cluster
         self._request = request
-        self._left = limit  # items that are still to be handed out; None for all
+        self._left = limit  # items still wanted; None for all
         self._timeout_s = timeout_s
         self._connection: Connection | None = None  # the node that holds the view
         self._finished = limit == 0  # whether no page is left to ask for
         self._page: Iterator[Item] = iter(())
         self._ahead: asyncio.Task[Reply] | None = None  # the answer with the next page
-        self._come: bytes | None = None  # a page whose items are not made yet
+        self._come: tuple[bytes, int] | None = None  # a page that is not read yet, and how much of it is wanted
         self.revision: int | None = None
         """The revision of the view; None until the first page is there."""
 
@@ -61,16 +65,38 @@ class Scan:
 
         CursorExpired if the view is gone: start the scan again. Otherwise the errors of any read.
         """
+        await self.fetch()
+        return self.take_items()
+
+    async def fetch(self) -> None:
+        """Wait until the next page is here, if there is one. Any thread may take it then. Errors as of `next_page`."""
         if self._come is None and not self._finished:
             reads_on, ahead = self.revision is not None, self._ahead
             self._ahead = None
-            self._take(await (self._ask() if ahead is None else ahead))
+            self._keep(await (self._ask() if ahead is None else ahead))
             if reads_on and not self._finished:
                 self._ahead = asyncio.create_task(self._ask())
                 self._ahead.add_done_callback(_heard)
-                for _ in range(TURNS_TO_SEND):      # so the node makes the next page while the items of this are made
+                for _ in range(TURNS_TO_SEND):      # so the node makes the next page while this one is read
                     await asyncio.sleep(0)
-        return self._items()
+
+    def take_items(self) -> list[Item]:
+        """The items of the page that was fetched."""
+        return self._hand_out(_items) or []
+
+    def take_lines(self) -> bytes:
+        """The page that was fetched as `fastkv scan` prints it, in UTF-8: no item is made."""
+        return self._hand_out(lines) or b""
+
+    def _hand_out(self, read: Callable[[bytes, int, bool], T]) -> T | None:
+        if self._come is None:
+            return None
+        try:
+            page = read(*self._come, self._request.keys_only)
+        except ValueError as error:
+            raise ProtocolError(f"the server's page cannot be read: {error}") from None
+        self._come = None
+        return page
 
     async def _ask(self) -> Reply:
         body = encode_scan_request(self._request)
@@ -84,7 +110,7 @@ class Scan:
             self._connection = None     # a balancer may have led there; any other node can fetch the page from it
             return await self._ask()
 
-    def _take(self, reply: Reply) -> None:
+    def _keep(self, reply: Reply) -> None:
         """Keep the page of an answer, and note where the scan goes on."""
         if reply.status != Status.OK:
             raise answer_error(reply)
@@ -95,22 +121,17 @@ class Scan:
         if not count and cursor:
             raise ProtocolError("the server's page is empty and yet not the last")
         self._request = replace(self._request, cursor=cursor)
-        self._finished = not cursor or (self._left is not None and count >= self._left)
-        self._come = reply.body
-
-    def _items(self) -> list[Item]:
-        """Hand out the page that is kept."""
-        if self._come is None:
-            return []
-        try:
-            _, _, items = ITEMS.of_page(self._come, self._request.keys_only)
-        except ValueError as error:
-            raise ProtocolError(f"the server's page cannot be read: {error}") from None
-        self._come = None
         if self._left is not None:
-            del items[self._left :]
-            self._left -= len(items)
-        return items
+            count = min(count, self._left)
+            self._left -= count
+        self._finished = not cursor or self._left == 0
+        self._come = reply.body, count
+
+
+def _items(page: bytes, count: int, keys_only: bool) -> list[Item]:
+    _, _, items = ITEMS.of_page(page, keys_only)
+    del items[count:]
+    return items
 
 
 def _heard(ahead: asyncio.Task[Reply]) -> None:

@@ -47,7 +47,13 @@ class SyncScan:
 
     def next_page(self) -> list[Item]:
         """The next page as a list. Empty once the scan is finished."""
-        return self._call(self._scan.next_page)
+        self._call(self._scan.fetch)
+        return self._scan.take_items()      # on the thread that uses them, in whose cache they are then
+
+    def next_lines(self) -> bytes:
+        """The next page as `fastkv scan` prints it, in UTF-8. Empty once the scan is finished."""
+        self._call(self._scan.fetch)
+        return self._scan.take_lines()
 
 
 class SyncTransaction(Transaction):

@@ -9,7 +9,7 @@ import time
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import SimpleNamespace, TracebackType
+from types import TracebackType
 from typing import Any, Self
 
 import click
@@ -30,6 +30,7 @@ from fastkv.errors import FastKVError, InvalidKey, OutcomeUnknown, PreconditionF
 from fastkv.wire.client import Record
 from fastkv.wire.transactions import OWN_TIME
 from fastkv.wire.watches import Lease, Leases
+from tests.cli.fake_scan import FakeScan
 
 ROOT = Path(__file__).parent.parent.parent
 
@@ -82,11 +83,10 @@ class FakeStore:
         self._called(key=key, **options)
         return self.items.pop(key, None) is not None
 
-    def scan(self, **options: Any) -> SimpleNamespace:
+    def scan(self, **options: Any) -> FakeScan:
         self._called(**options)
         items = [self._item(key, None if options["keys_only"] else value) for key, value in sorted(self.items.items())]
-        pages = iter([items])
-        return SimpleNamespace(next_page=lambda: next(pages, []))
+        return FakeScan(items)
 
 
 @pytest.fixture

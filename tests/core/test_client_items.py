@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import itertools
 import pickle
 import struct
 from dataclasses import FrozenInstanceError, replace
@@ -12,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fastkv._core.client.items import ItemMaker
-from fastkv._core.client.text import escape, shown
+from fastkv._core.client.text import escape, lines, shown
 from fastkv.client import Item
 from fastkv.client.requests import item_of
 from fastkv.wire.client import Record, decode_scan_page, encode_record, encode_scan_page
@@ -69,3 +70,25 @@ def test_text_stands_for_its_bytes_alone(data: bytes) -> None:
     line = shown(data)
     assert line == "".join(escape(c) if c == "\\" or not c.isprintable() else c for c in text)
     assert line.isprintable()
+
+
+def test_every_edge_of_utf_8_is_where_python_has_it() -> None:
+    edges = b"\x41\x80\x8f\x90\x9f\xa0\xbf\xc0"
+    for sequence in itertools.product(range(0x7E, 0x100), edges, b"\x41\x80\xbf", b"\x80\xbf\xe1"):
+        data = b"plain for more than a stride" + bytes(sequence)
+        text = data.decode(errors="surrogateescape")
+        assert shown(data) == "".join(c if c.isprintable() else escape(c) for c in text)
+
+
+def test_no_byte_is_overlooked_among_plain_ones() -> None:
+    for byte, before in itertools.product(range(256), range(10)):
+        assert shown(b"~" * before + bytes([byte]) + b" " * 9) == "~" * before + shown(bytes([byte])) + " " * 9
+
+
+@given(rows, st.integers(0, 6), st.booleans())
+def test_an_item_is_a_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
+    page = encode_scan_page(1, len(found), b"cursor", b"".join(map(encoded, found)))
+    wanted = [shown(key) + ("" if keys_only else f"\t{shown(record.value)}") + "\n" for key, record in found[:count]]
+    assert lines(page, len(wanted), keys_only).decode() == "".join(wanted)
+    with pytest.raises(ValueError, match="ends"):
+        lines(page[:-1], len(found), keys_only)

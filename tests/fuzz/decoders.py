@@ -22,6 +22,7 @@ from xxhash import xxh3_64_intdigest
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.client.batch import reads, sorted_out, writes
 from fastkv._core.client.items import ItemMaker
+from fastkv._core.client.text import lines
 from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Relation
 from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv._core.door.replies import count_results
@@ -360,6 +361,10 @@ DECODERS: dict[str, Decoder] = {
     "record": Decoder(client.decode_record, [RECORD]),
     "page": Decoder(page, [client.encode_scan_page(9, 1, b"cursor", PAGE)]),
     "batch answers": Decoder(batch_answers, [ANSWERS], (FrameTooLarge,)),
+    "page as lines": Decoder(
+        lambda data: lines(data, 2, False).decode(),
+        [client.encode_scan_page(9, 2, b"cursor", PAGE + PAGE.replace(b"blue", "\t€".encode()))],
+    ),
     "events": Decoder(lambda data: list(watches.decode_events(data)), [EVENTS]),
     "leases": Decoder(watches.decode_leases, [watches.encode_leases(9, [watches.Lease(1, 2, 3, 1)], [b"a"])]),
     "outcome": Decoder(transactions.decode_outcome, [b"\1" + bytes(7) + bytes(16)]),

@@ -1,19 +1,23 @@
 """Bytes as text for people: what a scan prints for each key and value."""
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport RECORD_HEADER_BYTES
+from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, load_u64, read_span, read_u16, read_u32, read_u64
+
+cdef extern from "Python.h":
+    bint Py_UNICODE_ISPRINTABLE(Py_UCS4 character)
 
 
-cdef bint is_plain(bytes data) noexcept:
-    """Whether all of it is printable ASCII but for the backslash, as most keys and values are."""
-    cdef const unsigned char* text = <const unsigned char*>PyBytes_AS_STRING(data)
-    cdef Py_ssize_t i
-    cdef unsigned char others = 0
-    for i in range(PyBytes_GET_SIZE(data)):         # without a way out, so that many bytes are looked at together
-        others |= (text[i] < 32) | (text[i] > 126) | (text[i] == 92)
-    return not others
+cdef inline bint are_plain(uint64_t eight) noexcept:
+    """Whether eight bytes are all printable ASCII but for the backslash, as most of keys and values is.
+
+    Each term sets the highest bit of a byte that is above 127, is 127, is below 32, or is the backslash.
+    """
+    cdef uint64_t each = 0x0101_0101_0101_0101
+    return not (eight | (eight + each) | (eight - 32 * each) | ((eight ^ 92 * each) - each)) & 0x80 * each
 
 
 cpdef str escape(str character):
@@ -27,58 +31,87 @@ cpdef str escape(str character):
     return quoted[1:len(quoted) - 1]
 
 
-cdef tuple OF_ASCII = tuple([escape(chr(code)) for code in range(0x80)])
-cdef tuple OF_BYTES = tuple([escape(chr(0xDC00 + byte)) for byte in range(0x80, 0x100)])
+cdef tuple OF_BYTES = tuple([escape(chr(byte if byte < 0x80 else 0xDC00 + byte)).encode() for byte in range(0x100)])
 
 
-cpdef str shown(bytes data):
+cdef Py_ssize_t read_character(const uint8_t* text, Py_ssize_t left, uint32_t* character) noexcept:
+    """How many bytes the character beyond ASCII has that begins here; 0 where none does (RFC 3629, section 4)."""
+    cdef Py_ssize_t i, nbytes = 2 if text[0] < 0xE0 else 3 if text[0] < 0xF0 else 4
+    cdef uint32_t code = text[0] & (0x7F >> nbytes)
+    if not 0xC2 <= text[0] <= 0xF4 or left < nbytes:
+        return 0
+    for i in range(1, nbytes):
+        if text[i] & 0xC0 != 0x80:
+            return 0
+        code = code << 6 | text[i] & 0x3F
+    if (nbytes == 3 and (code < 0x800 or 0xD800 <= code <= 0xDFFF)) or (nbytes == 4 and not 0xFFFF < code <= 0x10FFFF):
+        return 0
+    character[0] = code
+    return nbytes
+
+
+cdef int put_shown(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except -1:
+    """`shown`, in UTF-8."""
+    cdef Py_ssize_t nbytes, at = 0, written = 0
+    cdef uint32_t character = 0
+    cdef bytes escaped
+    while at < end:
+        if 32 <= text[at] < 127 and text[at] != 92:
+            at += 1
+            while end - at >= 8 and are_plain(load_u64(text + at)):
+                at += 8
+            continue
+        nbytes = read_character(text + at, end - at, &character)
+        if nbytes and Py_UNICODE_ISPRINTABLE(<Py_UCS4>character):
+            at += nbytes
+            continue
+        escaped = escape(chr(character)).encode() if nbytes else OF_BYTES[text[at]]
+        if at > written:
+            out.put(text + written, at - written)
+        out.put(<const uint8_t*>PyBytes_AS_STRING(escaped), PyBytes_GET_SIZE(escaped))
+        at += nbytes or 1
+        written = at
+    if end > written:
+        out.put(text + written, end - written)
+    return 0
+
+
+def shown(bytes data not None):
     """Bytes as one line of text that stands for them and for no others.
 
     What is not printable is escaped: `\\n`, `\\xff` for a byte that is not UTF-8, `\\u200b` for a character; so is the
     backslash itself.
     """
-    if is_plain(data):
-        return data.decode("ascii")
-    cdef str text = data.decode("utf-8", "surrogateescape")
-    cdef Py_ssize_t at, plain_from = 0
-    cdef Py_UCS4 character
-    cdef list parts = None
-    for at, character in enumerate(text):
-        if 32 <= character < 127 and character != 92 or character >= 127 and character.isprintable():
-            continue
-        if parts is None:
-            parts = []
-        if at > plain_from:
-            parts.append(text[plain_from:at])
-        if character < 0x80:
-            parts.append(OF_ASCII[<int>character])
-        elif 0xDC80 <= character <= 0xDCFF:
-            parts.append(OF_BYTES[<int>character - 0xDC80])
-        else:
-            parts.append(escape(text[at]))
-        plain_from = at + 1
-    if parts is None:
-        return text
-    parts.append(text[plain_from:])
-    return "".join(parts)
-
-
-cdef int put_shown(WriteBuffer out, bytes data) except -1:
-    if not is_plain(data):
-        data = shown(data).encode()
-    out.put(<const uint8_t*>PyBytes_AS_STRING(data), PyBytes_GET_SIZE(data))
-    return 0
-
-
-def lines(list items not None):
-    """A line for each item: its key and, where there is one, a tab and its value."""
     cdef WriteBuffer out = WriteBuffer()
-    cdef object item, value
-    for item in items:
-        put_shown(out, item.key)
-        value = item.value
-        if value is not None:
+    put_shown(out, data, len(data))
+    return out.take().decode()
+
+
+def lines(bytes page not None, Py_ssize_t count, bint keys_only):
+    """A line in UTF-8 for each of the first `count` items of an answer to SCAN: key, tab and value.
+
+    ValueError if there are fewer.
+    """
+    cdef WriteBuffer out = WriteBuffer()
+    cdef Cursor cursor
+    cdef const uint8_t* at = NULL
+    cdef uint64_t revision = 0
+    cdef uint32_t items = 0, value_len = 0
+    cdef uint16_t cursor_len = 0, key_len = 0, reserved = 0
+    cdef Py_ssize_t number
+    cursor_init(&cursor, page, len(page))
+    if read_u64(&cursor, &revision) < 0 or read_u32(&cursor, &items) < 0 or read_u16(&cursor, &cursor_len) < 0 \
+            or read_u16(&cursor, &reserved) < 0 or read_span(&cursor, cursor_len, &at) < 0:
+        raise ValueError(f"the page of {len(page)} bytes ends too soon")
+    for number in range(count):
+        if read_u16(&cursor, &key_len) < 0 or read_u16(&cursor, &reserved) < 0 or read_u32(&cursor, &value_len) < 0 \
+                or read_span(&cursor, RECORD_HEADER_BYTES, &at) < 0 or read_span(&cursor, key_len, &at) < 0 \
+                or cursor_left(&cursor) < value_len:
+            raise ValueError(f"the page ends in its item {number + 1}")
+        put_shown(out, at, key_len)
+        read_span(&cursor, value_len, &at)
+        if not keys_only:
             out.put_u8(ord("\t"))
-            put_shown(out, value)
+            put_shown(out, at, value_len)
         out.put_u8(ord("\n"))
-    return (<char*>out.data)[:out.length - 1].decode("utf-8") if items else ""
+    return out.take()

@@ -1,0 +1,23 @@
+"""A scan of one page, for commands that are tested without a node."""
+
+from __future__ import annotations
+
+from fastkv._core.client.text import lines
+from fastkv.client import Item
+from fastkv.wire.client import Record, encode_scan_page
+from tests.core.test_client_items import encoded
+
+
+class FakeScan:
+    """As much of a `SyncScan` as commands use."""
+
+    def __init__(self, items: list[Item]) -> None:
+        self._pages = iter([items])
+
+    def next_page(self) -> list[Item]:
+        return next(self._pages, [])
+
+    def next_lines(self) -> bytes:
+        items = self.next_page()
+        rows = b"".join(encoded((item.key, Record(0, 0, 0, 0, item.value or b""))) for item in items)
+        return lines(encode_scan_page(1, len(items), b"", rows), len(items), any(item.value is None for item in items))
