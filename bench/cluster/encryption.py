@@ -2,8 +2,9 @@
 
     python -m bench.cluster.encryption
 
-Three clusters, measured in turn: an open one, one that asks who its clients are, and one that also encrypts every
-connection, those between its nodes included.
+Four ways are measured in turn, each with one thing more than the one before: an *open* cluster; one whose nodes are
+*linked* by TLS, without which nobody can be asked to sign in; clients that have *signed in*; and clients whose
+connections are *encrypted* as well.
 
 A ratio is the median of those of the rounds, which are many and short: a shared machine changes its speed within
 seconds. All gets come before the puts, whose checkpoints would go on beside whatever is measured next.
@@ -33,12 +34,13 @@ KEYS = 100_000
 PASSWORD = "of the benchmark"
 FILES = {"ca": "ca.crt", "cert": f"{SHARED}.crt", "key": f"{SHARED}.key"}
 LOADS = ("get", "put")
-KINDS = ("open", "signed in", "encrypted")
+KINDS = ("open", "linked", "signed in", "encrypted")
+RATIOS = (("signed in", "linked"), ("encrypted", "open"))
 
 
 def main() -> int:
     """A line for each load."""
-    parser = program.options_of("encryption", __doc__, rounds=15)
+    parser = program.options_of("encryption", __doc__, rounds=12)
     parser.add_argument("--seconds", type=float, default=0.3, help="of each load (default: %(default)s)")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="(default: both)")
     options = parser.parse_args()
@@ -54,17 +56,16 @@ def main() -> int:
         credentials = credentials_of("admin", PASSWORD, "")
         ways: dict[str, Mapping[str, Any]] = {
             "open": {},
+            "linked": {},
             "signed in": {"credentials": credentials},
             "encrypted": {"credentials": credentials, "tls": LoadTls(f"{directory}/ca.crt")},
         }
         clear = stack.enter_context(running("open", options.data_dir))
         closed = stack.enter_context(running("closed", options.data_dir, settings=settings, credentials=credentials))
-        asking = stack.enter_context(
-            running("asking", options.data_dir, settings={"auth": settings["auth"]}, credentials=credentials)
-        )
-        clusters = {"open": clear, "signed in": asking, "encrypted": closed}
-        for kind, nodes in clusters.items():
-            load.fill(nodes.leader_address(), keys=KEYS, **ways[kind])
+        linked = stack.enter_context(running("linked", options.data_dir, settings={"tls": settings["tls"]}))
+        clusters = {"open": clear, "linked": linked, "signed in": closed, "encrypted": closed}
+        for kind in ("open", "linked", "signed in"):
+            load.fill(clusters[kind].leader_address(), keys=KEYS, **ways[kind])
         found: dict[str, dict[str, list[float]]] = {}
         said["throughput"] = found
         for operation in options.loads:
@@ -72,13 +73,18 @@ def main() -> int:
                 for kind in KINDS if number % 2 else reversed(KINDS):
                     speed = _speed(clusters[kind], operation, options.seconds, ways[kind])
                     found.setdefault(operation, {}).setdefault(kind, []).append(speed)
-        print("| c64x16 | " + " | ".join(f"{kind} /s" for kind in KINDS) + " | signed in ÷ open | encrypted ÷ open |")
-        print("|---|" + "---:|" * 5)
-        for operation, speeds in found.items():
-            middle = {kind: statistics.median(speeds[kind]) for kind in KINDS}
-            shares = [f"{statistics.median(map(truediv, speeds[kind], speeds['open'])):.2f}" for kind in KINDS[1:]]
-            print(f"| {operation} | " + " | ".join([*(f"{middle[kind]:,.0f}" for kind in KINDS), *shares]) + " |")
+    print(_table(found))
     return 0
+
+
+def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:
+    head = [*(f"{kind} /s" for kind in KINDS), *(f"{one} ÷ {other}" for one, other in RATIOS)]
+    lines = [f"| c64x16 | {' | '.join(head)} |", "|---|" + "---:|" * len(head)]
+    for operation, speeds in found.items():
+        row = [f"{statistics.median(speeds[kind]):,.0f}" for kind in KINDS]
+        row += [f"{statistics.median(map(truediv, speeds[one], speeds[other])):.2f}" for one, other in RATIOS]
+        lines.append(f"| {operation} | {' | '.join(row)} |")
+    return "\n".join(lines)
 
 
 def _speed(nodes: Nodes, operation: str, seconds: float, way: Mapping[str, Any]) -> float:
