@@ -118,12 +118,14 @@ def measure(name: str, x: float, shape: Shape, loads: tuple[Load, ...], seconds:
             depth = min(64, max(1, IN_FLIGHT_BYTES // 64 // shape.value_bytes))
             nodes.fill(shape.keys, shape.value_bytes, depth=depth)
         for each in loads:
-            points.append(_load(name, x, shape, each, seconds, nodes))
-            print(f"  {name} {x:g}: {each}: {points[-1].throughput:,.0f} /s", file=sys.stderr)
+            whole = not any(point.failed for point in points if point.load == str(FIRST))
+            points.append(_load(name, x, shape, each, seconds, nodes, whole=whole))
+            print(table(points).splitlines()[-1], file=sys.stderr)
     return points
 
 
-def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: Nodes) -> Point:
+def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: Nodes, *, whole: bool) -> Point:
+    """`whole`: every key has been written, so none may be missing."""
     leader = nodes.leader_address()
     leaderships, before = nodes.leaderships(), nodes.servers.cpu_seconds()
     if each == FIRST:
@@ -136,7 +138,7 @@ def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: 
             leader, workload, connections=each.connections, depth=each.depth, count=load.WITHOUT_END,
             max_seconds=seconds,
         )  # fmt: skip
-    if not result["ok"] or result["missing"]:
+    if not result["ok"] or (whole and result["missing"]):
         raise RuntimeError(f"{each} on {shape}: {result}")
     spent = {server: now - before[server] for server, now in nodes.servers.cpu_seconds().items() if server != "links"}
     resident_bytes = max(nodes.servers.resident_bytes().values())

@@ -35,7 +35,7 @@ def offer_postgres(parser: argparse.ArgumentParser) -> None:
 
 def storage_of(options: argparse.Namespace) -> dict[str, Any]:
     """What --postgres adds to the nodes' settings."""
-    return {"storage": in_postgres(options.postgres, options.data_dir)} if options.postgres else {}
+    return {"storage": in_postgres(options.postgres, options.data_dir.resolve())} if options.postgres else {}
 
 
 @contextmanager

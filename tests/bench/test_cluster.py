@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import growth, steady
+from bench.cluster import growth, program, steady
 from bench.cluster.beside_writes import Round
 
 ROOT = Path(__file__).parents[2]
@@ -122,3 +122,14 @@ def test_nodes_come_back(tmp_path: Path) -> None:
     rounds = json.loads(output.read_text())["rounds"]
     assert [found["killed"] for found in rounds] == [False, True]
     assert all(found["ready_s"] > 0 for found in rounds)
+
+
+def test_nodes_find_the_password_of_postgres_from_their_own_directory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    parser = program.options_of("any", None)
+    program.offer_postgres(parser)
+    settings = program.storage_of(parser.parse_args(["--postgres", "postgresql://me:word@127.0.0.1/db"]))
+    monkeypatch.chdir(tmp_path.parent)
+    assert Path(settings["storage"]["postgres"]["password_file"]).read_text() == "word"
