@@ -1,0 +1,22 @@
+"""The page of a node whose store is in PostgreSQL."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from fastkv.chaos.ports import free_ports
+from tests.console.browser import Page
+from tests.console.test_keys import opened
+from tests.e2e.cluster import running_cluster
+
+pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+
+
+def test_it_names_the_engine_and_a_server_that_is_away(page: Page, tmp_path: Path) -> None:
+    nowhere = f"storage: {{engine: postgres, postgres: {{host: 127.0.0.1, port: {free_ports(1)[0]}}}}}\n"
+    with running_cluster(tmp_path, 1, extra=nowhere) as cluster:
+        opened(page, cluster.leader())
+        page.until("document.body.textContent.includes('Store, in PostgreSQL')")
+        page.until("document.body.textContent.includes('PostgreSQL at 127.0.0.1')")
