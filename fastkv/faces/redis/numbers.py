@@ -52,7 +52,9 @@ def fraction(text: bytes) -> Fraction | None:
         raise Refused("ERR value is not a valid float")
     sign, before, behind, exponent = found[1], found[2], found[3] or b"", int(found[4] or 0)
     digits = int(before + behind or b"0")
-    if digits and not -4950 < exponent + len(before) <= MOST_DIGITS:
+    if not digits:
+        return Fraction(0)      # whatever the exponent: its power could take half a second
+    if not -4950 < exponent + len(before) <= MOST_DIGITS:
         raise Refused("ERR value is not a valid float")
     number = nearest(digits * Fraction(10) ** (exponent - len(behind)))
     return -number if sign == b"-" else number

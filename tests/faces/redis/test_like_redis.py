@@ -24,6 +24,7 @@ NUMBERS = [
 FLOATS = [
     b"0.1", b"-0.1", b"5e3", b"3.0", b"1e-17", b"1e-18", b"1e20", b"123456789.123456789", b"inf", b"-inf", b"nan",
     b".5", b"5.", b".", b"-.25e1", b"+2", b"1e5000", b"1e-5000", b"1e300", b"1e", b"3.14159265358979323846",
+    b"0e999999",
 ]  # fmt: skip
 DATA = [b"", b"hello", b"foobar\r\n", b"\0\xff", b"x" * 50, *NUMBERS, *FLOATS]
 OPTIONS = [b"nx", b"XX", b"gt", b"LT", b"get", b"keepttl", b"PERSIST", b"odd"]
