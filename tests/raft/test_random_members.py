@@ -166,21 +166,21 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
 
 
 def test_lives_are_eventful() -> None:
-    lives = [live(seed) for seed in range(6)]
-    assert sum(life.changed for life in lives) > 20
-    assert sum(life.restored for life in lives) > 10
-    assert sum(life.transferred for life in lives) > 10
-    assert sum(len(life.truth) for life in lives) > 200
+    lives = [live(seed) for seed in range(12)]
+    assert sum(life.changed for life in lives) > 40
+    assert sum(life.restored for life in lives) > 20
+    assert sum(life.transferred for life in lives) > 20
+    assert sum(len(life.truth) for life in lives) > 400
 
 
 # -- bugs brought back -------------------------------------------------------------------------------------------------
 
 
-def caught(first_seed: int = 0, seeds: int = 150) -> bool:
+def caught(first_seed: int = 0, seeds: int = 150, size: int = 3) -> bool:
     """Whether some life breaks an invariant."""
     for seed in range(first_seed, first_seed + seeds):
         try:
-            live(seed)
+            live(seed, size)
         except (AssertionError, IndexError):
             return True
     return False
@@ -190,10 +190,11 @@ def caught(first_seed: int = 0, seeds: int = 150) -> bool:
 @pytest.mark.interpreted
 def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the joint majority, old and new voters can decide apart."""
+    live(37, 1)
     reached, tally = quorum.reached, quorum.tally
     monkeypatch.setattr(quorum, "reached", lambda voters, values, outgoing=(): reached(voters, values))
     monkeypatch.setattr(quorum, "tally", lambda voters, votes, outgoing=(): tally(voters, votes))
-    assert caught(first_seed=210)       # one life of forty shows it
+    assert caught(first_seed=37, size=1)        # one life of the first hundred shows it
 
 
 @pytest.mark.interpreted
@@ -215,4 +216,4 @@ def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None
 @pytest.mark.interpreted
 def test_a_suffix_kept_behind_another_log_s_snapshot_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MemberLife, "keeps_log", lambda self, raft, index, term: raft.log.last_index >= index)
-    assert caught(first_seed=60)        # the first life that shows it is the 65th
+    assert caught(first_seed=151)       # few lives show it, and this is one

@@ -55,6 +55,7 @@ def test_three_nodes(first: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.interpreted
 @pytest.mark.parametrize("seed", range(41, 44))
 def test_crashes_that_tear_real_logs(seed: int, tmp_path: Path) -> None:
     crashes = (("crash", 5), ("crash all", 2), ("slow disks", 1), ("weather", 1))

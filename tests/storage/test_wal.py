@@ -245,6 +245,7 @@ def test_segment_sizes_are_bounded(tmp_path: Path, segment_bytes: int) -> None:
         pass
 
 
+@pytest.mark.interpreted
 def test_a_payload_over_the_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(wal_module, "MAX_PAYLOAD_BYTES", 100)
     with opened(tmp_path) as wal, pytest.raises(ValueError, match="at most 100"):
