@@ -30,8 +30,7 @@ def crash(disk: MemoryDisk, rng: random.Random, parent: Path) -> None:
     """The power goes. ValueError and Violation where the recovery finds something else than was written."""
     with TemporaryDirectory(dir=parent) as directory:
         whole, torn = Path(directory, "whole"), Path(directory, "torn")
-        begin, end = _write(disk, whole, torn)
-        _tear(next(torn.glob("*1.wal")), begin, end, rng)
+        _tear(*_write(disk, whole, torn), rng)
         found = _recovered(torn, disk)
     for held in _possible(disk):
         if _content(held) == found:
@@ -46,23 +45,23 @@ def _open(directory: Path, *, keep_above: int = 0) -> Wal:
     return Wal(directory, cluster="simulation", node_id="node", segment_bytes=SEGMENT_BYTES, keep_above=keep_above)
 
 
-def _write(disk: MemoryDisk, whole: Path, torn: Path) -> tuple[int, int]:
-    """A log of all that was written, and a copy of it; which bytes of it were under way."""
+def _write(disk: MemoryDisk, whole: Path, torn: Path) -> tuple[Path, int, int]:
+    """A log of all that was written, and a copy of it; the copy's last segment, and its bytes that were under way."""
     wal, held = _open(whole), disk.durable
     if held.base_index:
         wal.restart(held.base_index, held.base_term)
     wal.wait(wal.append(held.hard_state, held.segments))
     begin, durable = wal._offset, wal._known_durable()
     wal._known_durable = lambda: durable                        # type: ignore[method-assign]
-    ticket = 0
+    ticket, first = 0, wal._current
     for _, record in disk.under_way:
         ticket = _append(wal, record)
     wal.wait(ticket)
-    end = wal._offset
+    last, end = wal._current, wal._offset
     # The next segment, which a thread may be preparing just now, is not part of the log yet.
     shutil.copytree(whole, torn, ignore=shutil.ignore_patterns("prepared*"))
     wal.close()
-    return begin, end
+    return torn / last.path.name, begin if last is first else 0, end       # a restart begins a segment
 
 
 def _append(wal: Wal, record: Record) -> int:

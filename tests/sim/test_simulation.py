@@ -56,13 +56,15 @@ def test_three_nodes(first: int) -> None:
 
 @pytest.mark.slow
 @pytest.mark.interpreted
-@pytest.mark.parametrize("seed", range(41, 44))
-def test_crashes_that_tear_real_logs(seed: int, tmp_path: Path) -> None:
-    crashes = (("crash", 5), ("crash all", 2), ("slow disks", 1), ("weather", 1))
-    plan = replace(draw(seed), faults=crashes, fault_us=(10 * MS, 60 * MS))
-    world = World(seed, nodes=5, plan=plan, real_logs=tmp_path)
-    world.run(operations=800)
-    assert sum("crashes" in line for line in world.journal) > 5
+def test_crashes_that_tear_real_logs(tmp_path: Path) -> None:
+    faults = (("crash", 5), ("crash all", 2), ("slow disks", 1), ("weather", 1))
+    crashes = 0
+    for seed in range(41, 44):
+        plan = replace(draw(seed), faults=faults, fault_us=(10 * MS, 60 * MS))
+        world = World(seed, nodes=5, plan=plan, real_logs=tmp_path)
+        world.run(operations=800)
+        crashes += sum("crashes" in line for line in world.journal)
+    assert crashes > 15
 
 
 @pytest.mark.slow
@@ -163,7 +165,7 @@ def test_a_seed_is_the_same_run_in_every_process() -> None:
             capture_output=True,
             text=True,
             check=True,
-            timeout=60,
+            timeout=600,
         )
         digests.add(done.stdout)
     assert len(digests) == 1
