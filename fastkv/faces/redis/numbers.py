@@ -22,7 +22,7 @@ LONGEST_FLOAT = 4300
 """As a text; Python reads no whole number with more digits."""
 
 _WHOLE = re.compile(rb"0|-?[1-9][0-9]{0,18}")
-_DECIMAL = re.compile(rb"([+-]?)([0-9]*)(?:\.([0-9]*))?(?:[eE]([+-]?[0-9]{1,6}))?")
+_DECIMAL = re.compile(rb"([+-]?)([0-9]*)(?:\.([0-9]*))?(?:[eE]([+-]?[0-9]+))?")
 _ENDLESS = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 
 
