@@ -62,9 +62,9 @@ def test_each_is_encrypted_and_asks_who_its_clients_are(tmp_path: Path) -> None:
 
 def test_the_image_s_packages_are_pinned_by_hash_and_are_what_the_project_asks_for() -> None:
     text = "".join(path.read_text() for path in (ROOT / "deploy" / "docker").glob("*requirements.txt"))
-    pins = dict(re.findall(r"^([\w.-]+)==(\S+) \\\n    --hash=sha256:[0-9a-f]{64}", text, re.MULTILINE))
+    pins = re.findall(r"^([\w.-]+)==(\S+) \\\n    --hash=sha256:[0-9a-f]{64}", text, re.MULTILINE)
     assert len(pins) == text.count("==")
-    pinned = {canonicalize_name(name): version for name, version in pins.items()}
+    pinned = {canonicalize_name(name): version for name, version in pins}
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     for asked in [*project["dependencies"], *project["optional-dependencies"]["postgres"]]:
         requirement = Requirement(asked)
