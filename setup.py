@@ -3,7 +3,7 @@ one library of the Python modules of a node's turn, which `fastkv/compiled.py` l
 
 The directives of all modules stand here and nowhere else, so that one place decides what is checked. Two builds:
 
-* the release build (default): no bounds checks, C division, assertions off;
+* the release build (default): no bounds checks, C division, assertions off, no debugging information;
 * the debug build (`FASTKV_DEBUG=1`): bounds, None and overflow checks, assertions and line tracing on, not optimised.
   It leaves the turn to the interpreter.
 
@@ -29,7 +29,7 @@ DEBUG = os.environ.get("FASTKV_DEBUG") == "1"
 ONLY = [name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
 
 OWN_LEVEL = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
-RELEASE_ARGS = [*([] if OWN_LEVEL else ["-O3"]), "-fno-strict-aliasing"]
+RELEASE_ARGS = [*([] if OWN_LEVEL else ["-O3"]), "-g0", "-fno-strict-aliasing"]
 SANITIZER = ["-fsanitize=undefined"]
 DEBUG_ARGS = ["-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow"]
 

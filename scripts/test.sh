@@ -22,6 +22,7 @@ for argument in "$@"; do
 done
 
 need curl curl command -v curl
+need util-linux chrt command -v chrt
 need jq jq command -v jq
 need strace strace command -v strace
 need fuse3 "FUSE (fusermount3 and libfuse3)" command -v fusermount3
@@ -105,6 +106,14 @@ consensus_coverage() {
         python -m coverage report --data-file="$data" --show-missing --skip-covered --fail-under=98
 }
 
+# These wait for no real clock, so they take only the processor time that the other tests leave.
+tests_in_spare_time() {
+    local status=0 tests=(chrt --idle 0 python -m pytest --timeout=1800 -p no:cacheprovider)
+    "${tests[@]}" -m "not interpreted${chosen:+ and $chosen}" "${virtual[@]}" || status=1
+    FASTKV_INTERPRETED=1 "${tests[@]}" -m "interpreted${chosen:+ and $chosen}" || status=1
+    return $status
+}
+
 step "ruff" ruff check .
 step "cython-lint" cython-lint fastkv
 if [[ $quick == false ]]; then
@@ -120,9 +129,10 @@ fi
 # What a busy machine cannot upset goes first, a test for each processor. The others have the machine for themselves.
 robust=(
     tests/deploy/test_docker*.py tests/e2e/test_packages.py # compilers and downloads
-    tests/core tests/kv tests/node tests/offline tests/raft tests/sim tests/storage tests/wire
+    tests/core tests/kv tests/offline tests/storage tests/wire
     tests/faults/test_crash_then_power_loss.py tests/faults/test_damage_sweep.py tests/test_site.py
 )
+virtual=(tests/node tests/raft tests/sim)
 fast="not slow and not e2e"
 chosen=""
 [[ $quick == false ]] || chosen=$fast
@@ -130,11 +140,12 @@ side_by_side=(python -m pytest -n "$(nproc)" --dist loadgroup)
 if [[ ${#arguments[@]} -gt 0 ]]; then
     step "tests" python -m pytest -m "$chosen" "${arguments[@]}"
 else
+    others=("${robust[@]/#/--ignore=}" "${virtual[@]/#/--ignore=}")
     step "tests side by side" "${side_by_side[@]}" -m "not interpreted${chosen:+ and $chosen}" "${robust[@]}"
-    step "tests that replace compiled code" env FASTKV_INTERPRETED=1 "${side_by_side[@]}" \
-        -m "interpreted${chosen:+ and $chosen}"
-    step "quick tests side by side" "${side_by_side[@]}" -m "not interpreted and $fast" "${robust[@]/#/--ignore=}"
-    [[ $quick == true ]] || step "tests one after the other" python -m pytest -m "slow or e2e" "${robust[@]/#/--ignore=}"
+    step "quick tests side by side" "${side_by_side[@]}" -m "not interpreted and $fast" "${others[@]}"
+    beside "tests on a virtual clock, and those that replace compiled code" tests_in_spare_time
+    [[ $quick == true ]] || step "tests one after the other" python -m pytest -m "slow or e2e" "${others[@]}"
+    joined
 fi
 
 if [[ ${#failed[@]} -gt 0 ]]; then
