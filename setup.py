@@ -27,6 +27,7 @@ from setuptools.command.build_ext import build_ext
 CORE = Path("fastkv/_core")
 DEBUG = os.environ.get("FASTKV_DEBUG") == "1"
 ONLY = [name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
+PROCESSORS = os.cpu_count() or 1
 
 OWN_LEVEL = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
 RELEASE_ARGS = [*([] if OWN_LEVEL else ["-O3"]), "-g0", "-fno-strict-aliasing"]
@@ -95,6 +96,7 @@ def translate_core() -> None:
         compiler_directives=DIRECTIVES,
         build_dir=f"build/cython-{'debug' if DEBUG else 'release'}",
         force=DEBUG,
+        nthreads=PROCESSORS,
     )
     for module, in_c in zip(CORE_MODULES, translated, strict=True):
         module.sources = in_c.sources
@@ -130,10 +132,10 @@ class BuildCore(build_ext):
             os.utime(self.get_ext_fullpath(TURN[0].name))       # it is current, also if a source has changed no code
 
 
-setup(
-    ext_modules=TURN + CORE_MODULES,      # the longest first
-    cmdclass={"build_ext": BuildCore},
-    options={
-        "build_ext": {"build_temp": f"build/temp-{'debug' if DEBUG else 'release'}", "parallel": os.cpu_count() or 1}
-    },
-)
+if __name__ == "__main__":      # the processes that translate may import this file
+    temporary = f"build/temp-{'debug' if DEBUG else 'release'}"
+    setup(
+        ext_modules=TURN + CORE_MODULES,      # the longest first
+        cmdclass={"build_ext": BuildCore},
+        options={"build_ext": {"build_temp": temporary, "parallel": PROCESSORS}},
+    )

@@ -40,7 +40,7 @@ def other_pythons() -> list[str]:
     pyenv = shutil.which("pyenv")
     versions = Path(subprocess.check_output([pyenv, "root"], text=True).strip()) / "versions" if pyenv else Path("/-")
     found = []
-    for minor in set(range(11, 20)) - {sys.version_info.minor}:
+    for minor in sorted(set(range(11, 20)) - {sys.version_info.minor}):
         name = f"python3.{minor}"
         for candidate in (name, *map(str, versions.glob(f"3.{minor}.*/bin/{name}"))):
             works = [candidate, "-c", "import ensurepip, venv"]
@@ -116,6 +116,8 @@ def test_the_repository_and_the_source_distribution_can_be_installed(
 ) -> None:
     packages = (f"git+file://{source}", built["sdist"])
     pythons = other_pythons() or [sys.executable]
+    if not os.environ.get("FASTKV_TEST_ALL"):       # each is a build; the wheel was made from the source distribution
+        pythons = pythons[-1:]
     directories = [tmp_path / str(number) for number in range(len(pythons))]
     with ThreadPoolExecutor() as pool:          # a compiler on each processor
         environments = list(pool.map(installed, pythons, cycle(packages), directories))
