@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 Row = dict[str, Any]
-COLOURS = {"fastkv": "#0b7a75", "etcd": "#8a5cd1", "redis": "#c8501e", "fastkv-resp": "#7fc4c0", "floor": "#888888"}
+COLOURS = {"fastkv": "#0b7a75", "etcd": "#8a5cd1", "redis": "#c8501e", "floor": "#888888"}
+COLOURS |= {"fastkv-resp": "#7fc4c0", "floor-resp": "#bbbbbb"}
 LINES = ("#0b7a75", "#c8501e", "#8a5cd1", "#444444")
 CURVES = {
     "keys": "keys in the store",

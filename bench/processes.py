@@ -73,7 +73,7 @@ class Servers:
         process.kill()
         process.wait()
 
-    def until(self, ready: Callable[[], Found], timeout_s: float = 60.0) -> Found:
+    def until(self, ready: Callable[[], Found], timeout_s: float = 60.0, every_s: float = POLL_S) -> Found:
         """Poll until `ready()` finds something. TimeoutError, with the logs, where a server ends or time does."""
         deadline = time.monotonic() + timeout_s
         while not (found := ready()):
@@ -81,7 +81,7 @@ class Servers:
             if ended or time.monotonic() > deadline:
                 logs = "\n".join(f"--- {name}\n{self.output(name)[-1500:]}" for name in self._processes)
                 raise TimeoutError(f"{', '.join(ended) or 'the servers'}: not ready\n{logs}")
-            time.sleep(POLL_S)
+            time.sleep(every_s)
         return found
 
     def cpu_seconds(self) -> dict[str, float]:

@@ -18,6 +18,8 @@ from bench.cluster.nodes import Nodes, running
 TOGETHER = 10_000
 LEADER_CHANGES = "fastkv_server_leader_changes_total"
 EXPIRED = "fastkv_keys_expired_total"
+SCRAPE_S = 0.5
+"""Not more often: writes wait for a scrape, too, and there is none before the keys are due."""
 FILL_S_EACH = 20e-6
 """More than storing a key takes: so long before they are due, the first is stored."""
 
@@ -53,7 +55,7 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
     time.sleep(max(0.1, due - time.monotonic() - 0.2))
     quiet, changes = writes.end(), nodes.metric(leader, LEADER_CHANGES)
     writes = Load(nodes.leader_address())
-    nodes.servers.until(lambda: nodes.metric(leader, EXPIRED) - expired >= keys)
+    nodes.servers.until(lambda: nodes.metric(leader, EXPIRED) - expired >= keys, every_s=SCRAPE_S)
     seconds = time.monotonic() - due
     busy = writes.end()
     return Round(

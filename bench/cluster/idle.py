@@ -1,18 +1,27 @@
 """What nodes that have nothing to do take of a processor: three that hear each other, and one that is alone.
 
     python -m bench.cluster.idle --seconds 20
+
+Three members of etcd follow, if it is installed.
 """
 
 from __future__ import annotations
 
 import sys
+import tempfile
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
 from bench.cluster import program
-from bench.cluster.nodes import Nodes, running
+from bench.cluster.nodes import running
+from bench.processes import Servers
+from bench.rivals.etcd import Etcd
 
 REST_S = 5.0
 """What a start brings with it is over by then."""
+ETCD_TIMEOUTS = {"heartbeat-interval": "25", "election-timeout": "125"}
+"""As near to fastkv's as it allows."""
 
 
 def main() -> int:
@@ -22,25 +31,32 @@ def main() -> int:
     options = parser.parse_args()
     with program.measured(options) as said:
         print("| | % of a core |\n|---|---:|")
-        for count in (3, 1):
-            with running("idle", options.data_dir, count=count) as nodes:
-                found = measure(nodes, options.seconds)
-                said[f"{count} nodes"] = found
-                for name, share in found.items():
-                    print(f"| {name} of {count} | {100 * share:.2f} |", flush=True)
+        for cluster, found in in_turn(options.data_dir, options.seconds):
+            said[cluster] = found
+            for name, share in found.items():
+                print(f"| {name} of {cluster} | {100 * share:.2f} |", flush=True)
     return 0
 
 
-def measure(nodes: Nodes, seconds: float) -> dict[str, float]:
-    """The share of a processor that each node takes, the leader's under that name."""
-    leader = nodes.wait_for_leader()
+def in_turn(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, float]]]:
+    """Each cluster, and what `measure` finds."""
+    for count in (3, 1):
+        with running("idle", parent, count=count) as nodes:
+            yield f"{count} nodes", measure(nodes.servers, nodes.wait_for_leader(), seconds)
+    etcd = Etcd(ETCD_TIMEOUTS)
+    if not etcd.missing():
+        with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
+            etcd.start(Path(directory), servers)
+            yield "etcd", measure(servers, etcd.leader(), seconds)
+
+
+def measure(servers: Servers, leader: str, seconds: float) -> dict[str, float]:
+    """The share of a processor that each server takes, the leader's under that name."""
     time.sleep(REST_S)
-    before, began = nodes.servers.cpu_seconds(), time.monotonic()
+    before, began = servers.cpu_seconds(), time.monotonic()
     time.sleep(seconds)
-    after, passed = nodes.servers.cpu_seconds(), time.monotonic() - began
-    return {
-        "the leader" if name == leader else name: (after[name] - before[name]) / passed for name in nodes.names
-    }
+    after, passed = servers.cpu_seconds(), time.monotonic() - began
+    return {"the leader" if name == leader else name: (after[name] - before[name]) / passed for name in before}
 
 
 if __name__ == "__main__":

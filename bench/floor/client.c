@@ -46,8 +46,8 @@ int main(int count, char **arguments) {
         struct epoll_event events[CONNECTIONS];
         for (int event = 0, ready = epoll_wait(poller, events, CONNECTIONS, -1); event < ready; event++) {
             int i = events[event].data.fd;
-            uint64_t answer;
-            if (must(read(sockets[i], &answer, sizeof answer)) != sizeof answer)
+            char answer[sizeof ANSWER];
+            if (must(read(sockets[i], answer, sizeof answer)) != sizeof answer)
                 return 1;
             now = seconds_of(CLOCK_MONOTONIC);
             long us = (now - asked[i]) * 1e6;

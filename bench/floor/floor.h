@@ -1,7 +1,8 @@
 /* What the three programs of the floor share: sockets on 127.0.0.1, and a log. Any failure ends the program.
  *
  * A request is as many bytes as a key and its value, and nobody looks at them. The log is those bytes, one request
- * after the other. An acknowledgement says how many of them a follower has on its disk. An answer is 8 bytes. */
+ * after the other. An acknowledgement says how many of them a follower has on its disk. The answer is that of Redis,
+ * so that its tool can be the client, too. */
 
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -20,6 +21,8 @@ enum {
     LOG_BYTES = 64 << 20,
     PAGE_BYTES = 4096,
 };
+
+static const char ANSWER[5] = "+OK\r\n";
 
 #define must(call) succeeded((call), #call)
 

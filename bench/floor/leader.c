@@ -54,9 +54,9 @@ static uint64_t read_number(int fd) {
     return number;
 }
 
-/* Read a client's request into the batch. Returns its size; 0 if the client has left. */
+/* Read a client's request into the batch. Returns its size; 0 if the client has left, or has sent something else. */
 static size_t take_request(int client, char *into) {
-    if (must(recv(client, into, request_bytes, MSG_WAITALL)) == 0)
+    if (must(read(client, into, request_bytes)) != (long)request_bytes)
         return must(close(client));
     waiting[taken++ % CONNECTIONS] = client;
     return request_bytes;
@@ -67,7 +67,7 @@ static void answer_committed(const uint64_t durable[3]) {
         uint64_t end = (answered + 1) * request_bytes;
         if ((durable[0] >= end) + (durable[1] >= end) + (durable[2] >= end) < 2)
             return;
-        must(write(waiting[answered % CONNECTIONS], &end, sizeof end));
+        must(write(waiting[answered % CONNECTIONS], ANSWER, sizeof ANSWER));
     }
 }
 

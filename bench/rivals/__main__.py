@@ -17,12 +17,12 @@ from bench.rivals import h2load, report, wrk
 from bench.rivals.etcd import Etcd
 from bench.rivals.fastkv import FastKV
 from bench.rivals.fastkv_resp import FastKVResp
-from bench.rivals.floor import Floor
+from bench.rivals.floor import Floor, FloorResp
 from bench.rivals.loads import Data, Load
 from bench.rivals.redis import Redis
 from bench.rivals.rival import Measurement, Rival, RivalError
 
-RIVALS: dict[str, type[Rival]] = {rival.name: rival for rival in (Etcd, Redis, Floor, FastKV, FastKVResp)}
+RIVALS: dict[str, type[Rival]] = {rival.name: rival for rival in (Etcd, Redis, Floor, FloorResp, FastKV, FastKVResp)}
 BUSY = 0.25
 """The load average for each core above which something else is running."""
 DEFAULT_LOADS = (

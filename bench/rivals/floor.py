@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 from bench.processes import Servers
+from bench.rivals import redis_benchmark
 from bench.rivals.loads import Data, Load
 from bench.rivals.rival import Measurement, RivalError
 from fastkv.chaos.ports import free_ports
@@ -35,7 +36,10 @@ class Floor:
 
     def fill(self, data: Data) -> None:
         """Start the leader: all that it knows of the data is the size of a request."""
-        self._serve("leader", "leader", self._port, _request_bytes(data), *self._follower_ports)
+        self._serve("leader", "leader", self._port, self._request_bytes(data), *self._follower_ports)
+
+    def _request_bytes(self, data: Data) -> int:
+        return len(data.key(0)) + data.value_bytes
 
     def _serve(self, name: str, program: str, port: int, *more: int) -> None:
         self._servers.start(name, [f"./{program}", str(port), f"{name}.wal", *map(str, more)])
@@ -50,7 +54,7 @@ class Floor:
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
         cpu = self._servers.cpu_seconds()
-        said = _output_of(self._directory / "client", self._port, _request_bytes(data), load.connections, seconds)
+        said = _output_of(self._directory / "client", self._port, self._request_bytes(data), load.connections, seconds)
         answers, took_s, tool_s, p50_us, p99_us, p999_us = map(float, said.split())
         return Measurement(
             throughput=answers / took_s,
@@ -65,8 +69,19 @@ class Floor:
         )
 
 
-def _request_bytes(data: Data) -> int:
-    return len(data.key(0)) + data.value_bytes
+class FloorResp(Floor):
+    """The same under redis-benchmark, which needs its share of the processors."""
+
+    name = "floor-resp"
+
+    def missing(self) -> str | None:
+        return super().missing() or redis_benchmark.missing()
+
+    def _request_bytes(self, data: Data) -> int:
+        return len(redis_benchmark.set_command(0, data.value.encode()))
+
+    def run(self, load: Load, data: Data, seconds: float) -> Measurement:
+        return redis_benchmark.run(self._port, self._servers, load, data, seconds)
 
 
 def _output_of(*command: object) -> str:

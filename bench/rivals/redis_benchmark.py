@@ -76,9 +76,13 @@ def _benchmark(port: int, load: Load, data: Data, count: int) -> dict[str, str]:
     return rows[0]
 
 
+def set_command(number: int, value: bytes) -> bytes:
+    """A SET as redis-benchmark sends it."""
+    return b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%s\r\n" % (number, len(value), value)
+
+
 def _set_batches(data: Data) -> Iterator[tuple[int, bytes]]:
     value = data.value.encode()
     for start in range(0, data.keys, FILL_BATCH):
         numbers = range(start, min(start + FILL_BATCH, data.keys))
-        commands = (b"*3\r\n$3\r\nSET\r\n$16\r\nkey:%012d\r\n$%d\r\n%s\r\n" % (i, len(value), value) for i in numbers)
-        yield len(numbers), b"".join(commands)
+        yield len(numbers), b"".join(set_command(number, value) for number in numbers)

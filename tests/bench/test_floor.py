@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from bench.processes import Servers
-from bench.rivals.floor import Floor
+from bench.rivals.floor import Floor, FloorResp
 from bench.rivals.loads import Data, Load
 
 
@@ -18,3 +18,13 @@ def test_what_was_answered_is_in_two_logs(tmp_path):
         answered = sum(floor.run(Load.parse(load), data, 0.1).operations for load in ("put-c1", "put-c64"))
     assert answered >= 65
     assert [log.read_bytes().count(b"v") for log in tmp_path.glob("*.wal")].count(answered * 144) >= 2
+
+
+@pytest.mark.e2e
+def test_redis_own_tool_can_be_its_client(tmp_path):
+    floor, data = FloorResp(), Data(keys=1, value_bytes=128)
+    with Servers(tmp_path) as servers:
+        floor.start(tmp_path, servers)
+        floor.fill(data)
+        answered = floor.run(Load.parse("put-c64"), data, 0.1).operations
+    assert sum(log.read_bytes().count(b"SET") >= answered for log in tmp_path.glob("*.wal")) >= 2
