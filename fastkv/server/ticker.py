@@ -16,6 +16,8 @@ from typing import Protocol
 
 TIMER_S = 0.001
 """How fine the timers of uvloop and of epoll are."""
+PAUSE_TICKS = 2
+"""A timer that is so late shows a pause."""
 
 
 class Timer(Protocol):
@@ -39,7 +41,8 @@ class Ticker:
     """Calls `on_ticks(count)` with how many ticks of `tick_s` seconds have passed since the call before.
 
     `may_rest` says how many ticks may pass at once if nothing happens meanwhile. After a pause (a stopped process, a
-    suspended machine, a busy one) no more are counted than were rested, or `most`: the others are forgotten.
+    suspended machine, a busy one) `most` are counted, or `most` fewer than were rested: the others are forgotten. So
+    nodes that have stood still together hear each other before one of them takes the others for gone.
     """
 
     def __init__(
@@ -92,7 +95,11 @@ class Ticker:
     def _take(self, passed: int) -> None:
         if passed > 0:
             self._counted += passed * self._tick_s
-            self._on_ticks(min(passed, max(self._rest, self._most)))
+            rested = min(passed, self._rest) - (self._most if self._has_paused() else 0)
+            self._on_ticks(max(rested, min(passed, self._most)))
+
+    def _has_paused(self) -> bool:
+        return self._loop.time() - self._due >= PAUSE_TICKS * self._tick_s
 
     def _wait(self, rest: int) -> None:
         self._rest = rest
@@ -102,8 +109,7 @@ class Ticker:
 
     def _ring(self) -> None:
         passed = self._passed()
-        if 1 < self._rest < passed:     # the node reads what has arrived meanwhile before it counts any more
-            self._counted += max(0, passed - self._rest - self._most) * self._tick_s
-            passed = self._rest
+        if 1 < self._rest < passed and not self._has_paused():
+            passed = self._rest         # the node reads what has arrived meanwhile before it counts any more
         self._take(passed)
         self._wait(self._may_rest())

@@ -132,16 +132,27 @@ def test_it_is_woken_earlier_if_something_has_come_up(loop: Loop) -> None:
     assert node.counted[-2:] == [(1_055, 1), (1_060, 1)]
 
 
-def test_after_a_pause_it_first_reads_what_has_arrived(loop: Loop) -> None:
+@pytest.mark.parametrize("pause_ms", [110, 1_000])
+def test_after_a_pause_others_have_a_heartbeat_s_time_to_be_heard(loop: Loop, pause_ms: int) -> None:
+    """They may have stood still, too."""
     node = Resting(loop, 20)
     loop.run(10)
-    loop.pause(1_000)
+    loop.pause(pause_ms)
+    node.rest = 1
+    loop.run(20)
+    assert node.ticks <= 1 + 20, "no more than it may pass in silence"
+
+
+def test_woken_a_little_late_it_first_reads_what_has_arrived(loop: Loop) -> None:
+    node = Resting(loop, 20)
+    loop.run(10)
+    loop.pause(100)
     loop.run(1)
-    assert node.counted[-1] == (2_011, 20)        # as many as it would have slept
+    assert node.counted[-1] == (1_111, 20)        # as many as it would have slept
     node.rest = 1                                 # as it might campaign at the next one
     node.ticker.review()
     loop.run(2)
-    assert node.counted[-1] == (2_012, 5)         # one turn of the loop later; it may have heard something
+    assert node.counted[-1] == (1_112, 1)         # one turn of the loop later; it may have heard something
 
 
 def test_no_tick_comes_after_it_was_stopped(loop: Loop) -> None:
