@@ -14,8 +14,8 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 
 _BY_DIRECTORY = {
     "": "log_types",
-    "node": "admin applying audit cluster_time eligibility gossip guard inbox installation node persistence ports "
-    "reads refusals resting rule_changes snapshots staleness watches write_path writes",
+    "node": "admin applying audit cluster_time eligibility gathering gossip guard inbox installation node "
+    "persistence ports reads refusals resting rule_changes sending snapshots staleness watches write_path writes",
     "raft": "election follower leader leader_lease log messages office progress quorum raft reads ready reconfigure "
     "spares transfer writes",
     "server": "peer_link ticker turns",

@@ -41,8 +41,8 @@ MAY_IMPORT: dict[str, set[str]] = {
 }
 """A package, and what of fastkv it may import beside itself."""
 
-PORTS = {("storage", "fastkv.kv.store")}
-"""The exception: the state machine states what it needs of a store, and storage provides it."""
+PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
+"""The exceptions: storage provides what the state machine needs of a store, and wire carries what Raft says."""
 
 RAFT_MAY_IMPORT = {
     "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append",
@@ -120,7 +120,7 @@ def test_what_decides_never_waits(path: Path) -> None:
 
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
 AT_WORK = {
-    f"self._node.machine.{name}" for name in ("changed_since", "checkpoint_soon", "fetches", "read_steps", "scan")
+    f"self._node.machine.{name}" for name in ("checkpoint_soon", "fetches", "may_have_changed", "read_steps", "scan")
 }
 """What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
 

@@ -109,6 +109,7 @@ cpdef enum CommandFlag:
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
+    STRICT = 0x08          # of INCR: numbers are as Redis has them
 
 cpdef enum LeaseDeed:
     GRANT = 1

@@ -122,6 +122,7 @@ class CommandFlag(IntEnum):
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
+    STRICT = 0x08
 
 class LeaseDeed(IntEnum):
     GRANT = 1

@@ -24,6 +24,13 @@ cdef inline bint read_decimal(const uint8_t* text, size_t nbytes, int64_t* out) 
     return True
 
 
+# The same for the one text that `write_decimal` makes of a number: no sign but a minus, no leading zero.
+cdef inline bint read_strict_decimal(const uint8_t* text, size_t nbytes, int64_t* out) noexcept nogil:
+    if nbytes > 1 and (text[0] == b"+" or text[1 if text[0] == b"-" else 0] == ZERO):
+        return False
+    return read_decimal(text, nbytes, out)
+
+
 # Writes at most 20 bytes; answers how many.
 cdef inline size_t write_decimal(int64_t number, uint8_t* at) noexcept nogil:
     cdef uint64_t left = <uint64_t>(-(number + 1)) + 1 if number < 0 else <uint64_t>number

@@ -11,9 +11,9 @@ asked only if the command's own condition holds. It changes nothing: `apply` car
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
-from fastkv._core.codes cimport Kind, Opcode, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport CommandFlag, Kind, Opcode, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u32, load_u64, store_u64
-from fastkv._core.decimal cimport read_decimal, write_decimal
+from fastkv._core.decimal cimport read_decimal, read_strict_decimal, write_decimal
 
 from typing import NamedTuple
 
@@ -42,14 +42,20 @@ cdef void delete(const Command* command, const Found* found, Change* change) noe
         change.deed = REMOVE
 
 
+cdef bint read_stored(const Found* found, bint strict, int64_t* number) noexcept nogil:
+    cdef const uint8_t* text = found.record + RECORD_HEADER_BYTES
+    cdef size_t nbytes = found.nbytes - RECORD_HEADER_BYTES
+    return read_strict_decimal(text, nbytes, number) if strict else read_decimal(text, nbytes, number)
+
+
 cdef void increase(const Command* command, const Found* found, Change* change) noexcept nogil:
     """Numbers are stored as decimal text; a key that is not there counts as 0."""
     cdef int64_t by = <int64_t>load_u64(command.value), stored = 0
-    if found.record != NULL and not read_decimal(
-            found.record + RECORD_HEADER_BYTES, found.nbytes - RECORD_HEADER_BYTES, &stored):
+    cdef bint strict = command.flags & CommandFlag.STRICT
+    if found.record != NULL and not read_stored(found, strict, &stored):
         change.status = Status.NOT_A_NUMBER
     elif by > 0 and stored > INT64_MAX - by or by < 0 and stored < INT64_MIN - by:
-        change.status = Status.NOT_A_NUMBER
+        change.status = Status.VALUE_TOO_LARGE if strict else Status.NOT_A_NUMBER
     else:
         change.deed = STORE
         store_u64(change.room, <uint64_t>(stored + by))

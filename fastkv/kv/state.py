@@ -11,17 +11,17 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import NamedTuple, Protocol
+from typing import Protocol
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import BYTES_AT_ONCE
 from fastkv._core.state.apply import Table
 from fastkv._core.state.finder import Span, WouldWait
-from fastkv._core.state.memtable import Memtable
 from fastkv._core.state.view import TableView
 from fastkv.errors import Compacted, FutureRevision
+from fastkv.kv.checkpoint import Checkpoint
 from fastkv.kv.fetches import Fetches
-from fastkv.kv.store import Changes, Store, StoreAway, StoreFull, StoreMeta, StorePinned
+from fastkv.kv.store import Store, StoreAway, StoreFull, StoreMeta, StorePinned
 from fastkv.kv.views import Cursor, HeldViews, Underlay
 from fastkv.log_types import Segment
 
@@ -129,7 +129,7 @@ class StateMachine:
         self._has_copy = self._copy_due = has_copy
         self._log_bytes = 0
         self._age = 0
-        self._frozen: _Frozen | None = None
+        self._frozen: Checkpoint | None = None
         self._writing = False
         self._writing_ticks = 0
         self._retry_in = 0
@@ -199,10 +199,9 @@ class StateMachine:
         else:
             done(status, answer)
 
-    def changed_since(self, key: bytes, revision: int) -> bool:
-        """Whether the history has a change of the key behind that revision."""
-        history = self.table.history
-        return history.before(key, max(revision, history.compacted))[0]
+    def may_have_changed(self, since: dict[bytes, int]) -> bool:
+        """Whether one of these keys has changed behind its revision, or the history cannot tell any more."""
+        return bool(since) and self.table.history.may_have_changed(since)
 
     def scan(self, question: RangeQuestion, *, max_items: int, max_bytes: int, patient: bool = True) -> Page:
         """A page of a range. All pages of a cursor show one view; CursorExpired if that is closed.
@@ -354,16 +353,20 @@ class StateMachine:
                 self.state_hash,
                 self.membership,
             )
-            self._frozen = _Frozen(self.table.rotate(), self.table.take_session_changes(), self._is_behind, meta)
+            self._frozen = Checkpoint(self.table.rotate(), self.table.take_session_changes(), meta, self._fullness)
             self.held.part()
             self._log_bytes = self._age = 0
             self._copy_due = False
         self._writing, self._writing_ticks = True, 0
         self._store.checkpoint(self._frozen.changes, self._frozen.meta, self._checkpoint_done)
 
-    def _is_behind(self) -> bool:
-        """Whether the memtable is half full already, so that the next checkpoint is near."""
-        return 2 * self.table.active_bytes > self._stretched(self._memtable_bytes)
+    def _fullness(self) -> float:
+        """How much of its time a checkpoint has used, by the memtable; all of it once somebody waits for one.
+
+        A large store has until writes would wait: the longer one checkpoint takes, the more changes share the next.
+        """
+        room_bytes = HARD_LIMIT * self._stretched(self._memtable_bytes) - self._memtable_bytes
+        return 1 if self._wanted else self.table.active_bytes / room_bytes
 
     def _checkpoint_done(self, error: BaseException | None) -> None:
         assert self._frozen is not None
@@ -415,16 +418,3 @@ class StateMachine:
     def close(self) -> None:
         """Close all views, so that the store can be closed."""
         self.held.close()
-
-
-class _Frozen(NamedTuple):
-    """What a checkpoint writes. It is kept until the store has it, through every retry."""
-
-    data: Memtable
-    sessions: list[tuple[bytes, bytes | None]]
-    urgent: Callable[[], bool]
-    meta: StoreMeta
-
-    @property
-    def changes(self) -> Changes:
-        return Changes(self.data.items, lambda: self.sessions, self.urgent)

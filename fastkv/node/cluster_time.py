@@ -27,6 +27,10 @@ from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 _MS = 1_000_000
 UNDER_WAY_NS = 20 * _MS
 """How old a status may be when it arrives: a node that is ahead of what it says by less goes on by its own count."""
+PORTION = 250
+"""Keys that end in one entry, if more were due than the last one could end. Writes wait behind each such entry."""
+PORTIONS_SINCE = 4
+"""The version of the protocol in which an entry can say so."""
 
 
 class ClusterTime:
@@ -55,6 +59,8 @@ class ClusterTime:
         self._from_ns = self._at_ns = 0
         self._term = 0
         """Whose time this is: that of the leader in this term. 0: nobody's, it is not known here."""
+        self.version = 0
+        """The version of the protocol that the cluster speaks."""
         self._written_ms = 0
         self._last_index = self._last_ms = 0
         """The entry that this node has written last, and the time in it."""
@@ -147,14 +153,14 @@ class ClusterTime:
 
     # -- writing it down ---------------------------------------------------------------------------------------------
 
-    def write_down(self) -> None:
+    def write_down(self, most: int = 0) -> None:
         """Have the log say how late it is, before a command that counts from now. Only if this node `may_write`.
 
-        Raises what `Raft.propose` does.
+        The entry ends at `most` so many keys, if that is given. Raises what `Raft.propose` does.
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
-        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little"))
+        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + most.to_bytes(4 if most else 0, "little"))
         self._last_index, _ = self._raft.propose(builder.take())
         self._last_ms = now_ms
 
@@ -179,8 +185,9 @@ class ClusterTime:
             return False
         if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index:
             return False
+        left_over = earliest <= self._machine.table.leases.time_ms and self.version >= PORTIONS_SINCE
         try:
-            self.write_down()
+            self.write_down(PORTION if left_over else 0)
         except (NotLeader, Overloaded, Transferring):
             return False        # the next tick, or the next leader, tries again
         return True

@@ -60,6 +60,8 @@ class Gossip:
         points = self._points()
         self._audit.heard(self._parameters.node_id, points)
         self._audit.judge(now)
+        if not raft.peers:
+            return
         said = {
             "role": raft.role,
             "term": raft.term,

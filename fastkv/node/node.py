@@ -28,6 +28,7 @@ from fastkv.node.applying import Applying
 from fastkv.node.audit import Audit
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.eligibility import LeaderEligibility
+from fastkv.node.gathering import Gathering
 from fastkv.node.gossip import Gossip
 from fastkv.node.guard import Guard
 from fastkv.node.inbox import Inbox
@@ -40,15 +41,16 @@ from fastkv.node.ports import Addresses, NodeParameters, Transport
 from fastkv.node.reads import Reads
 from fastkv.node.refusals import Refusals
 from fastkv.node.resting import Resting
+from fastkv.node.sending import Sending
 from fastkv.node.snapshots import SnapshotFetch, SnapshotServer
-from fastkv.node.staleness import UNKNOWN_AGE_MS, Staleness
+from fastkv.node.staleness import Staleness
 from fastkv.node.status import NodeStatus, StatusMaker
 from fastkv.node.versions import Versions
 from fastkv.node.watches import Watches
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.storage.interfaces import LogStore
-from fastkv.wire.peer import decode_append, decode_forward, decode_raft, encode_message
+from fastkv.wire.peer import decode_append, decode_forward, decode_raft
 
 _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)
@@ -98,13 +100,12 @@ class Node:
         self.ingress = Ingress(
             machine.table, wake, value_limit_bytes=value_limit_bytes, open_limit_bytes=open_limit_bytes
         )
-        self.ingress.clock, self.ingress.applied_index, self.ingress.age_ms = clock, raft.applied_index, UNKNOWN_AGE_MS
-        self.ingress.draw = raft.rng.getrandbits
+        self.ingress.clock, self.ingress.draw = clock, raft.rng.getrandbits
         self.watches = Watches(
             machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
             mark_ticks=parameters.watch_mark_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
         )  # fmt: skip
-        self._staleness = Staleness(raft)
+        self._staleness = Staleness(raft, self.ingress)
 
         # The other nodes: their status, which of them are members, where they are, which protocol they speak.
         self._audit = Audit(parameters.node_id, patience_ticks=parameters.status_expiry_ticks)
@@ -112,6 +113,7 @@ class Node:
         self.time = ClusterTime(raft, machine, self._gossip, clock, wall_ms, drift=parameters.clock_drift)
         self._reads = Reads(parameters, raft, machine, self.ingress, clock, self.time)
         self.guard = guard = Guard(raft, machine)
+        self.gathering = Gathering(raft, self.ingress, guard)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
         self._applying = Applying(raft, machine, self._writes, self.time, self._membership_committed, guard.changed)
         guard.protect(self._writes, self._reads, self.watches)
@@ -124,9 +126,10 @@ class Node:
         self.versions = Versions(parameters, raft, self._gossip, self._members)
         self._notes = Notes(self._members, Moves(parameters, raft, self._gossip, transport), self.versions, self._admin)
         self.ingress.newest_version = self.versions.newest
-        self._writes.version = self.ingress.protocol_version = self.versions.cluster
+        self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
         # This node's disk: what waits for it, whether it is good enough for a leader, snapshots, and what is refused.
-        self._persistence = Persistence(raft, log, self._send)
+        self._sending = Sending(raft, transport, self._staleness)
+        self._persistence = Persistence(raft, log, self._sending.send)
         self._last_ticket = log.durable_ticket
         self._checkpoint_due = False
         self._eligibility = LeaderEligibility(raft, patience=parameters.disk_patience_ticks)
@@ -164,7 +167,9 @@ class Node:
         if self.now - self._tended_at >= self.resting.pause_ticks():
             self._tend(self.now - self._tended_at)
             self._tended_at = self.now
-        elif raft.has_ready():
+            return
+        self._sending.ahead()
+        if raft.has_ready():
             self._wake()
 
     def _tend(self, passed: int) -> None:
@@ -194,7 +199,7 @@ class Node:
         if self.now // self.parameters.rest_ticks != before // self.parameters.rest_ticks:
             self._notes.go_on(self.now)
             self._wake()
-        elif raft.has_ready() or len(self.outbox):
+        elif self.gathering.review(self.now) or raft.has_ready() or len(self.outbox) or self.time.ends_something:
             self._wake()
         self.transport.flush()
 
@@ -217,8 +222,9 @@ class Node:
             self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == _RAFT:
             self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
+            self._sending.ahead()
             if not self._needs_turn():
-                return          # most answers to heartbeats, and those of followers that were not needed
+                return          # most heartbeats and their answers, and those of followers that were not needed
         elif opcode == Opcode.FORWARD:
             refuse = self.ingress.refuse_writes
             self._writes.take_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
@@ -314,7 +320,8 @@ class Node:
         raft.now_ns = self._clock()
         self._persistence.release()
         self._refusals.follow_alarm()
-        self._take_requests()
+        if not self.gathering.goes_on(self.now):
+            self._take_requests()
         if self._applying.committed:
             self._applying.go_on()
         self._reads.start(self.now)
@@ -329,10 +336,9 @@ class Node:
         self._reads.serve_by_lease(self.now)
         if installing := self._installation.busy:
             self._installation.go_on()
-        self.ingress.applied_index = raft.applied_index
-        self.ingress.age_ms, self.ingress.aged_ns = self._staleness.ms(), raft.now_ns
-        go_on = self.outbox.flush()
+        self._staleness.publish()
         self.transport.flush()      # what others wait for leaves before this node looks after itself
+        go_on = self.outbox.flush()
         if self._checkpoint_due and not installing and raft.log.durable_index >= raft.applied_index:
             # Only then: the store must never be ahead of this node's own log.
             self._checkpoint_due = False
@@ -342,7 +348,8 @@ class Node:
         self._tell()
         go_on = self.time.end_what_is_due() or self.watches.behind or go_on
         go_on = self._persistence.listen() or go_on
-        if self.outbox.flush() or go_on:
+        go_on = self.outbox.flush() or go_on
+        if self.gathering.review(self.now) or go_on:
             self._wake()
         self.transport.flush()
 
@@ -353,7 +360,7 @@ class Node:
             self._members.changed()
         if ready.hard_state is not None or segments:
             self._last_ticket = self.log.append(ready.hard_state, segments)
-        self._send(ready.send_now)
+        self._sending.send(ready.send_now)
         if ready.send_after_persist or segments:
             self._persistence.hold(self._last_ticket, ready.send_after_persist, segments, self.now)
             self._persistence.release()
@@ -370,15 +377,10 @@ class Node:
             others = [peer for peer in self.raft.peers if peer != self.raft.leader]
             self._fetch.want(ready.snapshot_wanted, self.raft.leader, others)
 
-    def _send(self, messages: list[Message]) -> None:
-        for message in messages:
-            self.transport.send(message.to, encode_message(message))
-
-    # -- requests ----------------------------------------------------------------------------------------------------
-
     def _take_requests(self) -> None:
         if (taken := self.ingress.take_writes()) is not None:
-            self._writes.take(*taken, self.now)
+            self._writes.take(taken[0], taken[1], self.now)
+            self.gathering.proposed(taken[0].count, self.now)
         if (taken := self.ingress.take_early_writes()) is not None:
             self._writes.take(*taken, self.now, self.versions.newest)
 
@@ -390,7 +392,7 @@ class Node:
 
     def _membership_committed(self) -> None:
         self._members.committed(Membership.decode(self.machine.membership))
-        self._writes.version = self.ingress.protocol_version = self.versions.cluster
+        self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
         self._notes.go_on(self.now)
 
     def _installed(self) -> None:

@@ -7,6 +7,7 @@ last looked at the clock before the pause.
 
 from __future__ import annotations
 
+from fastkv._core.door.ingress import Ingress
 from fastkv.raft import Raft
 
 UNKNOWN_AGE_MS = 0xFFFF_FFFF
@@ -16,9 +17,15 @@ UNKNOWN_AGE_MS = 0xFFFF_FFFF
 class Staleness:
     """The age of one node's state."""
 
-    def __init__(self, raft: Raft) -> None:
-        self._raft = raft
+    def __init__(self, raft: Raft, ingress: Ingress) -> None:
+        self._raft, self._ingress = raft, ingress
         self._heard_ns = -1
+        self.publish()
+
+    def publish(self) -> None:
+        """Tell the ingress, which answers stale reads by itself."""
+        ingress, raft = self._ingress, self._raft
+        ingress.applied_index, ingress.age_ms, ingress.aged_ns = raft.applied_index, self.ms(), raft.now_ns
 
     def heard(self) -> None:
         """A message from the leader has arrived."""

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from fastkv.raft.raft import Raft
 
 NOOP_KIND = 0
+FOR_EVER = 1 << 30
 
 
 def take_office(raft: Raft) -> None:
@@ -74,7 +75,7 @@ def silent_ticks(raft: Raft, office: Office) -> int:
     """How many ticks may pass at once: until the next heartbeat, if there is anybody to hear it."""
     if office.transfer is not None or office.spares.entries or office.spares.rounds:
         return 1
-    return (raft.parameters.heartbeat_ticks if raft.peers else raft.parameters.election_ticks) - office.since_heartbeat
+    return raft.parameters.heartbeat_ticks - office.since_heartbeat if raft.peers else FOR_EVER
 
 
 def recall_spares(raft: Raft, office: Office) -> None:

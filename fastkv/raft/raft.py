@@ -40,6 +40,8 @@ if TYPE_CHECKING:
     from fastkv.raft.progress import Progress
 
 NOBODY = ""
+APPLIED_BYTES = 256 << 10
+"""Committed entries in one Ready. A member that has many to apply hears the others in between."""
 
 
 class Raft:
@@ -297,6 +299,11 @@ class Raft:
             or ready.snapshot_wanted
         )
 
+    def take_messages(self) -> list[Message]:
+        """The `send_now` of the next Ready, ahead of it. Often that is all that it would have."""
+        messages, self.next_ready.send_now = self.next_ready.send_now, []
+        return messages
+
     def take_ready(self) -> Ready:
         """What is to be done now; see `ready`. It counts as handed out: it has to be carried out whole, in order."""
         office = self.office
@@ -336,7 +343,8 @@ class Raft:
 
     def _take_committed(self) -> list[Segment]:
         start, limits = self._handed_out + 1, self.parameters
-        committed = self.log.from_to(start, self.commit_index, limits.max_append_bytes, limits.max_append_entries)
+        nbytes = min(limits.max_append_bytes, APPLIED_BYTES)
+        committed = self.log.from_to(start, self.commit_index, nbytes, limits.max_append_entries)
         self._handed_out = committed[-1].last_index
         return committed
 

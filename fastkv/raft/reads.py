@@ -84,6 +84,8 @@ class ReadRounds:
         if round_number <= self.answered.get(node_id, 0):
             return 0
         self.answered[node_id] = round_number
+        if round_number <= self._confirmed:
+            return 0
         confirmed = quorum.reached(membership.voters, self.answered, membership.outgoing)
         if confirmed <= self._confirmed:
             return 0

@@ -65,7 +65,7 @@ class RaftParameters:
     """A follower that hears no leader for a random time of [election_ticks, 2 × election_ticks) campaigns."""
     heartbeat_ticks: int = 5
     max_append_bytes: int = 1 << 20
-    """Entries in one APPEND, and those applied at a time; a single longer entry still travels, alone."""
+    """Entries in one APPEND; a single longer entry still travels, alone."""
     max_append_entries: int = 16384
     max_inflight_bytes: int = 8 << 20
     """Sent to one follower and not yet acknowledged."""

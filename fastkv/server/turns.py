@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from typing import Final
 
 from fastkv.node import Node
 from fastkv.raft import Leadership
 from fastkv.server.assembly import TICKS_A_HEARTBEAT
+from fastkv.server.processors import Processors
 from fastkv.server.ticker import Ticker
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.wal.wal import Wal
+
+TURNS_A_LOOK: Final = 128
+"""After so many turns, a node finds out anew whether processors are scarce."""
 
 
 class Turns:
@@ -39,6 +44,8 @@ class Turns:
         self.closed = False
         """Whether log and store are closed: what the loop has still scheduled must not reach them."""
         self._scheduled = False
+        self._processors = Processors()
+        self._turns = 0
         self._leadership: Leadership | None = None
         self._alarm = ""
         self._idle: asyncio.Future[None] | None = None
@@ -77,6 +84,9 @@ class Turns:
         node = self.node
         self.ticker.count()
         self._scheduled = False
+        self._turns += 1
+        if self._turns % TURNS_A_LOOK == 0:
+            node.gathering.wanted = self._processors.were_scarce(self._loop.time())
         try:
             node.pump()
         except Exception as error:
@@ -88,7 +98,7 @@ class Turns:
         if node.alarm != self._alarm:
             self._alarm = node.alarm
             self._on_alarm()
-        if self._idle is not None and not node.resting.busy and not self._idle.done():
+        if self._idle is not None and not (node.resting.busy or node.ingress.writes_bytes or self._idle.done()):
             self._idle.set_result(None)
 
     def _tick(self, passed: int) -> None:

@@ -197,9 +197,9 @@ class LocalService:
         else:
             deliver(status, 0, 0, b"")
 
-    def changed_since(self, key: bytes, revision: int) -> bool:
-        """Whether the history has a later change of a key; see `service.Service.changed_since`."""
-        return self._node.machine.changed_since(key, revision)
+    def may_have_changed(self, since: dict[bytes, int]) -> bool:
+        """Ask the history; see `service.Service.may_have_changed`."""
+        return self._node.machine.may_have_changed(since)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key; see `service.Service.read`."""

@@ -112,8 +112,8 @@ class Service(Protocol):
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
         """Read keys from what this node has now. The payload is that of a transaction of these reads."""
 
-    def changed_since(self, key: bytes, revision: int) -> bool:
-        """Whether this node's history has a change of the key behind that revision."""
+    def may_have_changed(self, since: dict[bytes, int]) -> bool:
+        """Whether one of these keys has changed behind its revision, or this node's history cannot tell any more."""
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key with a `Consistency`.

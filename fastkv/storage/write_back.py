@@ -72,6 +72,11 @@ def yield_disk() -> None:
         _libc.syscall(IOPRIO_SET, *THIS_THREAD, LOWEST_CLAIM)       # a wish: it may be refused
 
 
+def begin_write_back(fd: int) -> None:
+    """Have the disk begin with what a later sync of the file will wait for. That sync is told if it fails."""
+    _libc.sync_file_range(fd, 0, 0, WRITE)
+
+
 def write_back(fd: int, pace: Pace, urgent: Callable[[], bool] = lambda: False) -> None:
     """Have all of a file written to the disk, piece by piece; without rests while it is `urgent`. SyncFailed.
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from xxhash import xxh3_64_intdigest
 
@@ -18,6 +18,7 @@ from fastkv._core.door.frames import encode_frame
 from fastkv._core.log.append import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
 from fastkv.log_types import Segment
+from fastkv.raft.messages import Message
 
 _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)
@@ -30,23 +31,7 @@ APPEND_KIND: Final = 5
 """The kind of message that carries entries, `raft.messages.APPEND`. It has an opcode of its own."""
 
 
-class MessageFields(Protocol):
-    """What this file reads of a Raft message."""
-
-    kind: int
-    term: int
-    index: int
-    log_term: int
-    commit: int
-    reject: bool
-    hint_index: int
-    hint_term: int
-    context: int
-    low_water: int
-    segments: list[Segment]
-
-
-def encode_message(message: MessageFields) -> bytes:
+def encode_message(message: Message) -> bytes:
     """The frame that carries a Raft message."""
     if message.kind == APPEND_KIND:
         batches = [(segment.term, segment.batch) for segment in message.segments]

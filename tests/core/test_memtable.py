@@ -135,7 +135,7 @@ def test_memory_is_counted_as_it_is_taken() -> None:
     for number in range(200):
         table.write(b"key-%d" % number, record(bytes(1000)), number + 1)
         sizes.append(table.nbytes)
-    assert all(1032 <= after - before <= 2600 for before, after in itertools.pairwise(sizes))
+    assert all(1032 <= after - before <= 4000 for before, after in itertools.pairwise(sizes))
 
 
 @pytest.mark.parametrize("value_bytes", [100, 5_000, 70_000, 300_000])

@@ -57,8 +57,8 @@ def lease(deed: int, lease_id: int = 0, ttl_ms: int = 0) -> tuple[int, bytes]:
     return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", struct.pack("<QQQ", deed, lease_id, ttl_ms))
 
 
-def time(now_ms: int) -> tuple[int, bytes]:
-    return Kind.ENTRY_TIME, now_ms.to_bytes(8, "little")
+def time(now_ms: int, most: int | None = None) -> tuple[int, bytes]:
+    return Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + (b"" if most is None else most.to_bytes(4, "little"))
 
 
 class Whole(Stored):
@@ -150,7 +150,7 @@ def random_entry(rng: random.Random, twin: State) -> tuple[int, bytes]:
         return delete_range(rng.choice(KEYS), rng.choice([b"", *KEYS]))
     if dice < 0.9:
         return lease(rng.choice(list(LeaseDeed)), rng.choice([1, *twin.leases]), rng.randint(1, 40))
-    return time(twin.time_ms + rng.randint(0, 25))
+    return time(twin.time_ms + rng.randint(0, 25), twin.revision % 3 or None)
 
 
 def encoded(event: Event, with_former: bool) -> bytes:

@@ -119,8 +119,8 @@ def test_of_the_keys_that_are_due_those_are_fetched_that_one_entry_ends() -> Non
     machine, rng = Harness(is_cold=lambda key: True), random.Random(1)
     left = {b"%d" % number for number in range(3 * EXPIRED_AT_ONCE)}
     apply(machine, time(1000), *(ending(key, OWN_TIME | rng.randint(1, 100)) for key in sorted(left)))
-    for _ in range(3):
-        left -= fetched_for(machine, time(1080))
+    for most in (None, 7, None, None):
+        left -= fetched_for(machine, time(1080, most))
         assert left == set(dict(machine.contents()))
     assert left
 

@@ -7,6 +7,8 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
+from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from fastkv.node.cluster_time import PORTION
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
 from fastkv.wire.peer import encode_forward
@@ -155,3 +157,40 @@ def test_a_cluster_of_the_former_version_gets_no_entry_that_it_does_not_know() -
     bench.ticks(35)
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
     assert kinds(bench) == []
+
+
+def settled_alone(version, **more):
+    """A single node that speaks this version, and knows the time."""
+    alone = Bench(("node-1",), protocol_version=version, **more)
+    alone.node.campaign()
+    for _ in range(15):
+        alone.ticks(1)
+        alone.sync()
+    return alone
+
+
+@pytest.mark.parametrize(("version", "together"), [(3, EXPIRED_AT_ONCE), (4, PORTION)])
+def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(version, together):
+    alone = settled_alone(version, open_limit_bytes=1 << 20)
+    for number in range(3 * EXPIRED_AT_ONCE):
+        alone.ask(Opcode.PUT, ending(100, b"%d" % number))
+    counts = set()
+    for _ in range(40):
+        alone.ticks(1)
+        alone.sync()
+        counts.add(alone.machine.key_count)
+        alone.clock_ns += 10_000_000
+    assert counts == {3 * EXPIRED_AT_ONCE, *range(0, 2 * EXPIRED_AT_ONCE + 1, together)}
+
+
+@pytest.mark.parametrize("ticks_before", range(5))
+def test_every_tick_wakes_the_node_for_what_is_due(ticks_before):
+    alone = settled_alone(NEWEST, rest_ticks=5)
+    put(alone, 100)
+    alone.ticks(1)
+    alone.sync()
+    alone.ticks(ticks_before)
+    alone.clock_ns += 101_000_000
+    wakes = alone.wakes
+    alone.node.tick()
+    assert alone.wakes > wakes

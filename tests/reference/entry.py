@@ -10,7 +10,7 @@ from fastkv._core.codes import MAX_KEY_BYTES, Kind, Status
 
 ENTRY_HEADER = struct.Struct("<IBBH")
 COMMAND_HEADER = struct.Struct("<HBB")
-COMPARE, WITH_LEASE, WITH_SESSION = 1, 2, 4
+COMPARE, WITH_LEASE, WITH_SESSION, STRICT = 1, 2, 4, 8
 
 LAST_SEQUENCE = 2**63 - 1
 OWN_TIME = 2**63
@@ -94,7 +94,7 @@ def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Stat
     if kind not in ARGUMENT or len(body) < COMMAND_HEADER.size:
         return Status.INVALID_REQUEST, None
     key_len, flags, reserved = COMMAND_HEADER.unpack_from(body)
-    if reserved or flags > COMPARE + WITH_LEASE + WITH_SESSION:
+    if reserved or flags > COMPARE + WITH_LEASE + WITH_SESSION + (STRICT if kind == Kind.ENTRY_INCR else 0):
         return Status.INVALID_REQUEST, None
     count = bool(flags & COMPARE) + bool(flags & WITH_LEASE) + 2 * bool(flags & WITH_SESSION)
     rest = body[COMMAND_HEADER.size :]

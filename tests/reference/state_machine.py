@@ -91,7 +91,7 @@ class State:
             self.sessions.open(session_id, self.applied_index, limit)
             return Result(Status.OK, 0, session_id).encode()
         if kind == Kind.ENTRY_TIME:
-            self.expire(int.from_bytes(body, "little"))
+            self.expire(int.from_bytes(body[:8], "little"), int.from_bytes(body[8:], "little") or EXPIRED_AT_ONCE)
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.rules[0]:
             self.rules = self.rules[0] + 1, body[8:]
         if kind not in ARGUMENT:
@@ -242,13 +242,13 @@ class State:
             self.change(cause, key)
         return bool(keys)
 
-    def expire(self, time_ms: int) -> None:
+    def expire(self, time_ms: int, most: int) -> None:
         self.time_ms = max(self.time_ms, time_ms)
         before = len(self.events)
         due = [(lease.deadline, 0, lease_id, b"") for lease_id, lease in self.leases.items()]
         due += [(r.lease - OWN_TIME, 1, 0, key) for key, r in self.records.items() if r.lease >= OWN_TIME]
         for deadline, _, lease_id, key in sorted(due):
-            if deadline > self.time_ms or len(self.events) - before >= EXPIRED_AT_ONCE:
+            if deadline > self.time_ms or len(self.events) - before >= most:
                 break
             if lease_id:
                 self.end(lease_id, Cause.EXPIRED)

@@ -157,7 +157,7 @@ def check_time(world: World) -> None:
         changes, term = changes + (entry_term != term), entry_term
         if entry.kind != Kind.ENTRY_TIME:
             continue
-        time_ms, true_us = int.from_bytes(entry.body, "little"), proposed[index, entry_term]
+        time_ms, true_us = int.from_bytes(entry.body[:8], "little"), proposed[index, entry_term]
         true_ms = true_us / MS
         while walls < len(world.truth.asked_walls) and world.truth.asked_walls[walls] <= true_us:
             walls, least_ahead, most_behind = walls + 1, None, None

@@ -156,4 +156,5 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
         value_limit_bytes=1 << 20,
         open_limit_bytes=1 << 16,
     )
+    node.gathering.wanted = disk % 3 > 0        # as on a machine that is short of processors
     return Parts(store, state, log, raft, node)

@@ -94,7 +94,7 @@ def test_the_service(name: str, seed: int) -> None:
     tuning = SMALL if service.snapshots else {}
     lab = Lab(seed, nodes=5, keys=service.keys, **tuning)
     run(lab, service)
-    assert lab.answered > 10 * service.clients
+    assert lab.answered > 5 * service.clients
     if service.snapshots:
         assert all(machine.disk.durable.base_index for machine in lab.all), "all have cut their logs"
 

@@ -26,6 +26,7 @@ cdef class Ingress:
     cdef bint timed                      # a connection has looked at the clock since the node last ran
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
+    cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch is so long
     cdef public uint8_t protocol_version    # what the cluster speaks
     cdef public uint8_t newest_version  # what it may come to speak: operations of a later version are refused
     cdef public uint32_t session_limit   # sessions that may be open once one has been opened here
@@ -38,6 +39,7 @@ cdef class Ingress:
     cdef public object draw              # answers a random number of so many bits, which nobody can guess
 
     cdef int wake(self) except -1
+    cdef int wake_for(self, WriteBatch batch) except -1
     cdef int64_t age_now(self) except -1
     cdef int refuse(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1
     # Take one request, if it is a GET, a SESSION or an operation's. One that is wrong in itself is answered at once.

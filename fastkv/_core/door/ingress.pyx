@@ -34,6 +34,7 @@ cdef enum:
     SESSION_LIMIT = 4096
     LEASES_SINCE = 3                # the version of the protocol that brought keys with a lease
     SESSION_NUMBERS_SINCE = 3       # and numbers for sessions that are not their entries' indexes
+    STRICT_SINCE = 4
     SESSION_NUMBER_BITS = 63        # with another bit, it would be an idempotency key
 
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
@@ -41,6 +42,8 @@ cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
 
 cdef inline uint8_t since_of(const Operation* operation, const Command* command) noexcept nogil:
     """The version of the protocol that brought what a command asks for."""
+    if command.flags & CommandFlag.STRICT:
+        return STRICT_SINCE
     return LEASES_SINCE if command.flags & CommandFlag.WITH_LEASE else operation.since
 
 
@@ -84,6 +87,12 @@ cdef class Ingress:
             self.on_wake()
         return 0
 
+    cdef int wake_for(self, WriteBatch batch) except -1:
+        if batch is self.writes and batch.entries.buffer.length < self.wake_from_bytes:
+            self.timed = False          # no turn follows, after which the clock would be looked at anew
+            return 0
+        return self.wake()
+
     cdef int refuse(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1:
         cdef bytes text = text_for(status)
         sink.answer(
@@ -114,7 +123,7 @@ cdef class Ingress:
         memcpy(entry, body, nbytes)
         complete_command(operation, &command, entry + nbytes, self.value_limit_bytes)
         batch.entries.timed = batch.entries.timed or needs.time
-        return self.wake()
+        return self.wake_for(batch)
 
     def submit(
         self, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes key not None, bytes value not None=b"", *,
@@ -134,23 +143,24 @@ cdef class Ingress:
         self, Sink sink, uint64_t request_id, const Operation* operation, const Command* command,
     ) except -1:
         cdef Py_ssize_t nbytes = command_bytes(command)
+        cdef uint8_t since = since_of(operation, command)
+        cdef WriteBatch batch = self.batch_of(since)
         cdef WriteBuffer body
         cdef uint8_t* entry
         if command.flags & CommandFlag.WITH_LEASE or operation.decide == NULL or sink.grants is not None:
             body = WriteBuffer()        # what has to be checked in depth is as good as from a connection
             write_command(command, body.extend(nbytes))
             return self.write(sink, request_id, operation, body.data, body.length)
-        if operation.since > self.newest_version:
+        if since > self.newest_version:
             return self.refuse(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > longest_argument(operation, self.value_limit_bytes):
             return self.refuse(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
-        entry = self.propose(
-            self.batch_of(operation.since), sink, request_id, operation.opcode, operation.kind, nbytes)
+        entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
         if entry == NULL:
             return 0
         write_command(command, entry)
         complete_command(operation, command, entry + nbytes, self.value_limit_bytes)
-        return self.wake()
+        return self.wake_for(batch)
 
     def ask(self, Sink sink not None, uint64_t request_id, const uint8_t[::1] key not None, uint8_t consistency):
         """Read one key for somebody inside the process."""
@@ -308,6 +318,11 @@ cdef class Ingress:
     def request_wake(self):
         """Have the node run once more at the end of this turn."""
         self.wake()
+
+    @property
+    def writes_bytes(self):
+        """How long the open proposal batch is."""
+        return self.writes.entries.buffer.length
 
     def take_writes(self):
         """The open proposal batch and its waiters, or None where it is empty. Opens the next one."""

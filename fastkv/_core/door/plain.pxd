@@ -18,6 +18,8 @@ cdef struct Plain:
 cdef bint read_plain(
     const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, Plain* out,
 ) noexcept nogil
+# The body of the transaction that such an MSET is. `out.command` says nothing about it.
+cdef WriteBuffer puts_of(const uint8_t* request, const Argument* arguments, Py_ssize_t count)
 # Writes the answer to what was done. `body` is the node's.
 cdef int write_plain(
     WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,

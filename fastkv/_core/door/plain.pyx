@@ -1,20 +1,18 @@
-"""The plainest commands of Redis, as a connection does them by itself: each is one request to the node, about one key.
+"""The plainest commands of Redis, as a connection does them by itself: each is one request to the node.
 
     GET key · SET key value [EX seconds | PX milliseconds] · SETEX key seconds value · PSETEX key milliseconds value ·
-    DEL key · INCR DECR key · INCRBY DECRBY key number · PING
+    DEL key · INCR DECR key · INCRBY DECRBY key number · MSET key value … · PING
 
 Whatever is unusual about a command, a mistake included, is left to `faces/redis`, which knows all words and options.
-What is stored is the node's to judge: INCR takes `007` for a number, where Redis does not, and has one error for what
-is no number and for a sum that is too large.
 """
 
 from libc.stdint cimport INT64_MIN, int16_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
-from libc.string cimport memcpy
+from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport CommandFlag, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport COMMAND_HEADER_BYTES, CommandFlag, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u64, store_u64
-from fastkv._core.decimal cimport read_decimal, write_decimal
+from fastkv._core.decimal cimport read_strict_decimal, write_decimal
 from fastkv._core.door.resp cimport Argument
 from fastkv._core.operations cimport Command
 from fastkv._core.state.leases cimport OWN_TIME, is_possible
@@ -22,7 +20,9 @@ from fastkv._core.state.leases cimport OWN_TIME, is_possible
 cdef enum:
     LONGEST_NAME = 8
     LEASES_SINCE = 3                # the version of the protocol that brought keys that end
-    NUMBERS_SINCE = 3               # and INCR
+    TRANSACTIONS_SINCE = 3
+    STRICT_SINCE = 4
+    MOST_PAIRS = 100                # of an MSET: each key is compared with all others
 
 cdef int64_t MOST_SECONDS = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
 
@@ -46,8 +46,9 @@ cdef inline uint64_t name_of(const uint8_t* text, Py_ssize_t nbytes) noexcept no
 
 
 cdef enum:
-    ROWS = 10
-    SET = 1                         # the row
+    ROWS = 11
+    SET = 1                         # the rows
+    MSET = 10
 
 cdef Row[ROWS] TABLE
 TABLE[0] = Row(name_of(b"get", 3), Opcode.GET, 2, 0)
@@ -60,6 +61,7 @@ TABLE[6] = Row(name_of(b"del", 3), Opcode.DELETE, 2, 0)
 TABLE[7] = Row(name_of(b"ping", 4), Opcode.PING, 1, 0)
 TABLE[8] = Row(name_of(b"setex", 5), Opcode.PUT, 4, 1000)
 TABLE[9] = Row(name_of(b"psetex", 6), Opcode.PUT, 4, 1)
+TABLE[MSET] = Row(name_of(b"mset", 4), Opcode.TXN, 3, 0)          # or more pairs
 
 cdef uint64_t EX = name_of(b"ex", 2)
 cdef uint64_t PX = name_of(b"px", 2)
@@ -69,21 +71,46 @@ cdef const Row* row_of(uint64_t name, Py_ssize_t count) noexcept nogil:
     cdef int i
     for i in range(ROWS):
         if TABLE[i].name == name:
+            if i == MSET:
+                return &TABLE[i] if count % 2 and 0 < count // 2 <= MOST_PAIRS else NULL
             return &TABLE[i] if count == TABLE[i].arguments or i == SET and count == 5 else NULL
     return NULL
 
 
-cdef bint read_number(const uint8_t* text, Py_ssize_t nbytes, int64_t* number) noexcept nogil:
-    """A whole number as Redis takes it: no sign but a minus, no leading zero."""
-    cdef bint negative = nbytes > 1 and text[0] == b"-"
-    if nbytes == 0 or text[0] == b"+" or text[negative] == b"0" and nbytes > 1:
-        return False
-    return read_decimal(text, nbytes, number)
+cdef bint are_pairs(
+    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit,
+) noexcept nogil:
+    """Whether the arguments of MSET are keys and values that can be stored, and no key comes twice."""
+    cdef Py_ssize_t i, other
+    for i in range(1, count, 2):
+        if not 0 < arguments[i].nbytes <= MAX_KEY_BYTES or arguments[i + 1].nbytes > value_limit:
+            return False
+        for other in range(1, i, 2):
+            if arguments[i].nbytes == arguments[other].nbytes and not memcmp(
+                    request + arguments[i].at, request + arguments[other].at, arguments[i].nbytes):
+                return False
+    return True
+
+
+cdef WriteBuffer puts_of(const uint8_t* request, const Argument* arguments, Py_ssize_t count):
+    cdef WriteBuffer out = WriteBuffer()
+    cdef Py_ssize_t i
+    out.put_u32(0)                  # a command without key and flags
+    out.put_u16(0)                  # see `steps.pyx`: no comparisons, the steps, none otherwise
+    out.put_u16(<uint16_t>(count // 2))
+    out.put_u32(0)
+    for i in range(1, count, 2):
+        out.put_u32(<uint32_t>(COMMAND_HEADER_BYTES + arguments[i].nbytes + arguments[i + 1].nbytes))
+        out.put_u32(Opcode.PUT)
+        out.put_u32(<uint32_t>arguments[i].nbytes)
+        out.put(request + arguments[i].at, arguments[i].nbytes)
+        out.put(request + arguments[i + 1].at, arguments[i + 1].nbytes)
+    return out
 
 
 cdef bint read_time_to_live(const uint8_t* text, Py_ssize_t nbytes, int64_t unit_ms, Command* command) noexcept nogil:
     cdef int64_t number = 0
-    if not unit_ms or not read_number(text, nbytes, &number) or not 0 < number < MOST_SECONDS:
+    if not unit_ms or not read_strict_decimal(text, nbytes, &number) or not 0 < number < MOST_SECONDS:
         return False
     command.flags = CommandFlag.WITH_LEASE
     command.lease = OWN_TIME | <uint64_t>(number * unit_ms)
@@ -110,6 +137,9 @@ cdef bint read_plain(
     out.since = 1
     if row.opcode == Opcode.PING:
         return True
+    if row.opcode == Opcode.TXN:
+        out.since = TRANSACTIONS_SINCE
+        return are_pairs(request, arguments, count, value_limit)
     if not 0 < arguments[1].nbytes <= MAX_KEY_BYTES:
         return False
     command.compare = command.lease = command.client_id = command.sequence = 0
@@ -129,12 +159,13 @@ cdef bint read_plain(
         time = &arguments[2 if count == 4 else 4]
         return read_time_to_live(request + time.at, time.nbytes, number, command)
     if row.opcode == Opcode.INCR:
-        if count == 3 and not read_number(request + arguments[2].at, arguments[2].nbytes, &number):
+        if count == 3 and not read_strict_decimal(request + arguments[2].at, arguments[2].nbytes, &number):
             return False
         if number == INT64_MIN:         # there is no such number without the sign
             return False
-        out.since = NUMBERS_SINCE
+        out.since = STRICT_SINCE
         store_u64(out.number, <uint64_t>(number * row.by))
+        command.flags = CommandFlag.STRICT
         command.value = out.number
         command.value_len = 8
         return True
@@ -155,7 +186,7 @@ cdef int write_plain(
     WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
 ) except -1:
     cdef uint8_t* at
-    if opcode == Opcode.PUT:
+    if opcode == Opcode.PUT or opcode == Opcode.TXN:
         return out.put(<const uint8_t*>b"+OK\r\n", 5)
     if opcode == Opcode.DELETE:
         return write_number(out, b":", status == Status.OK)

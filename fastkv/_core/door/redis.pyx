@@ -19,7 +19,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Consistency, Opcode, Status
 from fastkv._core.door.allowance cimport Allowance
 from fastkv._core.door.ingress cimport Ingress
-from fastkv._core.door.plain cimport Plain, read_plain, write_plain
+from fastkv._core.door.plain cimport Plain, puts_of, read_plain, write_plain
 from fastkv._core.door.replies cimport Outbox
 from fastkv._core.door.resp cimport RequestReader
 from fastkv._core.door.stream cimport Stream
@@ -204,10 +204,17 @@ cdef class RedisConnection(Stream):
         elif reads:
             self.ingress.read_key(self, number, Consistency.LINEARIZABLE, plain.command.key, plain.command.key_len)
         else:
-            self.wrote = True
-            self.ingress.write_described(self, number, asked_by(plain.opcode), &plain.command)
+            self.write(number, plain)
         self.reader.done()
         return True
+
+    cdef int write(self, uint64_t number, const Plain* plain) except -1:
+        cdef WriteBuffer puts
+        self.wrote = True
+        if plain.opcode != Opcode.TXN:
+            return self.ingress.write_described(self, number, asked_by(plain.opcode), &plain.command)
+        puts = puts_of(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
+        return self.ingress.write(self, number, asked_by(Opcode.TXN), puts.data, puts.length)
 
     cdef int refuse(self, uint64_t number, uint8_t opcode) except -1:
         """Answer that the user or the address asks for too much."""
@@ -231,6 +238,9 @@ cdef class RedisConnection(Stream):
             self.count_answered()
         if self.transport is None or request_id < self.answered:
             return 0                # whoever asked is gone, or was answered by `tick`
+        if opcode == Opcode.INCR and status == Status.VALUE_TOO_LARGE:
+            self.tell(request_id, b"-ERR increment or decrement would overflow\r\n")
+            return self.touch()
         if status > Status.KEY_NOT_FOUND:
             self.tell(request_id, self.owner.refusal(status, (<char*>body)[:body_bytes]))
             return self.touch()

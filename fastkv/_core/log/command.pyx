@@ -24,7 +24,7 @@ from typing import NamedTuple
 from fastkv._core import codes
 
 cdef enum:
-    KNOWN_COMMAND_FLAGS = 0x07          # COMPARE, WITH_LEASE, WITH_SESSION
+    COMMON_FLAGS = 0x07                 # COMPARE, WITH_LEASE, WITH_SESSION
 
 # Of a session. So far from the end that no sum of a sequence and a window passes it.
 cdef uint64_t LAST_SEQUENCE = (<uint64_t>1 << 63) - 1
@@ -72,7 +72,7 @@ cdef int parse_command(
     out.compare = out.lease = out.client_id = out.sequence = 0
     if read_u16(&cursor, &out.key_len) < 0 or read_u8(&cursor, &out.flags) < 0 or read_u8(&cursor, &reserved) < 0:
         return Status.INVALID_REQUEST
-    if reserved or out.flags > KNOWN_COMMAND_FLAGS:
+    if reserved or out.flags & ~COMMON_FLAGS & ~(CommandFlag.STRICT if operation.argument == Argument.NUMBER else 0):
         return Status.INVALID_REQUEST
     if out.flags & CommandFlag.COMPARE and read_u64(&cursor, &out.compare) < 0:
         return Status.INVALID_REQUEST

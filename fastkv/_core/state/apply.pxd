@@ -1,6 +1,6 @@
 # The state machine's compiled half: what entries of the log do to keys, sessions and leases. See apply.pyx.
 
-from libc.stdint cimport uint8_t, uint64_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.log.entry cimport EntryBatch
@@ -17,7 +17,6 @@ from fastkv._core.state.state_hash cimport HashPoints
 
 
 cdef enum:
-    APPROACHED = 16                 # keys that are looked up together: about as many as memory serves at a time
     LOOKED_AHEAD = 1024             # entries whose records are fetched together
     ANSWERS_BYTES = 1 << 20         # behind so many bytes of answers, applying makes a pause to hand them on
 
@@ -50,7 +49,7 @@ cdef class Table(Keys):
     ) except -1
     cdef int apply_range(self, const Command* command, Result* result) except -1
     cdef int apply_lease(self, const uint8_t* term, uint64_t index, Result* result) except -1
-    cdef int apply_time(self, uint64_t time_ms) except -1
+    cdef int apply_time(self, uint64_t time_ms, uint32_t most) except -1
     cdef int end_lease(self, Lease* lease, Cause cause) except -1
     cdef const uint8_t* answer_number(self, uint64_t number) except NULL
     cdef uint64_t hash_now(self) noexcept nogil

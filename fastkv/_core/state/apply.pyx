@@ -25,7 +25,7 @@ from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyRecall
 from fastkv._core.state.keys cimport Keys
 from fastkv._core.state.leases cimport EXPIRED_AT_ONCE, Due, Held, Lease, held_key
-from fastkv._core.state.memtable cimport Memtable, hash_of
+from fastkv._core.state.memtable cimport APPROACHED, Memtable, hash_of
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
 from fastkv._core.state.sessions cimport FORGOTTEN, NEW, Recall, Session
@@ -201,7 +201,6 @@ cdef class Table(Keys):
         cdef uint32_t limit = 0
         cdef uint64_t number = 0
         cdef int status = Status.OK
-        cdef bint patient
         if operation != NULL:
             status = parse_command(operation, body, nbytes, NO_VALUE_LIMIT, &command)
             if status == Status.OK:
@@ -214,13 +213,10 @@ cdef class Table(Keys):
                 result.revision = number or index
                 return self.sessions.open(result.revision, index, limit)
         elif kind == Kind.ENTRY_TIME:
-            status = Status.OK if nbytes == 8 else Status.INVALID_REQUEST
+            limit = load_u32(body + 8) if nbytes == 12 else EXPIRED_AT_ONCE
+            status = Status.OK if nbytes in (8, 12) and 0 < limit <= EXPIRED_AT_ONCE else Status.INVALID_REQUEST
             if status == Status.OK:
-                if not self.patient:
-                    self.need(self.leases.keys_due(load_u64(body)))
-                patient, self.patient = self.patient, True      # what is done in part cannot be begun again
-                self.apply_time(load_u64(body))
-                self.patient = patient
+                self.apply_time(load_u64(body), limit)
         elif kind == Kind.ENTRY_RULES:
             status = Status.OK if nbytes >= 8 else Status.INVALID_REQUEST
             if status == Status.OK:
@@ -321,17 +317,21 @@ cdef class Table(Keys):
             self.remove(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), cause)
         return self.leases.end(lease)
 
-    cdef int apply_time(self, uint64_t time_ms) except -1:
+    cdef int apply_time(self, uint64_t time_ms, uint32_t most) except -1:
         """Set the cluster's time, and delete what is due by then.
 
-        If that is much, the next entries delete the rest, so that other commands have their turn.
+        If that is more than `most` keys, the next entries delete the rest, so that other commands have their turn.
         """
         cdef Due* due
         cdef Held* held
         cdef Py_ssize_t ended = 0
+        cdef bint patient = self.patient
+        if not patient:
+            self.need(self.leases.keys_due(time_ms, most))
+        self.patient = True             # what is done in part cannot be begun again
         self.leases.set_time(time_ms)
         due = self.leases.first_due()
-        while due != NULL and due.deadline <= self.leases.time_ms and ended < EXPIRED_AT_ONCE:
+        while due != NULL and due.deadline <= self.leases.time_ms and ended < most:
             if due.is_lease:
                 ended += (<Lease*>due).count
                 self.end_lease(<Lease*>due, Cause.EXPIRED)
@@ -340,6 +340,7 @@ cdef class Table(Keys):
                 self.remove(held_key(held), held.key_len, Cause.EXPIRED)
                 ended += 1
             due = self.leases.first_due()
+        self.patient = patient
         if ended:
             self.revision += 1
             self.expired_count += ended

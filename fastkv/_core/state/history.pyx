@@ -175,6 +175,20 @@ cdef class History:
                 return True, former_object(&event)
         return False, None
 
+    def may_have_changed(self, dict since not None):
+        """Whether one of these keys has changed behind its revision, or the changes since are not all kept."""
+        cdef uint64_t oldest = min(since.values())
+        cdef Spot spot
+        cdef Event event
+        if oldest < self.compacted:
+            return True
+        spot = self.behind(oldest)
+        while self.next(&spot, &event):
+            revision = since.get((<const char*>event.key)[:event.key_len])
+            if revision is not None and event.revision > revision:
+                return True
+        return False
+
     def past(self, bytes start not None, bytes end not None, uint64_t revision):
         """What the keys of [start, end) that have changed since `revision` were then: a memtable of their records."""
         cdef Spot spot = self.behind(revision)

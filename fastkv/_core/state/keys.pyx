@@ -20,7 +20,7 @@ from fastkv._core.state.digest cimport digest_record
 from fastkv._core.state.finder cimport ON_DISK
 from fastkv._core.state.history cimport Cause, Event, Spot
 from fastkv._core.state.leases cimport OWN_TIME, UNTIL, Lease
-from fastkv._core.state.memtable cimport Record, Slot, record_bytes
+from fastkv._core.state.memtable cimport APPROACHED, Record, Slot, hash_of, record_bytes
 from fastkv._core.state.result cimport Result
 
 from fastkv._core.state.finder import Span, WouldWait
@@ -95,10 +95,18 @@ cdef class Keys:
         return True
 
     cdef int need(self, list keys) except -1:
-        cdef Py_ssize_t before = len(self.awaited)
+        cdef Py_ssize_t first, i, before = len(self.awaited)
+        cdef uint32_t[APPROACHED] hashes
+        cdef list some
         cdef bytes key
-        for key in keys:
-            self.look_ahead(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+        for first in range(0, len(keys), APPROACHED):
+            some = keys[first:first + APPROACHED]
+            for i, key in enumerate(some):
+                hashes[i] = hash_of(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+            self.approach(hashes, len(some))
+            self.leases.approach(hashes, len(some))
+            for key in some:
+                self.look_ahead(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
         if len(self.awaited) > before:
             raise WouldWait(self.awaited.pop())
         return 0

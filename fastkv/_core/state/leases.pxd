@@ -27,7 +27,7 @@ cdef extern from *:
 
 
 cpdef enum:
-    EXPIRED_AT_ONCE = 1000          # so many keys with a time of their own end in one entry; the rest in the next
+    EXPIRED_AT_ONCE = 1000          # at most so many keys with a time of their own end in one entry
 
 
 # First in all that stands in the heap.
@@ -82,6 +82,8 @@ cdef class Leases:
     # Notes that a key has, or had, a record with this lease field.
     cdef int hold(self, const uint8_t* key, Py_ssize_t key_len, uint64_t lease) except -1
     cdef void release(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
+    # Approach keys that are about to be released, by their hashes: see the memtable's page.
+    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil
 
     cdef Lease* find(self, uint64_t lease_id) noexcept nogil
     cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline) except NULL
@@ -92,8 +94,8 @@ cdef class Leases:
     cdef Due* first_due(self) noexcept nogil
     # The keys that end with a lease, in order.
     cdef list keys_of(self, Lease* lease)
-    # The keys that an entry with this time would end.
-    cdef list keys_due(self, uint64_t time_ms)
+    # The keys that an entry with this time and this limit would end.
+    cdef list keys_due(self, uint64_t time_ms, uint32_t most)
 
     cdef Held* find_held(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     cdef int push(self, Due* due) except -1

@@ -15,7 +15,7 @@ from libc.string cimport memcmp, memcpy
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
-from fastkv._core.state.memtable cimport compare_keys, hash_of
+from fastkv._core.state.memtable cimport compare_keys, hash_of, prefetch
 
 cdef enum:
     FIRST_BUCKETS = 64
@@ -145,6 +145,14 @@ cdef class Leases:
             held = held.chained
         return held
 
+    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
+        cdef Held* held
+        cdef int i
+        for i in range(count):
+            held = self.held[hashes[i] & (self.held_buckets - 1)]
+            if held != NULL:
+                prefetch(&held.chained)
+
     cdef void release(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         cdef uint32_t hash = hash_of(key, key_len)
         cdef Held* held = self.find_held(hash, key, key_len)
@@ -266,14 +274,14 @@ cdef class Leases:
     cdef Due* first_due(self) noexcept nogil:
         return self.heap[1] if self.due_count else NULL
 
-    cdef list keys_due(self, uint64_t time_ms):
+    cdef list keys_due(self, uint64_t time_ms, uint32_t most):
         """Walk the heap in order and leave it as it is: the places that may come next are in a small heap."""
         cdef uint32_t[EXPIRED_AT_ONCE + 2] places
         cdef uint32_t count = 0, place, at, first = 1, last = 1
         cdef list keys = []
         cdef Due* due
         time_ms = max(time_ms, self.time_ms)
-        while len(keys) < EXPIRED_AT_ONCE and count < EXPIRED_AT_ONCE:
+        while len(keys) < most and count < EXPIRED_AT_ONCE:
             for place in range(first, min(last, self.due_count) + 1):
                 if self.heap[place].deadline <= time_ms:
                     count += 1
@@ -323,13 +331,15 @@ cdef class Leases:
     cdef void settle(self, uint32_t place) noexcept nogil:
         """Move what stands at a place up or down, to where it belongs."""
         cdef Due* due = self.heap[place]
-        cdef uint32_t below
+        cdef uint32_t below, further
         while place > 1 and precedes(due, self.heap[place // 2]):
             self.heap[place] = self.heap[place // 2]
             self.heap[place].place = place
             place //= 2
         while True:
             below = 2 * place
+            for further in range(2 * below, min(2 * below + 4, self.due_count + 1)):
+                prefetch(self.heap[further])
             if below < self.due_count and precedes(self.heap[below + 1], self.heap[below]):
                 below += 1
             if below > self.due_count or not precedes(self.heap[below], due):

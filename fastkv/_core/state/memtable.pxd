@@ -16,11 +16,15 @@
 #
 # Looking up one key of many waits for memory three times: for its place in the index, for the slot, for the record.
 # Whoever has several keys to look up *approaches* them first, in three rounds, and then waits for all of them together.
+# New keys go down the tree together for the same reason: they join it once there are enough, or its order is asked for.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.state.arena cimport Arena
+
+cdef extern from *:
+    void prefetch "__builtin_prefetch"(const void* at) noexcept nogil
 
 
 cdef struct Record:
@@ -51,6 +55,7 @@ cdef inline uint8_t* slot_key(Slot* slot) noexcept nogil:
 
 cdef enum:
     FANOUT = 32
+    APPROACHED = 16             # keys that are looked up together: about as many as memory serves at a time
 
 
 cdef struct Node:
@@ -89,11 +94,14 @@ cdef class Memtable(Arena):
     cdef Node* root
     cdef Part[PARTS] parts              # of the index
     cdef readonly Py_ssize_t count      # keys, deleted ones included
+    cdef Slot* unordered[APPROACHED]    # in the index, and not in the tree yet
+    cdef int unordered_count
 
     cdef Node* new_node(self, bint leaf) except NULL
     cdef Slot* find_slot(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # A slot for a key that has none.
     cdef Slot* add_slot(self, const uint8_t* key, Py_ssize_t key_len) except NULL
+    cdef int order(self) except -1
     cdef int insert(self, Slot* slot) except -1
     cdef int index_slot(self, Slot* slot) except -1
     cdef int grow(self, Part* part) except -1
@@ -109,10 +117,10 @@ cdef class Memtable(Arena):
     cdef Record* put(self, Slot* slot, Py_ssize_t nbytes, bint deleted, uint64_t newest_view) except NULL
 
     # The first key not below `key`; and the last key below it.
-    cdef Place seek(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    cdef Place seek_before(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    cdef Place first(self) noexcept nogil
-    cdef Place last(self) noexcept nogil
+    cdef Place seek(self, const uint8_t* key, Py_ssize_t key_len) except *
+    cdef Place seek_before(self, const uint8_t* key, Py_ssize_t key_len) except *
+    cdef Place first(self) except *
+    cdef Place last(self) except *
 
 
 # The same for all memtables of this process.

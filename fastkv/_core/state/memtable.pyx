@@ -9,6 +9,7 @@ from libc.string cimport memcmp, memcpy, memmove, memset
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.state.arena cimport Arena
+from fastkv._core.state.tree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
 
 cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than the caches of a processor hold
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
@@ -26,13 +27,11 @@ cdef extern from *:
     }
     """
     uint64_t folded_product "fastkv_folded_product"(uint64_t a, uint64_t b) noexcept nogil
-    void prefetch "__builtin_prefetch"(const void* at) noexcept nogil
-    uint64_t big_endian "__builtin_bswap64"(uint64_t little) noexcept nogil
 
 cdef enum:
     CACHE_LINE_BYTES = 64
     RECORD_LINES = 3                # as far as a small record reaches
-    LEAF_LINES = 9
+    LEAF_LINES = 10
     AHEAD = 32                      # places of the index: so far ahead are slots asked for while it grows
 
 
@@ -56,60 +55,6 @@ cdef uint32_t hash_of(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         key_len -= 8
     memcpy(&rest, key, key_len)
     return <uint32_t>folded_product(mixed ^ rest, HASH_FACTOR)
-
-
-cdef inline uint64_t prefix_of(const uint8_t* key, Py_ssize_t key_len, int shared) noexcept nogil:
-    """The 8 bytes after the shared ones, as a big-endian number: orders as the bytes do, up to ties."""
-    cdef uint64_t padded = 0
-    key += shared
-    key_len -= shared
-    if key_len >= 8:
-        return big_endian(load_u64(key))
-    memcpy(&padded, key, key_len)
-    return big_endian(padded)
-
-
-cdef int shared_bytes(Slot* low, Slot* high) noexcept nogil:
-    """The number of bytes with which every key between these two begins."""
-    cdef int count = 0
-    if low == NULL or high == NULL:
-        return 0
-    while count < min(low.key_len, high.key_len) and slot_key(low)[count] == slot_key(high)[count]:
-        count += 1
-    return count
-
-
-cdef void set_bounds(Node* node, Slot* low, Slot* high) noexcept nogil:
-    cdef int shared = shared_bytes(low, high)
-    cdef int i
-    node.low = low
-    node.high = high
-    if node.shared != shared:
-        node.shared = <uint16_t>shared
-        for i in range(node.count):
-            prefetch(slot_key(node.slots[i]) + shared)
-        for i in range(node.count):
-            node.prefixes[i] = prefix_of(slot_key(node.slots[i]), node.slots[i].key_len, shared)
-
-
-cdef inline int count_not_above(Node* node, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    """How many of the node's keys are less than or equal to `key`, which lies between the node's bounds."""
-    cdef int low = 0, high = node.count, middle
-    cdef uint64_t prefix = prefix_of(key, key_len, node.shared)
-    cdef Slot* slot
-    while low < high:
-        middle = (low + high) // 2
-        if node.prefixes[middle] < prefix:
-            low = middle + 1
-        elif node.prefixes[middle] > prefix:
-            high = middle
-        else:
-            slot = node.slots[middle]
-            if compare_keys(slot_key(slot), slot.key_len, key, key_len) <= 0:
-                low = middle + 1
-            else:
-                high = middle
-    return low
 
 
 cdef void step_forward(Place* place) noexcept nogil:
@@ -221,19 +166,42 @@ cdef class Memtable(Arena):
         slot.hash = hash_of(key, key_len)
         slot.key_len = <uint16_t>key_len
         memcpy(slot_key(slot), key, key_len)
-        self.insert(slot)
+        if self.unordered_count == APPROACHED:
+            self.order()
+        self.unordered[self.unordered_count] = slot
+        self.unordered_count += 1
         self.index_slot(slot)
         self.count += 1
         self.is_large = self.count >= MANY_KEYS
         return slot
 
+    cdef int order(self) except -1:
+        """Put the new slots into the tree. They go down level by level, and wait for each together."""
+        cdef Node* nodes[APPROACHED]
+        cdef Node* siblings[APPROACHED]
+        cdef int i, line, count = self.unordered_count
+        self.unordered_count = 0
+        for i in range(count):
+            nodes[i] = self.root
+        while count and not nodes[0].leaf:
+            for i in range(count):
+                nodes[i] = nodes[i].children[child_for(nodes[i], self.unordered[i])]
+                for line in range(LEAF_LINES):
+                    prefetch(<const uint8_t*>nodes[i] + line * CACHE_LINE_BYTES)
+        for i in range(count):
+            siblings[i] = nodes[i].next
+        for i in range(count):
+            if nodes[i].count < FANOUT and nodes[i].next == siblings[i]:        # else it is split, or was since
+                insert_into_leaf(nodes[i], self.unordered[i])
+            else:
+                self.insert(self.unordered[i])
+        return 0
+
     cdef int insert(self, Slot* slot) except -1:
         """Put a new slot into the tree. Full nodes are split on the way down."""
-        cdef const uint8_t* key = slot_key(slot)
-        cdef Py_ssize_t key_len = slot.key_len
         cdef Node* node
         cdef Node* grown
-        cdef int at, line
+        cdef int at
         if self.root.count == FANOUT:
             grown = self.new_node(False)
             grown.children[0] = self.root
@@ -244,19 +212,12 @@ cdef class Memtable(Arena):
             self.split_child(grown, 0)
         node = self.root
         while not node.leaf:
-            at = max(count_not_above(node, key, key_len) - 1, 0)
-            for line in range(LEAF_LINES):          # else each step of a search there waits for memory by itself
-                prefetch(<const uint8_t*>node.children[at] + line * CACHE_LINE_BYTES)
+            at = child_for(node, slot)
             if node.children[at].count == FANOUT:
                 self.split_child(node, at)
-                at = max(count_not_above(node, key, key_len) - 1, 0)
+                at = child_for(node, slot)
             node = node.children[at]
-        at = count_not_above(node, key, key_len)
-        memmove(&node.slots[at + 1], &node.slots[at], (node.count - at) * sizeof(Slot*))
-        memmove(&node.prefixes[at + 1], &node.prefixes[at], (node.count - at) * sizeof(uint64_t))
-        node.slots[at] = slot
-        node.prefixes[at] = prefix_of(key, key_len, node.shared)
-        node.count += 1
+        insert_into_leaf(node, slot)
         return 0
 
     cdef int split_child(self, Node* parent, int at) except -1:
@@ -315,7 +276,8 @@ cdef class Memtable(Arena):
 
     # -- order -------------------------------------------------------------------------------------------------------
 
-    cdef Place first(self) noexcept nogil:
+    cdef Place first(self) except *:
+        self.order()
         cdef Node* node = self.root
         while not node.leaf:
             node = node.children[0]
@@ -323,7 +285,8 @@ cdef class Memtable(Arena):
             node = NULL
         return Place(node, 0)
 
-    cdef Place last(self) noexcept nogil:
+    cdef Place last(self) except *:
+        self.order()
         cdef Node* node = self.root
         while not node.leaf:
             node = node.children[node.count - 1]
@@ -331,14 +294,15 @@ cdef class Memtable(Arena):
             return Place(NULL, 0)
         return Place(node, node.count - 1)
 
-    cdef Place seek_before(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    cdef Place seek_before(self, const uint8_t* key, Py_ssize_t key_len) except *:
         cdef Place place = self.seek(key, key_len)
         if place.leaf == NULL:
             return self.last()
         step_back(&place)
         return place
 
-    cdef Place seek(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    cdef Place seek(self, const uint8_t* key, Py_ssize_t key_len) except *:
+        self.order()
         cdef Node* node = self.root
         cdef Slot* slot
         cdef Place place
@@ -400,10 +364,15 @@ cdef class MemtableItems:
 
     cdef Memtable table
     cdef Place place
+    cdef Py_ssize_t left
 
     def __init__(self, Memtable table not None):
         self.table = table
         self.place = table.first()
+        self.left = table.count
+
+    def __length_hint__(self):
+        return self.left
 
     def __iter__(self):
         return self
@@ -419,4 +388,5 @@ cdef class MemtableItems:
                     prefetch(<const uint8_t*>slot + line * CACHE_LINE_BYTES)
         slot = self.place.leaf.slots[self.place.at]
         step_forward(&self.place)
+        self.left -= 1
         return PyBytes_FromStringAndSize(<const char*>slot_key(slot), slot.key_len), record_object(slot.newest)

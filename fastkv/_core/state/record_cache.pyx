@@ -14,10 +14,9 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
 from fastkv._core.state.large_pages cimport LARGE_PAGE_BYTES, wish_large_pages
-from fastkv._core.state.memtable cimport Place, Record, Slot, hash_of, record_bytes, slot_key, step_forward
+from fastkv._core.state.memtable cimport Place, Record, Slot, hash_of, prefetch, record_bytes, slot_key, step_forward
 
 cdef extern from *:
-    void prefetch "__builtin_prefetch"(const void* at) noexcept nogil
     int trailing_zeros "__builtin_ctz"(unsigned int number) noexcept nogil
 
 cdef extern from "<stdlib.h>" nogil:

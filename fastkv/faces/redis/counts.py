@@ -1,7 +1,7 @@
 """How commands are called in the metrics.
 
-The plainest ones are requests like any other, and counted as these: `get`, `put`, `delete`, `incr` and `ping`. All
-others have their own names, such as `redis_mget`.
+The plainest ones are requests like any other, and counted as these: `get`, `put`, `delete`, `incr`, `ping`, and `txn`
+for MSET. All others have their own names, such as `redis_mget`.
 """
 
 from __future__ import annotations

@@ -9,7 +9,6 @@ if it was carried out.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import islice
 
 from fastkv.faces.redis.answers import NO_ARRAY, OK, Answer, Refused, Status
 from fastkv.faces.redis.keyspace import Changed, Keyspace
@@ -17,8 +16,6 @@ from fastkv.faces.redis.session import Ready, Session
 from fastkv.faces.redis.table import ALL, Command
 
 QUEUED = Status("QUEUED")
-MOST_MISSED = 16
-"""About how many keys the history is asked: for each, it goes through all changes since WATCH."""
 
 
 async def begin(session: Session, arguments: Sequence[bytes]) -> Answer:
@@ -91,7 +88,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Answer:
 
     def all_of_them(keys: Keyspace) -> list[Answer]:
         keys.require(watched)
-        if any(session.service.changed_since(key, revision) for key, revision in islice(missed.items(), MOST_MISSED)):
+        if session.service.may_have_changed(missed):
             raise Changed
         return [_on(keys, ready) for ready in queue]
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from fastkv.errors import FastKVError
 from fastkv.storage.lmdb.pages import read_metas, survey, verify
+from fastkv.storage.write_back import begin_write_back
 
 _begun: dict[Path, _Check] = {}
 
@@ -41,6 +42,8 @@ class _Check(threading.Thread):
 
     def run(self) -> None:
         try:
+            with self._path.open("rb") as file:
+                begin_write_back(file.fileno())     # a node that was killed may have left a checkpoint's pages
             state = _state_of(self._path)
             if not survey(self._path, content_limit_bytes=self._content_limit_bytes).damages:
                 self.whole = state

@@ -55,7 +55,7 @@ from fastkv.storage.lmdb.start import can_map, create, make_durable
 from fastkv.storage.lmdb.stream import CLOSING, TOO_SLOW, StreamDone, Streams
 from fastkv.storage.lmdb.view import LmdbView
 from fastkv.storage.sync import lacks_space
-from fastkv.storage.write_back import Pace, yield_disk
+from fastkv.storage.write_back import Pace, write_back, yield_disk
 
 log = logging.getLogger(__name__)
 
@@ -279,13 +279,16 @@ class LmdbStore:
             yield from cursor
 
     def _write(self, changes: Changes, meta: StoreMeta) -> None:
+        def urgent() -> bool:
+            return self._closed or changes.urgent()
+
         transaction = self._environment.begin(write=True)
         try:
             for database, items in ((self.data, changes.data), (self._sessions_db, changes.sessions)):
                 with transaction.cursor(database) as cursor:
-                    write_in_bursts(cursor, items(), changes.urgent)
+                    write_in_bursts(cursor, items(), urgent, lambda: write_back(self._fd, self._pace, urgent))
             transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
-            commit(transaction, self._fd, self._pace, lambda: self._closed or changes.urgent())
+            commit(transaction, self._fd, self._pace, urgent)
         except BaseException:
             if self._streams.reading:       # the package ends a failed transaction only once no copy is under way
                 self._poster(self._streams.end, TOO_SLOW)

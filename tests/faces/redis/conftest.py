@@ -67,7 +67,7 @@ class Client:
 @pytest.fixture
 def say():
     loop = asyncio.new_event_loop()
-    bench = Driven(loop, protocol_version=3)
+    bench = Driven(loop, protocol_version=4)
     bench.begin()
     service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
     yield Client(loop, bench, Clients(service))

@@ -69,3 +69,27 @@ def test_what_is_plain_waits_for_exec(say):
     assert not say.session.plain
     assert not isinstance(say("DISCARD"), Refused)
     assert say.session.plain
+
+
+def test_any_of_many_missing_keys_is_noticed(say):
+    say("WATCH", *range(100))
+    say("WATCH last")
+    other = say.another()
+    other("SET 99 v")
+    other("DEL 99")
+    say("MULTI")
+    say("SET done 1")
+    assert say("EXEC") is NO_ARRAY
+
+
+def test_nothing_is_done_if_the_history_cannot_tell(say):
+    say("WATCH lock")
+    other = say.another()
+    other("SET lock v")
+    other("DEL lock")
+    history = say.bench.machine.table.history
+    history.trim(0, history.now + 1)
+    assert history.compacted == say.bench.machine.revision
+    say("MULTI")
+    say("SET done 1")
+    assert say("EXEC") is NO_ARRAY

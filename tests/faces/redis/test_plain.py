@@ -18,7 +18,7 @@ from fastkv.service.caller import Caller
 from tests.faces.redis.test_server import Conversation, Served, run, serving
 
 KEYS = [b"a", b"b", b"c"]
-VALUES = [b"", b"1", b"-5", b"abc", b"9" * 30, b"\r\n\0\xff"]
+VALUES = [b"", b"1", b"-5", b"abc", b"9" * 30, b"\r\n\0\xff", b"007", b"%d" % (2**63 - 1)]
 NUMBERS = [b"1", b"-3", b"0", b"+1", b"01", b"x", b""]
 TIMES = [b"100", b"0", b"-1", b"x", b"1" + b"0" * 17, b"9" * 30]
 
@@ -30,6 +30,7 @@ commands = st.one_of(
     st.tuples(st.just(b"set"), key, st.just(b"v"), st.sampled_from([b"EX", b"px", b"KEEPTTL"]), st.sampled_from(TIMES)),
     st.tuples(st.sampled_from([b"SETEX", b"psetex"]), key, st.sampled_from(TIMES), st.sampled_from(VALUES)),
     st.tuples(st.sampled_from([b"PING", b"GET", b"MULTI", b"EXEC", b"DISCARD"])),
+    st.lists(key, max_size=6).map(lambda arguments: (b"MSET", *arguments)),
     st.tuples(st.just(b"PING"), st.just(b"hi")),
     st.tuples(st.just(b"HELLO"), st.sampled_from([b"2", b"3"])),
 )
@@ -67,14 +68,42 @@ def test_the_number_that_has_no_opposite():
             refused, least, beyond, kept = await client.answers(4)
             assert str(refused) == "ERR decrement would overflow"
             assert (least, kept) == (-(2**63), b"%d" % -(2**63))
-            # Redis says "increment or decrement would overflow". The node does not tell the two errors apart.
-            assert str(beyond) == "ERR value is not an integer or out of range"
+            assert str(beyond) == "ERR increment or decrement would overflow"
 
     run(scenario)
 
 
 def counted(served: Served, opcode: int) -> int:
     return served.bench.node.outbox.tally.answered().get((opcode, Status.OK), 0)
+
+
+@pytest.mark.parametrize(("version", "compiled"), [(3, 0), (4, 1)])
+def test_a_number_is_written_in_one_way_only(version, compiled):
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            served.bench.node.ingress.protocol_version = version
+            for stored in ("007", "+1", "-0", "-01"):
+                client.send(f"SET k {stored}", "INCR k", "GET k")
+                _, refused, kept = await client.answers(3)
+                assert (str(refused), kept) == ("ERR value is not an integer or out of range", stored.encode())
+            client.send("SET k 0", "INCR k")
+            assert await client.answers(2) == [b"OK", 1]
+            assert counted(served, Opcode.INCR) == compiled
+
+    run(scenario)
+
+
+def test_mset_is_one_request_at_one_revision():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            client.send("MSET a 1 b 2 c 3", "MSET a 4 d 5", "MSET b 6 b 7", "MGET a b c d")
+            assert await client.answers(4) == [b"OK"] * 3 + [[b"4", b"7", b"3", b"5"]]
+            assert served.bench.machine.revision == 3
+            assert counted(served, Opcode.TXN) == 2, "a key that comes twice is left to Python"
+
+    run(scenario)
 
 
 def test_a_pipeline_of_reads_and_writes_has_their_order():

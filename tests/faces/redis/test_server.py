@@ -61,7 +61,7 @@ class Served:
 
     def __init__(self, limits: Limits) -> None:
         loop = asyncio.get_running_loop()
-        self.bench = Driven(loop, protocol_version=3)
+        self.bench = Driven(loop, protocol_version=4)
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits)
         self.service = LocalService(self.config, self.bench.node, lambda: b"", dict, dict)
