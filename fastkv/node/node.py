@@ -379,10 +379,12 @@ class Node:
 
     def _take_requests(self) -> None:
         if (taken := self.ingress.take_writes()) is not None:
-            self._writes.take(taken[0], taken[1], self.now)
-            self.gathering.proposed(taken[0].count, self.now)
-        if (taken := self.ingress.take_early_writes()) is not None:
-            self._writes.take(*taken, self.now, self.versions.newest)
+            batch, waiters = taken
+            self._writes.take(batch, waiters, self.now)
+            self.gathering.proposed(batch.count, self.now)
+        if (early := self.ingress.take_early_writes()) is not None:
+            batch, waiters, version = early
+            self._writes.take(batch, waiters, self.now, version)
 
     # -- snapshots ---------------------------------------------------------------------------------------------------
 

@@ -154,8 +154,8 @@ def add(bench: Bench, number: int) -> list[Any]:
 
 @pytest.fixture
 def young() -> Bench:
-    """The leader of a cluster that has just been made, and whose members have not all met."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3)
+    """The leader of a cluster that has just been made, and whose members have not all met. It is newer than they."""
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=4)
     bench.lead()
     return bench
 

@@ -13,6 +13,7 @@ from fastkv._core.door.replies cimport Sink, Waiters
 cdef class WriteBatch:
     cdef BatchBuilder entries
     cdef Waiters waiters
+    cdef uint8_t since                  # of early writes: the version of the protocol that all of them need
 
 
 cdef class Ingress:

@@ -144,7 +144,7 @@ cdef class Ingress:
     ) except -1:
         cdef Py_ssize_t nbytes = command_bytes(command)
         cdef uint8_t since = since_of(operation, command)
-        cdef WriteBatch batch = self.batch_of(since)
+        cdef WriteBatch batch
         cdef WriteBuffer body
         cdef uint8_t* entry
         if command.flags & CommandFlag.WITH_LEASE or operation.decide == NULL or sink.grants is not None:
@@ -155,6 +155,7 @@ cdef class Ingress:
             return self.refuse(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > longest_argument(operation, self.value_limit_bytes):
             return self.refuse(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
+        batch = self.batch_of(since)
         entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
         if entry == NULL:
             return 0
@@ -210,7 +211,10 @@ cdef class Ingress:
 
         A new cluster speaks the first version until all members have met.
         """
-        return self.early if since > self.protocol_version else self.writes
+        if since <= self.protocol_version:
+            return self.writes
+        self.early.since = max(self.early.since, since)
+        return self.early
 
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
@@ -333,12 +337,12 @@ cdef class Ingress:
         return batch.entries.take(), batch.waiters
 
     def take_early_writes(self):
-        """The open batch of writes that wait until the cluster speaks a newer version, as `take_writes`."""
+        """As `take_writes`, for writes that wait until the cluster speaks a newer version, and that version."""
         cdef WriteBatch batch = self.early
         if not batch.entries.count:
             return None
         self.early = WriteBatch()
-        return batch.entries.take(), batch.waiters
+        return batch.entries.take(), batch.waiters, batch.since
 
     @property
     def reads_waiting(self):
