@@ -222,9 +222,8 @@ class Node:
             self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == _RAFT:
             self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
-            self._sending.ahead()
             if not self._needs_turn():
-                return          # most heartbeats and their answers, and those of followers that were not needed
+                return          # most answers to heartbeats, and those of followers that were not needed
         elif opcode == Opcode.FORWARD:
             refuse = self.ingress.refuse_writes
             self._writes.take_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)

@@ -76,9 +76,10 @@ def test_a_node_that_was_away_for_longer_than_the_log_is_kept(small_logs: Cluste
     away = small_logs.followers()[0]
     fill(small_logs, 0, 200)
     away.kill()
+    needed = [path for node in small_logs if node is not away for path in node.data_path.glob("wal/*.wal")]
     fill(small_logs, 100, 6000)
     leader = small_logs.leader()
-    eventually(lambda: (leader.data_path / "wal").exists(), within_s=60, what="a log")
+    eventually(lambda: not any(path.exists() for path in needed), within_s=60, what="the others to cut their logs")
     with Writers(small_logs.endpoints) as writers:
         away.start()
         eventually(lambda: away.status().get("nodes"), within_s=60, what="the node to answer")
