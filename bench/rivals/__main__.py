@@ -45,7 +45,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
     parser.add_argument("--output", type=Path, help="write everything that was measured as JSON")
     options = parser.parse_args(arguments)
-    if options.floor and Floor.name not in options.rivals:
+    if options.floor and Floor.name not in options.rivals.split(","):
         options.rivals += f",{Floor.name}"
     unknown = set(options.rivals.split(",")) - set(RIVALS)
     if unknown:
