@@ -203,3 +203,11 @@ def test_a_table_of_many_keys_goes_on_in_large_chunks() -> None:
         for key, record in records.items():
             table.write(key, record, 0)
         assert list(table.items()) == sorted(records.items())
+
+
+def test_keys_with_one_hash_stay_apart() -> None:
+    table, keys = Memtable(), [b"%08d" % number for number in range(400_000)]     # some twenty pairs share a hash
+    for key in keys:
+        table.write(key, bytes(32) + key, 0)
+    assert len(table) == len(keys)
+    assert all(table.read(key) == (True, bytes(32) + key) for key in keys)

@@ -14,7 +14,7 @@
 # the hot operations (overwrite, read) ask for one key, and keys that share a long prefix are slow to tell apart in a
 # tree.
 #
-# Looking up one key of many waits for memory three times: for its place in the index, for the slot, for the record.
+# Looking up one key of many waits for memory three times: for its cell in the index, for the slot, for the record.
 # Whoever has several keys to look up *approaches* them first, in three rounds, and then waits for all of them together.
 # New keys go down the tree together for the same reason: they join it once there are enough, or its order is asked for.
 
@@ -22,9 +22,6 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.state.arena cimport Arena
-
-cdef extern from *:
-    void prefetch "__builtin_prefetch"(const void* at) noexcept nogil
 
 
 cdef struct Record:
@@ -76,10 +73,16 @@ cdef enum:
     PART_SHIFT = 24             # leaves as many bits of a hash
 
 
+# A cell of the index. With the hash beside the slot, a search passes other keys without a look at them.
+cdef packed struct Cell:
+    Slot* slot                  # NULL: the cell is free
+    uint32_t hash
+
+
 # A part of the index: the slots whose hashes begin alike. Each part grows by itself: to make all of a large index anew
 # would hold up the event loop.
 cdef struct Part:
-    Slot** places               # open addressing; a power of two of places, at most half of them taken
+    Cell* cells                 # open addressing; a power of two of them, at most half of them taken
     size_t mask
     size_t count
 
@@ -107,7 +110,7 @@ cdef class Memtable(Arena):
     cdef int grow(self, Part* part) except -1
     cdef int split_child(self, Node* parent, int at) except -1
 
-    # Approach the keys of these hashes. It changes nothing, and what it guesses wrongly costs nothing.
+    # Approach the keys of up to APPROACHED hashes. It changes nothing, and what it guesses wrongly costs nothing.
     cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil
 
     # The newest record of a key, or NULL.

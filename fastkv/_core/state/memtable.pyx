@@ -9,12 +9,13 @@ from libc.string cimport memcmp, memcpy, memmove, memset
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.state.arena cimport Arena
+from fastkv._core.state.prefetching cimport prefetch, prefetch_all
 from fastkv._core.state.tree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
 
 cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than the caches of a processor hold
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
 cdef uint64_t NO_REVISION_LIMIT = <uint64_t>-1
-cdef size_t FIRST_PLACES = 8
+cdef size_t FIRST_CELLS = 8
 # Drawn by each process.
 cdef uint64_t HASH_SEED = int.from_bytes(os.urandom(8), "little")
 cdef uint64_t HASH_FACTOR = int.from_bytes(os.urandom(8), "little") | 1 << 63 | 1
@@ -29,10 +30,8 @@ cdef extern from *:
     uint64_t folded_product "fastkv_folded_product"(uint64_t a, uint64_t b) noexcept nogil
 
 cdef enum:
-    CACHE_LINE_BYTES = 64
-    RECORD_LINES = 3                # as far as a small record reaches
+    RECORD_LINES = 4                # of the cache: as far as a small record reaches, with a slot before it
     LEAF_LINES = 10
-    AHEAD = 32                      # places of the index: so far ahead are slots asked for while it grows
 
 
 cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil:
@@ -80,12 +79,19 @@ cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil:
     return record
 
 
-cdef void take_place(Part* part, Slot* slot) noexcept nogil:
-    """Put a slot into the first free place for it."""
-    cdef size_t at = slot.hash & part.mask
-    while part.places[at] != NULL:
+cdef void take_cell(Part* part, Cell cell) noexcept nogil:
+    """Fill the first free cell for a hash."""
+    cdef size_t at = cell.hash & part.mask
+    while part.cells[at].slot != NULL:
         at = (at + 1) & part.mask
-    part.places[at] = slot
+    part.cells[at] = cell
+
+
+cdef inline Cell* next_candidate(Part* part, uint32_t hashed, size_t at) noexcept nogil:
+    """The first cell from `at` on that has this hash, or is free."""
+    while part.cells[at & part.mask].slot != NULL and part.cells[at & part.mask].hash != hashed:
+        at += 1
+    return &part.cells[at & part.mask]
 
 
 cdef class Memtable(Arena):
@@ -109,34 +115,32 @@ cdef class Memtable(Arena):
     cdef Slot* find_slot(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         cdef uint32_t hashed = hash_of(key, key_len)
         cdef Part* part = &self.parts[hashed >> PART_SHIFT]
-        cdef size_t at = hashed & part.mask
-        cdef Slot* slot = part.places[at] if part.count else NULL
-        while slot != NULL:
-            if slot.hash == hashed and slot.key_len == key_len and memcmp(slot_key(slot), key, key_len) == 0:
-                return slot
-            at = (at + 1) & part.mask
-            slot = part.places[at]
-        return NULL
+        cdef Cell* cell
+        if not part.count:
+            return NULL
+        cell = next_candidate(part, hashed, hashed)
+        while cell.slot != NULL and (cell.slot.key_len != key_len or memcmp(slot_key(cell.slot), key, key_len)):
+            cell = next_candidate(part, hashed, cell - part.cells + 1)
+        return cell.slot
 
     cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
+        cdef Slot* slots[APPROACHED]
+        cdef Record* records[APPROACHED]
         cdef Part* part
-        cdef Slot* slot
-        cdef int i, line
+        cdef int i, found = 0
         if not self.count:
             return
         for i in range(count):
             part = &self.parts[hashes[i] >> PART_SHIFT]
-            prefetch(&part.places[hashes[i] & part.mask])
+            prefetch(&part.cells[hashes[i] & part.mask])
         for i in range(count):
             part = &self.parts[hashes[i] >> PART_SHIFT]
-            if part.count:
-                prefetch(part.places[hashes[i] & part.mask])        # most keys are in the first place that is tried
-        for i in range(count):
-            part = &self.parts[hashes[i] >> PART_SHIFT]
-            slot = part.places[hashes[i] & part.mask] if part.count else NULL
-            if slot != NULL and slot.hash == hashes[i]:
-                for line in range(RECORD_LINES):
-                    prefetch(<const uint8_t*>slot.newest + line * CACHE_LINE_BYTES)
+            slots[found] = next_candidate(part, hashes[i], hashes[i]).slot if part.count else NULL
+            found += slots[found] != NULL
+        prefetch_all(slots, found, 1)
+        for i in range(found):
+            records[i] = slots[i].newest
+        prefetch_all(records, found, RECORD_LINES)
 
     cdef int index_slot(self, Slot* slot) except -1:
         """Make a new slot findable."""
@@ -144,20 +148,19 @@ cdef class Memtable(Arena):
         part.count += 1
         if part.count * 2 > part.mask:
             self.grow(part)
-        take_place(part, slot)
+        take_cell(part, Cell(slot, slot.hash))
         return 0
 
     cdef int grow(self, Part* part) except -1:
-        cdef Slot** before = part.places
-        cdef size_t places = part.mask + 1 if before != NULL else 0
-        cdef size_t grown = places * 4 if places else FIRST_PLACES
+        cdef Cell* before = part.cells
+        cdef size_t cells = part.mask + 1 if before != NULL else 0
+        cdef size_t grown = cells * 2 if cells else FIRST_CELLS
         cdef size_t i
-        part.places = <Slot**>memset(self.allocate(grown * sizeof(Slot*)), 0, grown * sizeof(Slot*))
+        part.cells = <Cell*>memset(self.allocate(grown * sizeof(Cell)), 0, grown * sizeof(Cell))
         part.mask = grown - 1
-        for i in range(places):
-            prefetch(before[(i + AHEAD) & (places - 1)])
-            if before[i] != NULL:
-                take_place(part, before[i])
+        for i in range(cells):
+            if before[i].slot != NULL:
+                take_cell(part, before[i])
         return 0
 
     cdef Slot* add_slot(self, const uint8_t* key, Py_ssize_t key_len) except NULL:
@@ -179,15 +182,14 @@ cdef class Memtable(Arena):
         """Put the new slots into the tree. They go down level by level, and wait for each together."""
         cdef Node* nodes[APPROACHED]
         cdef Node* siblings[APPROACHED]
-        cdef int i, line, count = self.unordered_count
+        cdef int i, count = self.unordered_count
         self.unordered_count = 0
         for i in range(count):
             nodes[i] = self.root
         while count and not nodes[0].leaf:
             for i in range(count):
                 nodes[i] = nodes[i].children[child_for(nodes[i], self.unordered[i])]
-                for line in range(LEAF_LINES):
-                    prefetch(<const uint8_t*>nodes[i] + line * CACHE_LINE_BYTES)
+            prefetch_all(nodes, count, LEAF_LINES)
         for i in range(count):
             siblings[i] = nodes[i].next
         for i in range(count):
@@ -379,13 +381,10 @@ cdef class MemtableItems:
 
     def __next__(self):
         cdef Slot* slot
-        cdef int line
         if self.place.leaf == NULL:
             raise StopIteration
         if not self.place.at and self.place.leaf.next != NULL:      # a first record lies behind its slot
-            for slot in self.place.leaf.next.slots[:self.place.leaf.next.count]:
-                for line in range(RECORD_LINES + 1):
-                    prefetch(<const uint8_t*>slot + line * CACHE_LINE_BYTES)
+            prefetch_all(self.place.leaf.next.slots, self.place.leaf.next.count, RECORD_LINES)
         slot = self.place.leaf.slots[self.place.at]
         step_forward(&self.place)
         self.left -= 1

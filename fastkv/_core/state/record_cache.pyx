@@ -14,7 +14,9 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
 from fastkv._core.state.large_pages cimport LARGE_PAGE_BYTES, wish_large_pages
-from fastkv._core.state.memtable cimport Place, Record, Slot, hash_of, prefetch, record_bytes, slot_key, step_forward
+from fastkv._core.state.memtable cimport (
+    APPROACHED, Place, Record, Slot, hash_of, record_bytes, slot_key, step_forward)
+from fastkv._core.state.prefetching cimport prefetch, prefetch_all
 
 cdef extern from *:
     int trailing_zeros "__builtin_ctz"(unsigned int number) noexcept nogil
@@ -25,9 +27,7 @@ cdef extern from "<stdlib.h>" nogil:
 cdef enum:
     UNIT_BYTES = 16
     LONGEST = 2048
-    CACHE_LINE_BYTES = 64
     ENTRY_LINES = 4             # as far as a small record reaches
-    AT_ONCE = 16                # keys that are approached together
     SHARD_BITS = 10
     FIRST_CELLS = 8
     SLABS = 8                   # at least so many, so that not too much is given up at a time
@@ -144,8 +144,8 @@ cdef class RecordCache:
     cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
         cdef Shard* shard
         cdef Cell* cell
-        cdef const uint8_t* entry
-        cdef int i, line
+        cdef Entry* entries[APPROACHED]
+        cdef int i, found = 0
         if not self.count:
             return
         for i in range(count):
@@ -158,9 +158,9 @@ cdef class RecordCache:
                 while cell.where and cell.hash != hashes[i]:
                     cell = &shard.cells[(cell - shard.cells + 1) & shard.mask]
                 if cell.where:
-                    entry = <const uint8_t*>self.entry_at(cell.where)
-                    for line in range(ENTRY_LINES):
-                        prefetch(entry + line * CACHE_LINE_BYTES)
+                    entries[found] = self.entry_at(cell.where)
+                    found += 1
+        prefetch_all(entries, found, ENTRY_LINES)
 
     # -- records -----------------------------------------------------------------------------------------------------
 
@@ -203,22 +203,20 @@ cdef class RecordCache:
         return 0
 
     cdef int take_over(self, Place* place, Py_ssize_t most) except -1:
-        cdef Slot* slots[AT_ONCE]
-        cdef uint32_t[AT_ONCE] hashes
+        cdef Slot* slots[APPROACHED]
+        cdef uint32_t[APPROACHED] hashes
         cdef Slot* slot
         cdef Record* record
-        cdef int i, line, count
+        cdef int i, count
         while place.leaf != NULL and most > 0:
             count = 0
-            while place.leaf != NULL and count < AT_ONCE:
+            while place.leaf != NULL and count < APPROACHED:
                 slots[count] = place.leaf.slots[place.at]
-                prefetch(slots[count])
                 count += 1
                 step_forward(place)
+            prefetch_all(slots, count, ENTRY_LINES)     # a first record lies behind its slot
             for i in range(count):
                 hashes[i] = slots[i].hash
-                for line in range(ENTRY_LINES):
-                    prefetch(<const uint8_t*>slots[i].newest + line * CACHE_LINE_BYTES)
             self.approach(hashes, count)
             for i in range(count):
                 slot, record = slots[i], slots[i].newest

@@ -1,0 +1,16 @@
+"""Heartbeats and their answers leave without a turn."""
+
+from fastkv.raft.messages import HEARTBEAT, HEARTBEAT_REPLY, Message
+from fastkv.wire.peer import encode_message
+from tests.node.test_reads_and_time import age_ms
+
+
+def test_a_follower_answers_a_heartbeat_at_once_and_knows_its_age(three):
+    three.follow()
+    three.clock_ns += 40_000_000
+    three.ticks(1)
+    three.wire.sent.clear()
+    wakes, frame = three.wakes, encode_message(Message(HEARTBEAT, "node-2", "node-1", 1))
+    three.node.peer_frame("node-2", frame[4], 0, 0, frame[16:])
+    assert ([message.kind for message in three.wire.messages()], three.wakes) == ([HEARTBEAT_REPLY], wakes)
+    assert age_ms(three) == 0
