@@ -240,3 +240,7 @@ def test_a_server_that_ends_is_told_with_its_last_words(tmp_path: Path) -> None:
         with pytest.raises(TimeoutError, match="no such disk"):
             servers.until(lambda: False)
 
+
+
+def test_the_floor_runs_beside_the_one_for_redis_clients() -> None:
+    assert program.parse(["--rivals", "floor-resp", "--floor"]).rivals == "floor-resp,floor"
