@@ -91,7 +91,7 @@ class Node:
         self.now = self._tended_at = 0
         self.leadership = Leadership(raft.role, raft.leader, raft.term)
         """As of the last turn. Each change makes a new object, so that it is cheap to notice."""
-        self._clock, self._on_removed, self._wake, self._count_time = clock, on_removed, wake, count_time
+        self._on_removed, self._wake, self._count_time = on_removed, wake, count_time
 
         # Each part is given the parts that it asks, all made above it. What others have to know goes through the node.
 
@@ -105,7 +105,7 @@ class Node:
             machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
             mark_ticks=parameters.watch_mark_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
         )  # fmt: skip
-        self._staleness = Staleness(raft, self.ingress)
+        self._staleness = Staleness(raft, self.ingress, clock, parameters.tick_ms)
 
         # The other nodes: their status, which of them are members, where they are, which protocol they speak.
         self._audit = Audit(parameters.node_id, patience_ticks=parameters.status_expiry_ticks)
@@ -160,7 +160,7 @@ class Node:
         """So many ticks have passed. A node that may rest looks after itself only now and then."""
         self.now += passed
         raft = self.raft
-        raft.now_ns = self._clock()
+        self._staleness.look()
         if not self._installation.restarting:
             for _ in range(passed):
                 raft.tick()
@@ -222,8 +222,9 @@ class Node:
             self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == _RAFT:
             self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
+            self._sending.ahead()
             if not self._needs_turn():
-                return          # most answers to heartbeats, and those of followers that were not needed
+                return          # most heartbeats and their answers, and those of followers that were not needed
         elif opcode == Opcode.FORWARD:
             refuse = self.ingress.refuse_writes
             self._writes.take_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
@@ -316,7 +317,7 @@ class Node:
         """Carry out what was requested and decided since the last turn; if it is much, a part in each turn."""
         self.ingress.asleep()
         raft = self.raft
-        raft.now_ns = self._clock()
+        self._staleness.look()
         self._persistence.release()
         self._refusals.follow_alarm()
         if not self.gathering.goes_on(self.now):

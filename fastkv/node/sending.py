@@ -20,7 +20,7 @@ class Sending:
             self._transport.send(message.to, encode_message(message))
 
     def ahead(self) -> None:
-        """Send those that wait for nothing, without a turn. For the heartbeats of a leader that rests, that is all."""
+        """Send those that wait for nothing, without a turn. For a heartbeat and its answer, that is mostly all."""
         if messages := self._raft.take_messages():
             self.send(messages)
             self._transport.flush()

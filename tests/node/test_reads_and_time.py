@@ -194,9 +194,22 @@ def test_after_a_pause_a_stale_read_is_told_of_it_before_and_after_the_node_has_
     three.follow()                              # it was sent before, and has waited in the socket
     three.ticks(1)
     assert age_ms(three) == 3_600_000
-    three.follow()
+    three.follow()                              # so has this one, which is read only after the node's timer
     three.node.pump()
+    assert age_ms(three) == 3_600_000
+    three.clock_ns += 25_000_000
+    three.ticks(5)
+    three.follow()
     assert age_ms(three) == 0
+
+
+def test_a_pause_that_follows_another_at_once_adds_to_it(three: Bench) -> None:
+    three.follow()
+    for _ in range(2):
+        three.clock_ns += 1_000_000_000
+        three.ticks(1)
+    three.follow()
+    assert age_ms(three) == 2000
 
 
 def test_a_leader_that_slept_is_as_old_as_what_it_last_heard_of_a_majority() -> None:
