@@ -47,6 +47,8 @@ from fastkv.errors import (
 from fastkv.net.race import AllFailed
 from fastkv.wire.client import encode_get
 
+FOLLOWED_UP_S = 1.0
+"""For so long a connection that was opened for a `follow_up` takes more of them."""
 # Of what may be tried again, the ones that another node may not have.
 _TRY_ELSEWHERE = (TRY_AGAIN - {Status.OVERLOADED}) | {Status.OUTCOME_UNKNOWN}
 # A server that answers one of these would answer the same again.
@@ -104,11 +106,9 @@ class Cluster:
             if connection.hello.node_id != before.hello.node_id:
                 connection.retire()
                 raise Unavailable(f"{before.address} is now node {connection.hello.node_id!r}")
-            try:
-                return await connection.request(opcode, body, deadline)
-            finally:
-                if connection is not before:
-                    connection.retire()
+            if connection is not before:
+                asyncio.get_running_loop().call_later(FOLLOWED_UP_S, connection.retire)
+            return await connection.request(opcode, body, deadline)
         except (OSError, ConnectionLostError) as error:
             raise Unavailable(f"{before.address} is gone: {error}") from None
         except DeadlinePassedError:

@@ -102,13 +102,14 @@ class Scan:
         body = encode_scan_request(self._request)
         if self._connection is None:
             reply = await self._cluster.request(Opcode.SCAN, body, writes=False, timeout_s=self._timeout_s)
-            self._connection = reply.connection
-            return reply
-        try:
-            return await self._cluster.follow_up(self._connection, Opcode.SCAN, body, timeout_s=self._timeout_s)
-        except Unavailable:
-            self._connection = None     # a balancer may have led there; any other node can fetch the page from it
-            return await self._ask()
+        else:
+            try:
+                reply = await self._cluster.follow_up(self._connection, Opcode.SCAN, body, timeout_s=self._timeout_s)
+            except Unavailable:
+                self._connection = None     # a balancer may have led there; any other node can fetch the page from it
+                return await self._ask()
+        self._connection = reply.connection
+        return reply
 
     def _keep(self, reply: Reply) -> None:
         """Keep the page of an answer, and note where the scan goes on."""

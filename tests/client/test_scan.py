@@ -79,7 +79,9 @@ async def test_all_pages_are_of_the_view_of_the_first() -> None:
         assert seen == keys
 
 
-async def test_later_pages_are_asked_of_the_node_that_holds_the_view() -> None:
+@pytest.mark.parametrize("kept_s", [0, 3600])
+async def test_later_pages_are_asked_of_the_node_that_holds_the_view(monkeypatch, kept_s) -> None:
+    monkeypatch.setattr("fastkv.client.cluster.FOLLOWED_UP_S", kept_s)
     state = State()
     async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
         state.leader = first
@@ -94,7 +96,11 @@ async def test_later_pages_are_asked_of_the_node_that_holds_the_view() -> None:
             assert [item.key async for item in scan] == keys[10:]
             assert len(first.asked(Opcode.SCAN)) == 3
             assert not second.asked(Opcode.SCAN)
-            await first.until_alone()  # the connection for the pages is not kept
+            if kept_s:
+                _, one, other = first.asked(Opcode.SCAN)
+                assert one.link is other.link
+            else:
+                await first.until_alone()
 
 
 async def test_a_view_that_is_gone_ends_the_scan() -> None:
