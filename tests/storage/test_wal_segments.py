@@ -240,6 +240,19 @@ def test_a_recycled_segment_costs_no_zeros(tmp_path: Path, monkeypatch: pytest.M
     assert set(filled) == {wal_segments.BLANK_BYTES}
 
 
+@pytest.mark.parametrize(("records_of", "zeros"), [([100] * 200, True), ([40_000] * 2, False), ([10_000] * 55, False)])
+def test_zeros_are_written_while_records_are_small_and_there_is_time(tmp_path, monkeypatch, records_of, zeros):
+    hurried = []
+    with opened(tmp_path, segment_bytes=1 << 20) as wal:
+        while wal._current.segment_id == 1:
+            write(wal, run(wal.last_index + 1, 1, bytes(10_000)))
+        for nbytes in records_of:
+            write(wal, run(wal.last_index + 1, 1, bytes(nbytes)))
+        monkeypatch.setattr(wal._preparer, "poll", lambda try_again, hurry: hurried.append(hurry))
+        wal.poll()
+    assert hurried == [not zeros]
+
+
 def test_no_more_is_kept_than_was_asked_for_and_it_can_be_given_up(tmp_path: Path) -> None:
     wal = Wal(tmp_path, cluster=CLUSTER, node_id=NODE, segment_bytes=4096, recycle_bytes=3 * 4096)
     fill(wal, 200)

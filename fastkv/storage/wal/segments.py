@@ -28,6 +28,8 @@ FILL_BYTES = 1 << 20
 """Zeros written, and synced, in one go. A sync of a whole segment would hold up the log's own syncs for tens of ms."""
 FILL_PAUSE_S = 0.004
 """The least rest between two such pieces; a log that waits for its disk gets more."""
+LARGE_RECORD_BYTES = 16 << 10
+"""To write so many zeros takes the disk as long as they save one sync."""
 BARE_BYTES = 64 * 1024
 """Of a bare segment, where no more is asked for."""
 BLOCK_BYTES = 512
@@ -53,6 +55,16 @@ class SegmentFile:
         self.base_index = 0
         self.base_term = 0
         self.first_ticket = 0
+        """Of its first record; 0 if that was there when the log was opened."""
+
+    def leaves_time_for_zeros(self, offset: int, ticket: int) -> bool:
+        """Whether to go on filling the next segment, now that record `ticket` ends at `offset` of this one.
+
+        Not once this one is half full, and not if its records are large: they would lose more time than they gain.
+        """
+        if self.first_ticket and offset > LARGE_RECORD_BYTES * (ticket - self.first_ticket + 1):
+            return False
+        return 2 * offset <= self.capacity
 
     def close(self) -> None:
         """Close the file. Nothing may be under way to it."""
@@ -149,7 +161,7 @@ class SegmentPreparer:
     def poll(self, *, try_again: bool, hurry: bool = False) -> None:
         """Raise what has failed; where there was no space, look again whether there is some now.
 
-        `hurry` where the log will want the segment soon: what is not zeros yet stays a hole that reads as such.
+        `hurry` where the log has no time for more zeros: what is not zeros yet stays a hole that reads as such.
         """
         self._raise_failure()
         if try_again or (hurry and self._due and not self._urgent):     # else without the lock: others may hold it long

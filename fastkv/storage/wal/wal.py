@@ -335,7 +335,7 @@ class Wal:
         if self._unprepared and self._writer.durable_ticket == self._ticket:
             self._unprepared = False
             self._preparer.prepare(self._current.segment_id + 1)
-        hurry = 2 * self._offset > self._current.capacity
+        hurry = not self._current.leaves_time_for_zeros(self._offset, self._ticket)
         self._preparer.poll(try_again=try_again and not self._unprepared, hurry=hurry)
         if self._ticket != self._polled_ticket:
             self._polled_ticket, self._quiet_ticks = self._ticket, 0
