@@ -99,10 +99,11 @@ class Installation:
         self._on_installed()
 
     def trim(self) -> None:
-        """Delete the old entries that nobody needs."""
+        """Drop the old entries that nobody needs, from memory and from the disk."""
         if self.restarting:
             return
         raft, log, durable = self._raft, self._log, self._machine.durable_applied_index
+        raft.log.evict(min(raft.low_water, raft.applied_index))
         if durable <= raft.log.base_index:
             return
         if raft.low_water < durable:

@@ -1,4 +1,4 @@
-"""When a fetched snapshot takes the place of the log, and when it is of no use any more."""
+"""When old entries are dropped, when a fetched snapshot takes the place of the log, and when it is of no use."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import pytest
 
 from fastkv.kv.store import SnapshotInfo
 from fastkv.node.installation import Installation
+from fastkv.raft.messages import APPEND_REPLY, Message
 from fastkv.storage.memory_store import MemoryStore, StoredState
 from tests.raft.alone import Alone
 
@@ -48,3 +49,16 @@ def test_what_is_committed_here_needs_no_snapshot(index: int, begins: bool) -> N
     installation.go_on()
     assert log.restarted == ([(index, 1)] if begins else [])
     assert installation.busy == installation.restarting == begins
+
+
+def test_entries_stay_in_memory_until_every_member_has_them(three):
+    raft = three.node.raft
+    three.lead()
+    three.put(b"k", b"kept for who lags")
+    three.node.pump()
+    three.sync()
+    for follower, kept in (("node-2", True), ("node-3", False)):
+        three.hear(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
+        three.ticks(2 * raft.parameters.heartbeat_ticks)
+        assert (raft.applied_index, raft.log.nbytes_in_memory > 0) == (2, kept)
+    assert [segment.last_index for segment in three.node.entries(2, 1000, 10)] == [2]
