@@ -120,7 +120,7 @@ def test_what_decides_never_waits(path: Path) -> None:
 
 INSIDE_A_NODE = {"log", "machine", "parameters", "raft", "transport"}
 AT_WORK = {
-    f"self._node.machine.{name}" for name in ("checkpoint_soon", "fetches", "may_have_changed", "read_steps", "scan")
+    f"self._node.machine.{name}" for name in ("checkpoint_soon", "fetches", "read_steps", "scan", "unchanged_until")
 }
 """What carries a request out, and shows nothing: keys are read from the state machine, a backup begins there."""
 

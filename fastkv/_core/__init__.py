@@ -2,8 +2,8 @@
 
     door/    connections, frames, the batches that requests join, and answers
     log/     entries and batches, AppendEntries, records on disk, and the thread that writes them
-    state/   keys and their records, transactions, leases, the last changes, sessions, the state hash, and the check of
-             a store's file
+    state/   keys and their records, transactions, leases, the last changes and deletions, sessions, the state hash, and
+             the check of a store's file
     client/  what a client does for each operation: callers' keys and values as bytes, batches of requests, items of
              answers, and their text for people
     load/    the load generator of the benchmarks

@@ -122,6 +122,7 @@ cpdef enum Compared:       # what a transaction looks at
     CREATE_REVISION_OF = 3
     VERSION_OF = 4         # 0: there is no such key
     LEASE_OF = 5
+    DELETION_OF = 6        # a revision behind which the key was not deleted
 
 cpdef enum Relation:
     EQUAL = 0

@@ -135,6 +135,7 @@ class Compared(IntEnum):
     CREATE_REVISION_OF = 3
     VERSION_OF = 4
     LEASE_OF = 5
+    DELETION_OF = 6
 
 class Relation(IntEnum):
     EQUAL = 0

@@ -199,9 +199,9 @@ class StateMachine:
         else:
             done(status, answer)
 
-    def may_have_changed(self, since: dict[bytes, int]) -> bool:
-        """Whether one of these keys has changed behind its revision, or the history cannot tell any more."""
-        return bool(since) and self.table.history.may_have_changed(since)
+    def unchanged_until(self, since: dict[bytes, int]) -> int | None:
+        """The present revision, if the history shows that none of these keys has changed behind its own. Else None."""
+        return None if since and self.table.history.may_have_changed(since) else self.revision
 
     def scan(self, question: RangeQuestion, *, max_items: int, max_bytes: int, patient: bool = True) -> Page:
         """A page of a range. All pages of a cursor show one view; CursorExpired if that is closed.

@@ -197,9 +197,9 @@ class LocalService:
         else:
             deliver(status, 0, 0, b"")
 
-    def may_have_changed(self, since: dict[bytes, int]) -> bool:
-        """Ask the history; see `service.Service.may_have_changed`."""
-        return self._node.machine.may_have_changed(since)
+    def unchanged_until(self, since: dict[bytes, int]) -> int | None:
+        """Ask the history; see `service.Service.unchanged_until`."""
+        return self._node.machine.unchanged_until(since)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key; see `service.Service.read`."""
@@ -284,6 +284,11 @@ class LocalService:
             self._node.admin(request, deliver)
 
     # -- state -------------------------------------------------------------------------------------------------------
+
+    @property
+    def protocol_version(self) -> int:
+        """The cluster's; see `service.Service.protocol_version`."""
+        return self._node.versions.cluster
 
     @property
     def time_ms(self) -> int:

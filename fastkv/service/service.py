@@ -55,6 +55,10 @@ class Service(Protocol):
         """
 
     @property
+    def protocol_version(self) -> int:
+        """The version of the protocol that the cluster speaks."""
+
+    @property
     def time_ms(self) -> int:
         """The cluster's time, by which keys and leases end: milliseconds since 1970."""
 
@@ -112,8 +116,8 @@ class Service(Protocol):
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
         """Read keys from what this node has now. The payload is that of a transaction of these reads."""
 
-    def may_have_changed(self, since: dict[bytes, int]) -> bool:
-        """Whether one of these keys has changed behind its revision, or this node's history cannot tell any more."""
+    def unchanged_until(self, since: dict[bytes, int]) -> int | None:
+        """This node's revision, if its history shows that none of these keys has changed behind its own. Else None."""
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key with a `Consistency`.

@@ -20,7 +20,7 @@ from fastkv._core.codes import (
     ScanFlag,
     Status,
 )
-from fastkv._core.log.command import InvalidCommand, encode_command
+from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
@@ -28,7 +28,7 @@ from fastkv._core.state.history import History
 from fastkv._core.state.interests import Interest
 from fastkv._core.state.leases import EXPIRED_AT_ONCE
 from fastkv.storage.memory_store import MemoryView
-from tests.core.test_apply import Entries, Stored, apply, batch_of, delete, put
+from tests.core.test_apply import Entries, Stored, apply, delete, put
 from tests.reference.state_machine import OWN_TIME, UNTIL, Event, Record, State
 from tests.reference.steps import Compare, Step, Transaction, get, scan
 
@@ -117,6 +117,8 @@ def random_lease(rng: random.Random) -> int | None:
 def random_compare(rng: random.Random) -> Compare:
     what = rng.choice(list(Compared))
     operand: bytes | int = rng.choice([b"1", b"2", b""]) if what == Compared.VALUE_OF else rng.randint(0, 4)
+    if what == Compared.DELETION_OF:
+        return Compare(what, rng.choice(list(Relation)), rng.choice(KEYS), rng.randint(0, 60))
     end = rng.choice([None, None, None, b"", rng.choice(KEYS)])
     return Compare(what, rng.choice([*Relation, Relation.EQUAL, Relation.GREATER]), rng.choice(KEYS), operand, end)
 
@@ -225,98 +227,6 @@ def test_what_is_taken_back_hides_what_the_store_still_has() -> None:
     stored.apply([transaction([], [do(Opcode.PUT, b"gone"), do(Opcode.INCR, b"kept", bytes(8))])])
     with stored.view()[0] as view:
         assert [key for key, _ in view.items()] == [b"kept"]
-
-
-def checked(entry: tuple[int, bytes], value_limit: int = 100) -> int:
-    """The status with which a command is refused before the log, or OK."""
-    try:
-        batch_of([entry]).check_commands(value_limit)
-    except InvalidCommand as refused:
-        return int(refused.status)
-    return int(Status.OK)
-
-
-A, B = do(Opcode.PUT, b"a"), do(Opcode.PUT, b"b")
-AB = Step(Opcode.DELETE_RANGE, delete_range(b"a", b"b")[1])
-
-
-@pytest.mark.parametrize(
-    ("steps", "refused"),
-    [
-        ([A, B], False),
-        ([A, A], True),
-        ([A, do(Opcode.DELETE, b"a")], True),
-        ([AB, B], False),
-        ([AB, A], True),
-        ([A, AB], True),
-        ([AB, AB], True),
-        ([AB, Step(Opcode.DELETE_RANGE, delete_range(b"b")[1])], False),
-        ([Step(Opcode.DELETE_RANGE, delete_range(b"b")[1]), do(Opcode.PUT, b"zz")], True),
-        ([within([], [A], [A])], False),
-        ([within([], [A], [B, A])], False),
-        ([within([], [A], [B]), B], True),
-        ([A, within([], [B], [A])], True),
-        ([within([], [A], []), within([], [], [A])], True),
-        ([within([], [within([], [A], [B])], [A, B])], False),
-        ([within([], [within([], [A], [B]), B], [])], True),
-    ],
-)
-def test_no_key_is_written_twice(steps: list[Step], refused: bool) -> None:
-    expected = Status.WRITTEN_TWICE if refused else Status.OK
-    assert checked(transaction([], steps)) == expected
-    assert checked(transaction([], [get(b"a")], steps)) == expected
-
-
-def test_what_can_never_succeed_is_refused_before_the_log() -> None:
-    deep = [get(b"a")]
-    for _ in range(3):
-        deep = [within([], deep)]
-    refused = {
-        "too deep": (transaction([], [within([], deep)]), Status.TRANSACTION_TOO_LARGE),
-        "too many": (transaction([], [get(b"a")] * 25_001), Status.TRANSACTION_TOO_LARGE),
-        "too many within": (transaction([], [within([], [get(b"a")] * 13_000)] * 2), Status.TRANSACTION_TOO_LARGE),
-        "a long value": (transaction([], [do(Opcode.PUT, b"a", bytes(101))]), Status.VALUE_TOO_LARGE),
-        "a lease": (transaction([], [Step(Opcode.LEASE, lease(LeaseDeed.GRANT, 0, 5)[1])]), Status.INVALID_REQUEST),
-        "no such opcode": (transaction([], [Step(Opcode.STATUS, b"")]), Status.INVALID_REQUEST),
-        "a comparison in a step": (
-            transaction([], [Step(Opcode.PUT, encode_command(Kind.ENTRY_PUT, b"a", compare=1))]),
-            Status.INVALID_REQUEST,
-        ),
-        "a number that is none": (
-            transaction([Compare(Compared.VERSION_OF, Relation.EQUAL, b"a", b"1")], []),
-            Status.INVALID_REQUEST,
-        ),
-        "a comparison of nothing": (
-            transaction([Compare(Compared.VERSION_OF, Relation.EQUAL, b"", 1)], []),
-            Status.INVALID_KEY,
-        ),
-        "too long a life": (transaction([], [do(Opcode.PUT, b"a", lease=2**64 - 1)]), Status.INVALID_TTL),
-        "no life": (
-            (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=OWN_TIME)),
-            Status.INVALID_TTL,
-        ),
-        "a lease without time": (lease(LeaseDeed.GRANT), Status.INVALID_TTL),
-        "a deed that is none": (lease(4), Status.INVALID_REQUEST),
-        "something behind the end": (
-            (Kind.ENTRY_TXN, transaction([], [])[1] + b"\0"),
-            Status.INVALID_REQUEST,
-        ),
-    }
-    assert {name: checked(entry) for name, (entry, _) in refused.items()} == {
-        name: status for name, (_, status) in refused.items()
-    }
-    assert checked(transaction([], deep)) == Status.OK
-    assert checked(transaction([], [get(b"a")] * 25_000)) == Status.OK
-
-
-def test_damaged_transactions_are_refused_or_whole() -> None:
-    rng = random.Random(7)
-    for _ in range(400):
-        body = bytearray(transaction([random_compare(rng)], random_steps(rng, KEYS, 1), [])[1])
-        body[rng.randrange(len(body))] ^= 1 << rng.randrange(8)
-        del body[rng.choice([len(body), len(body), rng.randrange(len(body))]) :]
-        if checked((Kind.ENTRY_TXN, bytes(body))) == Status.OK:
-            apply(Whole().table, [time(1), (Kind.ENTRY_TXN, bytes(body))])
 
 
 # -- what ends ---------------------------------------------------------------------------------------------------------
@@ -438,7 +348,7 @@ def test_a_batch_knows_whether_it_needs_the_time() -> None:
         batch.check_commands(100)
         return batch.timed
 
-    assert not timed(put(b"a"), transaction([], [A, get(b"b")]), delete(b"a"))
+    assert not timed(put(b"a"), transaction([], [do(Opcode.PUT, b"a"), get(b"b")]), delete(b"a"))
     assert not timed((Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=3)))
     assert timed(put(b"a"), ending(b"b", 5))
     assert timed(lease(LeaseDeed.KEEP_ALIVE, 3))

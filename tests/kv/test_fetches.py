@@ -96,6 +96,17 @@ def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
     assert restarted.machine.state_hash == twin.state_hash
 
 
+def test_a_transaction_that_waits_does_not_see_what_it_had_deleted_before() -> None:
+    not_deleted = Compare(Compared.DELETION_OF, Relation.LESS, b"k", 3)
+    machine, twin = Harness(is_cold=lambda key: key == b"cold"), State()
+    entries = [put(b"k"), put(b"cold"), transaction([not_deleted], [])]
+    assert apply(machine, *entries)[0] == twin.apply(entries)
+    machine.checkpoint()
+    entry = transaction([not_deleted], [do(Opcode.DELETE, b"k"), get(b"cold")])
+    assert apply(machine, entry) == (twin.apply([entry]), 1)
+    assert (machine.machine.key_count, machine.machine.state_hash) == (1, twin.state_hash)
+
+
 def ending(key: bytes, lease_field: int) -> tuple[int, bytes]:
     return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"v", lease=lease_field)
 

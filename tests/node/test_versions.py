@@ -7,13 +7,14 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import Kind, Opcode, Status
+from fastkv._core.codes import Compared, Kind, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
 from fastkv.node.versions import check_speaks
 from fastkv.raft import Member, Membership, Message, RaiseVersion
 from fastkv.raft.messages import APPEND_REPLY
 from fastkv.wire.counter import decode_number, encode_number
+from fastkv.wire.transactions import Compare, encode_transaction, get_step
 from tests.node.conftest import Bench
 
 STATUS: dict[str, Any] = {
@@ -193,6 +194,13 @@ def test_an_operation_that_has_waited_as_long_as_it_may_is_done_if_it_can_be_now
     young.ticks(1)
     acknowledge(young)
     assert [answer[0] for answer in answers] == [Status.OK]
+
+
+def test_a_comparison_of_a_deletion_needs_a_later_version_than_its_transaction(young: Bench) -> None:
+    steps = encode_transaction([Compare(b"k", Compared.DELETION_OF, Relation.LESS, 1)], [get_step(b"k")])
+    answers = young.ask(Opcode.TXN, encode_command(Kind.ENTRY_TXN, b"", steps))
+    young.sync()
+    assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]
 
 
 def test_a_node_that_is_held_back_refuses_at_once(leader: Bench) -> None:

@@ -9,15 +9,16 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fastkv._core.codes import FrameFlag, Kind, LeaseDeed, Opcode, ScanFlag, Status
+from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, ScanFlag, Status
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.history import Cause
 from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from tests.reference.deletions import Deletions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
 from tests.reference.entry import ARGUMENT, Command, decode_command
 from tests.reference.operations import DECIDE, KEEPS_LEASE
 from tests.reference.sessions import Keyed, Result, Sessions, fingerprint_of
-from tests.reference.steps import SCAN, Compare, Step, Transaction, decode
+from tests.reference.steps import RELATIONS, SCAN, Compare, Step, Transaction, decode
 
 NO_LIMIT = 2**32
 OWN_TIME = 2**63
@@ -73,6 +74,7 @@ class State:
         self.time_ms = 0
         self.rules = 0, b""
         self.events: list[Event] = []
+        self.deletions = Deletions()
 
     def get(self, key: bytes) -> bytes | None:
         found = self.records.get(key)
@@ -133,8 +135,13 @@ class State:
             result = self.delete_range(command.key, command.value)
         else:
             result = self.carry_out(command)
-        self.revision += len(self.events) > before
+        self.settle(self.events[before:])
         return result
+
+    def settle(self, events: list[Event]) -> None:
+        """End an entry that has made these changes."""
+        self.revision += bool(events)
+        self.deletions.settle([event.key for event in events if event.record is None], self.revision)
 
     # -- one key -----------------------------------------------------------------------------------------------------
 
@@ -192,6 +199,8 @@ class State:
         return held.to_bytes(8, "little") + b"".join(self.step(step).encode() for step in steps)
 
     def holds(self, compare: Compare) -> bool:
+        if compare.what == Compared.DELETION_OF:
+            return RELATIONS[compare.relation](self.deletions.last(compare.key, self.revision), compare.operand)
         if compare.end is None:
             return compare.holds(self.records.get(compare.key))
         found = self.view().items(compare.key, compare.end)
@@ -254,7 +263,7 @@ class State:
                 self.end(lease_id, Cause.EXPIRED)
             else:
                 self.change(Cause.EXPIRED, key)
-        self.revision += len(self.events) > before
+        self.settle(self.events[before:])
 
     # -- the whole ---------------------------------------------------------------------------------------------------
 
@@ -264,7 +273,7 @@ class State:
         time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
         leases = sum(digest_numbers(lease_id, *lease, 0, OF_LEASE) for lease_id, lease in self.leases.items())
         rules = hash_of(self.stored_rules().items())
-        return (data + self.sessions.digest() + time + leases + rules) % MODULUS
+        return (data + self.sessions.digest() + time + leases + rules + self.deletions.digest()) % MODULUS
 
     def stored_rules(self) -> dict[bytes, bytes]:
         version, document = self.rules
@@ -274,7 +283,7 @@ class State:
         """What a store has to keep of all but the keys."""
         leases = {b"L" + key.to_bytes(8, "big"): struct.pack("<QQ", *lease) for key, lease in self.leases.items()}
         time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}
-        return self.sessions.records() | leases | time | self.stored_rules()
+        return self.sessions.records() | leases | time | self.stored_rules() | self.deletions.records()
 
     def view(self) -> StateCopy:
         return StateCopy(dict(self.records), self.revision)

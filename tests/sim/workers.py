@@ -138,6 +138,8 @@ class Worker:
 
     def _compare(self) -> Compare:
         key = self._rng.choice(KEYS)
+        if self._rng.random() < 0.2:
+            return Compare(key, Compared.DELETION_OF, Relation.LESS, self._rng.randint(1, 200))
         if self._rng.random() < 0.5:
             return Compare(key, Compared.MOD_REVISION_OF, Relation.GREATER, 0)
         return Compare(key, Compared.VERSION_OF, Relation.LESS, self._rng.randint(1, 5))

@@ -35,6 +35,7 @@ cdef enum:
     LEASES_SINCE = 3                # the version of the protocol that brought keys with a lease
     SESSION_NUMBERS_SINCE = 3       # and numbers for sessions that are not their entries' indexes
     STRICT_SINCE = 4
+    DELETIONS_SINCE = 5
     SESSION_NUMBER_BITS = 63        # with another bit, it would be an idempotency key
 
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
@@ -108,6 +109,8 @@ cdef class Ingress:
         cdef uint8_t since = since_of(operation, &command)
         cdef WriteBatch batch
         cdef uint8_t* entry
+        if status == Status.OK and needs.deletions:
+            since = DELETIONS_SINCE
         if status == Status.OK and since > self.newest_version:
             status = Status.UNSUPPORTED
         if status == Status.OK and sink.grants is not None and not sink.grants.allow(operation, &command, self.table):

@@ -50,6 +50,7 @@ cdef struct Survey:
     bint has_ranges
     bint writes_any
     bint times
+    bint asks_deletions
     size_t value_limit
 
 
@@ -160,7 +161,9 @@ cdef int note_write(const Write* write) noexcept:
 
 
 cdef int check_compare(const Compare* compare) noexcept nogil:
-    if not Compared.VALUE_OF <= compare.what <= Compared.LEASE_OF or compare.relation > Relation.GREATER:
+    if not Compared.VALUE_OF <= compare.what <= Compared.DELETION_OF or compare.relation > Relation.GREATER:
+        return Status.INVALID_REQUEST
+    if compare.what == Compared.DELETION_OF and compare.is_range:
         return Status.INVALID_REQUEST
     if not compare.key_len:
         return Status.INVALID_KEY
@@ -229,6 +232,7 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* outside) noe
         status = check_compare(&compare)
         if status != Status.OK:
             return status
+        SURVEY.asks_deletions = SURVEY.asks_deletions or compare.what == Compared.DELETION_OF
     for i in range(outline.then + <int>outline.otherwise):
         if i == outline.then:
             place.branches[place.depth - 1] |= 1
@@ -263,7 +267,7 @@ cdef int check_command(
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)
     if status != Status.OK:
         return status
-    needs.log, needs.time = True, bool(out.lease & OWN_TIME)
+    needs.log, needs.time, needs.deletions = True, bool(out.lease & OWN_TIME), False
     if out.flags & CommandFlag.COMPARE and operation.decide == NULL:
         return Status.INVALID_REQUEST
     if operation.argument != Argument.STEPS:
@@ -273,11 +277,12 @@ cdef int check_command(
         return Status.INVALID_REQUEST
     memset(SURVEY.buckets, 0, sizeof(SURVEY.buckets))
     SURVEY.count = SURVEY.steps = SURVEY.transactions = 0
-    SURVEY.has_ranges = SURVEY.writes_any = SURVEY.times = False
+    SURVEY.has_ranges = SURVEY.writes_any = SURVEY.times = SURVEY.asks_deletions = False
     SURVEY.value_limit = value_limit
     outermost.depth = 0
     status = check_steps(out.value, out.value_len, &outermost)
-    needs.log, needs.time = SURVEY.writes_any, SURVEY.times
+    needs.time, needs.deletions = SURVEY.times, SURVEY.asks_deletions
+    needs.log = SURVEY.writes_any or needs.deletions        # the first one to ask for them begins their table
     return status
 
 

@@ -26,6 +26,7 @@ cdef class Table(Keys):
     cdef Sessions sessions
     cdef IdempotencyKeys keys
     cdef readonly Rules rules       # who may do what
+    cdef tuple beside_keys          # these three, the leases and the deletions: what a store keeps beside the keys
     cdef object store_leased
     cdef size_t cache_bytes
     cdef Place settled              # how far the cache has taken over what was flushed

@@ -85,7 +85,8 @@ cdef class Table(Keys):
         self.revision = revision
         self.key_count = key_count
         self.history = History(revision)
-        self.sessions, self.keys, self.leases, self.rules = load_sessions(sessions)
+        self.beside_keys = load_sessions(sessions)
+        self.sessions, self.keys, self.leases, self.rules, self.deletions = self.beside_keys
         if self.leases.time_ms:         # without it, nothing has ever had a lease
             self.leases.load_keys(self.store_leased())
         self.data_hash = 0
@@ -270,9 +271,7 @@ cdef class Table(Keys):
             changed = self.apply_range(command, result)
         else:
             changed = self.apply_lease(command.value, index, result)
-        if changed:
-            self.revision += 1
-        return 0
+        return self.settle_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
         cdef Spent spent = Spent(0, 0, False)
@@ -341,10 +340,8 @@ cdef class Table(Keys):
                 ended += 1
             due = self.leases.first_due()
         self.patient = patient
-        if ended:
-            self.revision += 1
-            self.expired_count += ended
-        return 0
+        self.expired_count += ended
+        return self.settle_entry(ended > 0)
 
     cdef const uint8_t* answer_number(self, uint64_t number) except NULL:
         self.answer.clear()
@@ -352,7 +349,9 @@ cdef class Table(Keys):
         return self.answer.data
 
     cdef uint64_t hash_now(self) noexcept nogil:
-        return self.data_hash + self.sessions.digest + self.keys.digest + self.leases.digest + self.rules.digest
+        return (
+            self.data_hash + self.sessions.digest + self.keys.digest + self.leases.digest + self.rules.digest
+            + self.deletions.digest)
 
     @property
     def state_hash(self):
@@ -390,17 +389,15 @@ cdef class Table(Keys):
         return self.flushing
 
     def take_session_changes(self):
-        """(key, record or None) of sessions and idempotency keys that have changed since the last time.
+        """(key, record or None) of what is kept beside the keys, and has changed since the last time.
 
         They go with the memtable that is frozen at the same moment.
         """
-        return (
-            self.sessions.take_changes() + self.keys.take_changes() + self.leases.take_changes()
-            + self.rules.take_changes())
+        return [change for part in self.beside_keys for change in part.take_changes()]
 
     def session_records(self):
-        """(key, record) of every session and idempotency key there is."""
-        return self.sessions.records() + self.keys.records() + self.leases.records() + self.rules.records()
+        """(key, record) of all that is kept beside the keys."""
+        return [record for part in self.beside_keys for record in part.records()]
 
     @property
     def session_count(self):

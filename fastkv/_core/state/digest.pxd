@@ -110,6 +110,7 @@ cdef enum:
     OF_COMMAND = 5
     OF_LEASE = 6
     OF_TIME = 7
+    OF_DELETIONS = 8
 
 
 cdef inline uint64_t digest_record(

@@ -4,6 +4,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.operations cimport Change, Command, Operation
+from fastkv._core.state.deletions cimport Deletions
 from fastkv._core.state.finder cimport Finder
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.leases cimport Leases
@@ -38,6 +39,7 @@ cdef class Keys:
     cdef uint64_t data_hash         # the part of keys and records in the state hash
     cdef readonly History history
     cdef readonly Leases leases
+    cdef Deletions deletions
     cdef WriteBuffer answer         # of the command that was carried out last
     cdef list views                 # revisions of the open ones, in the order they were opened
     cdef uint64_t newest_view
@@ -74,6 +76,8 @@ cdef class Keys:
     cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1
     # Takes back all changes of the revision that is being written.
     cdef int take_back(self) except -1
+    # Ends an entry: if it has changed something, its revision is the state's now.
+    cdef int settle_entry(self, bint changed) except -1
 
     cdef int stand(self, const uint8_t* key, Py_ssize_t key_len, Standing* out) except -1
     cdef int resolve_lease(

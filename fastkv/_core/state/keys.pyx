@@ -231,6 +231,7 @@ cdef class Keys:
     cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, Standing* was, Cause cause) except -1:
         cdef bint held = load_u64(was.record + 24) != 0
         self.history.add(cause, self.revision + 1, key, key_len, was.record, was.nbytes, 0)
+        self.deletions.note(key, key_len)
         self.data_hash -= was.digest
         self.key_count -= 1
         if was.slot == NULL:
@@ -321,6 +322,14 @@ cdef class Keys:
         while self.history.next(&spot, &event):
             self.restore(event.key, event.key_len, event.former, event.former_len)
         self.history.cut(begin, self.revision)
+        self.deletions.take_back()
+        return 0
+
+    cdef int settle_entry(self, bint changed) except -1:
+        if changed:
+            self.revision += 1
+        if self.deletions.unsettled:
+            self.deletions.settle(self.revision)
         return 0
 
     cdef int restore(

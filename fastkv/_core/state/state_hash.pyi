@@ -1,5 +1,6 @@
 from collections.abc import Iterable
 
+from fastkv._core.state.deletions import Deletions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.rules import Rules
@@ -10,5 +11,7 @@ FIRST_OF_KEYS: bytes
 class HashPoints:
     def listed(self) -> list[tuple[int, int]]: ...
 
-def load_sessions(records: Iterable[tuple[bytes, bytes]]) -> tuple[Sessions, IdempotencyKeys, Leases, Rules]: ...
+def load_sessions(
+    records: Iterable[tuple[bytes, bytes]],
+) -> tuple[Sessions, IdempotencyKeys, Leases, Rules, Deletions]: ...
 def hash_of(items: Iterable[tuple[bytes, bytes]], sessions: Iterable[tuple[bytes, bytes]] = ()) -> int: ...

@@ -10,6 +10,7 @@ from libc.string cimport memset
 
 from fastkv._core.state.digest cimport digest_record
 
+from fastkv._core.state.deletions import KEY as _DELETIONS, Deletions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.leases import Leases
 from fastkv._core.state.rules import KEY as _RULES, Rules
@@ -49,17 +50,18 @@ cdef class HashPoints:
 
 
 def load_sessions(records):
-    """(Sessions, IdempotencyKeys, Leases, Rules) from the (key, record) pairs that the store has of them, in any order.
+    """(Sessions, IdempotencyKeys, Leases, Rules, Deletions) from the store's (key, record) pairs of them, in any order.
 
     ValueError where they are none.
     """
-    sessions, keys, leases, rules = Sessions(), IdempotencyKeys(), Leases(), Rules()
+    sessions, keys, leases, rules, deletions = Sessions(), IdempotencyKeys(), Leases(), Rules(), Deletions()
     records = list(records)
     rules.load([pair for pair in records if pair[0] == _RULES])
-    leases.load([pair for pair in records if len(pair[0]) != 8 and pair[0] != _RULES])
+    deletions.load([pair for pair in records if pair[0] == _DELETIONS])
+    leases.load([pair for pair in records if len(pair[0]) != 8 and pair[0] not in (_RULES, _DELETIONS)])
     keys.load([pair for pair in records if len(pair[0]) == 8 and pair[0] >= FIRST_OF_KEYS])
     sessions.load([pair for pair in records if len(pair[0]) == 8 and pair[0] < FIRST_OF_KEYS])
-    return sessions, keys, leases, rules
+    return sessions, keys, leases, rules, deletions
 
 
 def hash_of(items, sessions=()):

@@ -203,19 +203,24 @@ cdef int run_scan(Keys keys, const Step* step, WriteBuffer out) except -1:
 
 cdef bint holds(const Compare* compare, const uint8_t* record, Py_ssize_t nbytes) noexcept nogil:
     """Whether a comparison holds for one key. A missing key (`record` is NULL) has no value, and its numbers are 0."""
-    cdef uint64_t number, wanted
     cdef Py_ssize_t value_len = nbytes - RECORD_HEADER_BYTES
     cdef int order
-    if compare.what == Compared.VALUE_OF:
-        if record == NULL:
-            return False
-        order = memcmp(record + RECORD_HEADER_BYTES, compare.operand, min(value_len, <Py_ssize_t>compare.operand_len))
-        if not order:
-            order = (value_len > compare.operand_len) - (value_len < compare.operand_len)
-    else:
-        number = load_u64(record + 8 * (compare.what - Compared.MOD_REVISION_OF)) if record != NULL else 0
-        wanted = load_u64(compare.operand)
-        order = (number > wanted) - (number < wanted)
+    if compare.what != Compared.VALUE_OF:
+        return holds_for(
+            compare, load_u64(record + 8 * (compare.what - Compared.MOD_REVISION_OF)) if record != NULL else 0)
+    if record == NULL:
+        return False
+    order = memcmp(record + RECORD_HEADER_BYTES, compare.operand, min(value_len, <Py_ssize_t>compare.operand_len))
+    return is_related(compare, order or (value_len > compare.operand_len) - (value_len < compare.operand_len))
+
+
+cdef inline bint holds_for(const Compare* compare, uint64_t number) noexcept nogil:
+    cdef uint64_t wanted = load_u64(compare.operand)
+    return is_related(compare, (number > wanted) - (number < wanted))
+
+
+cdef inline bint is_related(const Compare* compare, int order) noexcept nogil:
+    """Whether the relation holds for something that is less than the operand (`order` below 0), equal, or greater."""
     if compare.relation == Relation.EQUAL:
         return order == 0
     if compare.relation == Relation.NOT_EQUAL:
@@ -229,6 +234,9 @@ cdef int judge(Keys keys, const Compare* compare, bint* held) except -1:
     cdef const uint8_t* at
     cdef Py_ssize_t nbytes = 0
     cdef bytes items, item
+    if compare.what == Compared.DELETION_OF:
+        held[0] = holds_for(compare, keys.deletions.last(compare.key, compare.key_len, keys.revision))
+        return Status.OK
     if not compare.is_range:
         if not keys.lookup(compare.key, compare.key_len, &record, &nbytes):
             record = NULL

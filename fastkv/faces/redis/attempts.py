@@ -81,9 +81,15 @@ class Attempts:
             Compare(key, Compared.MOD_REVISION_OF, Relation.EQUAL, revision)
             for key, revision in keyspace.relied_on.items()
         ]
+        compares += [
+            Compare(key, Compared.DELETION_OF, Relation.LESS, revision + 1)
+            for key, revision in keyspace.not_deleted.items()
+        ]
         steps = [_step(key, value) for key, value in keyspace.changes.items()]
         small = sum(len(record.value) for record in found.values() if record is not None) <= READ_AGAIN_BYTES
-        otherwise = [get_step(key) for key in found] if small and len(found) <= MAX_STEPS // 5 else []
+        # What was deleted meanwhile shows only in this node's history, which a read of its own brings up to date.
+        reads_again = small and len(found) <= MAX_STEPS // 5 and not keyspace.not_deleted
+        otherwise = [get_step(key) for key in found] if reads_again else []
         # A key that is due may be ended by whoever finds it so, also by somebody who may only read.
         only_due = all(value is None and key in keyspace.due for key, value in keyspace.changes.items())
         caller = NOBODY if only_due else self.caller

@@ -62,6 +62,8 @@ class Keyspace:
         self.value_limit_bytes = value_limit_bytes
         self.relied_on: dict[bytes, int] = {}
         """The mod revisions of the keys that were looked at, 0 for those that are not there."""
+        self.not_deleted: dict[bytes, int] = {}
+        """Keys that must not have been deleted behind a revision."""
         self.changes: dict[bytes, Value | None] = {}
         """What becomes of keys; None for those that are deleted."""
         self.due: set[bytes] = set()

@@ -2,8 +2,8 @@
 
 EXEC runs all functions about keys on one `Keyspace`, and `attempts` requires of the watched keys that they still have
 the revisions that WATCH saw. A key that was made and deleted again has no revision to show for it, so the history is
-asked about those that were not there. Commands about the connection, such as PUBLISH, are done behind the transaction,
-if it was carried out.
+asked about those that were not there, and the transaction requires that none was deleted since then (docs/adr/0043).
+Commands about the connection, such as PUBLISH, are done behind the transaction, if it was carried out.
 """
 
 from __future__ import annotations
@@ -16,6 +16,8 @@ from fastkv.faces.redis.session import Ready, Session
 from fastkv.faces.redis.table import ALL, Command
 
 QUEUED = Status("QUEUED")
+DELETIONS_SINCE = 5
+"""The version of the protocol from which a transaction can ask when a key was deleted."""
 
 
 async def begin(session: Session, arguments: Sequence[bytes]) -> Answer:
@@ -88,8 +90,11 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Answer:
 
     def all_of_them(keys: Keyspace) -> list[Answer]:
         keys.require(watched)
-        if session.service.may_have_changed(missed):
+        revision = session.service.unchanged_until(missed)
+        if revision is None:
             raise Changed
+        if session.service.protocol_version >= DELETIONS_SINCE:
+            keys.not_deleted |= dict.fromkeys(missed, revision)
         return [_on(keys, ready) for ready in queue]
 
     try:

@@ -11,6 +11,7 @@ from fastkv.config import NodeConfig
 from fastkv.faces.redis.commands import answer
 from fastkv.faces.redis.session import Clients
 from fastkv.service.local import LocalService
+from fastkv.version import PROTOCOL_VERSION
 from tests.faces.http.over_node import Driven
 
 
@@ -67,7 +68,7 @@ class Client:
 @pytest.fixture
 def say():
     loop = asyncio.new_event_loop()
-    bench = Driven(loop, protocol_version=4)
+    bench = Driven(loop, protocol_version=PROTOCOL_VERSION)
     bench.begin()
     service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
     yield Client(loop, bench, Clients(service))

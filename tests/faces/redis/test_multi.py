@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+from itertools import count
+
+from fastkv._core.codes import Opcode
 from fastkv.faces.redis.answers import NO_ARRAY, OK, Refused
+from fastkv.service.caller import NOBODY
+from tests.reference.deletions import group_of
+from tests.reference.steps import decode
 
 
 def test_all_of_it_has_one_revision(say):
@@ -42,6 +48,40 @@ def test_a_key_that_came_and_went_has_changed(say):
         say("MULTI")
         say("SET b 1")
         assert say("EXEC") == answer
+
+
+def overtaken_by(key, say, monkeypatch):
+    """Have somebody make and delete a key just before the next transaction that writes gets into the log."""
+    write = say.service.write
+
+    def overtaken(caller, opcode, no_key, steps, deliver):
+        if decode(steps).compares:
+            monkeypatch.undo()
+            write(NOBODY, Opcode.PUT, key, b"1", lambda *answer: None)
+            write(NOBODY, Opcode.DELETE, key, b"", lambda *answer: None)
+        write(caller, opcode, no_key, steps, deliver)
+
+    monkeypatch.setattr(say.service, "write", overtaken)
+
+
+def test_a_key_that_comes_and_goes_while_exec_is_under_way_has_changed(say, monkeypatch):
+    for _ in range(2):      # the first transaction that asks for deletions begins their table
+        say("WATCH lock")
+        say("MULTI")
+        say("SET b 1")
+        overtaken_by(b"lock", say, monkeypatch)
+        assert say("EXEC") is NO_ARRAY
+        assert say("EXISTS b") == 0
+
+
+def test_another_key_that_comes_and_goes_meanwhile_changes_nothing(say, monkeypatch):
+    alike = next(key for key in (b"%d" % number for number in count()) if group_of(key) == group_of(b"lock"))
+    for done, key in enumerate([b"other", b"other", alike], 1):
+        say("WATCH lock")
+        say("MULTI")
+        say("INCR b")
+        overtaken_by(key, say, monkeypatch)
+        assert say("EXEC") == [done]
 
 
 def test_another_client_is_faster(say):

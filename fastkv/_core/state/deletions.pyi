@@ -1,0 +1,9 @@
+from collections.abc import Iterable
+
+KEY: bytes
+
+class Deletions:
+    digest: int
+    def records(self) -> list[tuple[bytes, bytes]]: ...
+    def take_changes(self) -> list[tuple[bytes, bytes]]: ...
+    def load(self, pairs: Iterable[tuple[bytes, bytes]]) -> None: ...

@@ -1,0 +1,91 @@
+"""When keys were last deleted: the trace that a key leaves if it is made and deleted again.
+
+A key that is gone has no record, and each node keeps its history for as long as it likes. So neither can tell a
+transaction, on all nodes alike, whether a missing key was there a moment ago. This table can. Keys fall into groups by
+their digest, and each group has the revision at which one of its keys was last deleted. That may be too late for a
+key, and is never too early (docs/adr/0043).
+
+The table begins with the first entry that asks it. Until then it costs nothing.
+"""
+
+from cpython.bytearray cimport PyByteArray_AS_STRING
+from libc.stdint cimport uint8_t, uint16_t, uint64_t
+
+from fastkv._core.cursor cimport load_u16, load_u64, store_u64
+from fastkv._core.state.digest cimport OF_DELETIONS, digest_bytes, digest_numbers
+
+cdef enum:
+    GROUPS = 4096
+
+KEY = b"D"
+
+
+cdef inline uint16_t group_of(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    return digest_bytes(key, key_len, OF_DELETIONS) % GROUPS
+
+
+cdef inline uint8_t* place_of(bytearray revisions, uint16_t group) noexcept:
+    return <uint8_t*>PyByteArray_AS_STRING(revisions) + 8 * group
+
+
+cdef inline uint64_t digest_of(bytearray revisions, uint16_t group) noexcept:
+    return digest_numbers(group, load_u64(place_of(revisions, group)), 0, 0, OF_DELETIONS)
+
+
+cdef class Deletions:
+    """Nothing at first. Its record has a u64 for each group."""
+
+    def __cinit__(self):
+        self.noted = WriteBuffer()
+
+    cdef uint64_t last(self, const uint8_t* key, Py_ssize_t key_len, uint64_t revision) noexcept:
+        if self.revisions is None:
+            self.unsettled = True
+            return revision
+        return load_u64(place_of(self.revisions, group_of(key, key_len)))
+
+    cdef int note(self, const uint8_t* key, Py_ssize_t key_len) except -1:
+        if self.revisions is not None:
+            self.noted.put_u16(group_of(key, key_len))
+            self.unsettled = True
+        return 0
+
+    cdef void take_back(self) noexcept:
+        self.noted.length = 0
+
+    cdef int settle(self, uint64_t revision) except -1:
+        cdef Py_ssize_t at
+        cdef uint16_t group
+        if self.revisions is None:
+            self.take(revision.to_bytes(8, "little") * GROUPS)
+        for at in range(0, self.noted.length, 2):
+            group = load_u16(self.noted.data + at)
+            self.digest -= digest_of(self.revisions, group)
+            store_u64(place_of(self.revisions, group), revision)
+            self.digest += digest_of(self.revisions, group)
+        self.noted.clear()
+        self.unsettled, self.changed = False, True
+        return 0
+
+    cdef int take(self, bytes record) except -1:
+        cdef uint16_t group
+        self.revisions = bytearray(record)
+        for group in range(GROUPS):
+            self.digest += digest_of(self.revisions, group)
+        return 0
+
+    def records(self):
+        """Its (key, record), in a list; none before an entry has asked."""
+        return [] if self.revisions is None else [(KEY, bytes(self.revisions))]
+
+    def take_changes(self):
+        """The same, if it has changed since the last time."""
+        changed, self.changed = self.changed, False
+        return self.records() if changed else []
+
+    def load(self, pairs):
+        """Have what (key, record) pairs say. ValueError where they are none of it."""
+        for key, record in pairs:
+            if key != KEY or len(record) != 8 * GROUPS or self.revisions is not None:
+                raise ValueError(f"{key!r} is no table of deletions")
+            self.take(record)
