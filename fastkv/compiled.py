@@ -1,9 +1,9 @@
 """The Python modules that a build compiles, and when their sources run instead.
 
-They are what a node runs for each batch. mypyc translates them as they stand, by their annotations, and puts each
-beside its source, where Python prefers it (docs/adr/0038). Compiled functions call each other directly, so a debugger
-does not see them and a test cannot replace one. All of them are therefore interpreted with FASTKV_INTERPRETED=1, and in
-a checkout in which one has changed since the build.
+They are what a node runs for each batch, and for each HTTP request about a key. mypyc translates them as they stand, by
+their annotations, and puts each beside its source, where Python prefers it (docs/adr/0038). Compiled functions call
+each other directly, so a debugger does not see them and a test cannot replace one. All of them are therefore
+interpreted with FASTKV_INTERPRETED=1, and in a checkout in which one has changed since the build.
 """
 
 from __future__ import annotations
@@ -14,11 +14,13 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 
 _BY_DIRECTORY = {
     "": "log_types",
+    "faces/http": "bodies events kv params protocol reader records request responses routes",
     "node": "admin applying audit cluster_time eligibility gathering gossip guard inbox installation node "
     "persistence ports reads refusals resting rule_changes sending snapshots staleness watches write_path writes",
     "raft": "election follower leader leader_lease log messages office progress quorum raft reads ready reconfigure "
     "spares transfer writes",
     "server": "peer_link ticker turns",
+    "service": "request_counts",
     "storage/wal": "format index wal",
     "wire": "peer",
 }

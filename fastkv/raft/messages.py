@@ -41,7 +41,7 @@ TRANSFERRED: Final = 1
 COUNTED = frozenset({PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, APPEND_REPLY, HEARTBEAT_REPLY})
 """Kinds that count towards a majority, or begin a candidacy. They count only if the sender is surely that member."""
 
-URGENT = frozenset(
+URGENT: Final = frozenset(
     {PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, HEARTBEAT, HEARTBEAT_REPLY, APPEND_REPLY, READ_INDEX, READ_INDEX_REPLY}
 )
 """Kinds that keep a leader in office or choose one, and answers: on their way they may overtake everything else.

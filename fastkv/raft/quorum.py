@@ -7,10 +7,11 @@ old: `outgoing` names the old ones, and is empty at all other times.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import Final
 
-WON = 1
-LOST = -1
-OPEN = 0
+WON: Final = 1
+LOST: Final = -1
+OPEN: Final = 0
 
 
 def size(voters: Collection[str]) -> int:

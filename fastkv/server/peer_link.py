@@ -46,7 +46,7 @@ LAST_BACKOFF_S = 0.5
 USER_TIMEOUT_MS = 3000
 """The kernel gives up a link whose bytes are not acknowledged for this long: a cable cut sends no FIN."""
 ANSWER_LIMIT_BYTES = 65536
-COPIED_BYTES = 65536
+COPIED_BYTES: Final = 65536
 """Frames that are shorter all together are copied into one, which costs less than to hand over each."""
 OFFERED_BYTES = 4 << 20
 """So much may wait for a peer for it to get what may be lost."""

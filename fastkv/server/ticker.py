@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
-TIMER_S = 0.001
+TIMER_S: Final = 0.001
 """How fine the timers of uvloop and of epoll are."""
-PAUSE_TICKS = 2
+PAUSE_TICKS: Final = 2
 """A timer that is so late shows a pause."""
 
 

@@ -15,7 +15,7 @@ import time
 from collections import deque
 from collections.abc import Callable
 from enum import Enum
-from typing import Protocol, cast
+from typing import Final, Protocol, cast
 
 from fastkv.config import Limits
 from fastkv.faces.http.events import Asked, Event, Sign
@@ -26,13 +26,13 @@ from fastkv.net.certificates import common_name
 from fastkv.net.machine import from_this_machine, network_of
 from fastkv.service.caller import NOBODY, Caller
 
-MAX_DISPATCHED = 32
+MAX_DISPATCHED: Final = 32
 """Pipelined requests of one connection that the node works on at once."""
-MAX_QUEUED = 64
+MAX_QUEUED: Final = 64
 """Requests of one connection that may wait. With more, the server stops reading from it."""
 TURN_S = 0.001
 """For how long the requests of one connection may keep the event loop before all others have a turn."""
-OUTPUT_HIGH_BYTES = 256 * 1024
+OUTPUT_HIGH_BYTES: Final = 256 * 1024
 """A connection with more unsent bytes than this takes no further request, and no further part of a stream."""
 OUTPUT_LOW_BYTES = 64 * 1024
 

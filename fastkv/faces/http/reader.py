@@ -10,6 +10,7 @@ It knows no socket and no connection: it takes bytes, and returns events.
 from __future__ import annotations
 
 import re
+from typing import Final
 from urllib.parse import quote
 
 from httptools import (
@@ -23,14 +24,14 @@ from httptools import (
 from fastkv.faces.http.events import Asked, Event, Sign
 from fastkv.faces.http.responses import RETRY_AFTER, HttpError
 
-HEAD_LIMIT_BYTES = 16 * 1024
+HEAD_LIMIT_BYTES: Final = 16 * 1024
 """Request line, headers and trailers together; and any run of bytes that the parser makes nothing of."""
 
-_HEADER_OVERHEAD_BYTES = 4  # ": " and CRLF
+_HEADER_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
 _ASCII = bytes(range(128))
 _EMPTY_LINE = re.compile(rb"(?:\A|\r\n)\r\n|\A\n")
 """The end of a head or of a chunked body, in bytes that may begin in the middle of a line's end."""
-_KNOWN_HEADERS = frozenset(
+_KNOWN_HEADERS: Final = frozenset(
     {
         b"accept",
         b"accept-encoding",

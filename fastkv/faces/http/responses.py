@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from base64 import b64encode
 from http import HTTPStatus
-from typing import Any
+from typing import Any, Final
 
 import orjson
 
 from fastkv._core.codes import Status
 from fastkv.errors import error_for
 
-JSON = b"application/json"
+JSON: Final = b"application/json"
 NDJSON = b"application/x-ndjson"
 EVENTS = b"text/event-stream"
-BYTES = b"application/octet-stream"
+BYTES: Final = b"application/octet-stream"
 METRICS = b"text/plain; version=0.0.4; charset=utf-8"
 
 CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
@@ -22,14 +22,14 @@ LAST_CHUNK = b"0\r\n\r\n"
 
 RETRY_AFTER = b"Retry-After: 1\r\n"
 NO_STORE = b"Cache-Control: no-store\r\n"
-NEGOTIATED = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
+NEGOTIATED: Final = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
 """Headers for keys, which are answered as JSON or in another type: a cache keeps both apart, and asks before each use.
 
 Without them, some caches give out an old answer for minutes, and a read would miss acknowledged writes.
 """
 
-_STATUS_LINES = {status.value: b"HTTP/1.1 %d %s\r\n" % (status, status.phrase.encode()) for status in HTTPStatus}
-_CONNECTION = {
+_STATUS_LINES: Final = {status.value: b"HTTP/1.1 %d %s\r\n" % (status, status.phrase.encode()) for status in HTTPStatus}
+_CONNECTION: Final = {
     # (HTTP/1.0, keep the connection): what each version takes for granted needs no header.
     (False, True): b"",
     (False, False): b"Connection: close\r\n",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from fastkv.faces.http import cluster, console, in_place, kv, leases, listing, members, removal, txn, watch
 from fastkv.faces.http.context import Context
@@ -29,7 +29,7 @@ def _route(**handlers: tuple[str, Handler]) -> Route:
     return Route(methods, b"Allow: %b\r\n" % b", ".join(sorted(methods)))
 
 
-KEY_PREFIX = b"/kv/"
+KEY_PREFIX: Final = b"/kv/"
 KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", in_place.change))
 LEASE = _route(
     GET=("lease_show", leases.lease),
@@ -57,9 +57,9 @@ ROUTES: dict[bytes, Route] = {
     b"/metrics": _route(GET=("metrics", cluster.metrics)),
     **{path: _route(GET=("console", console.page)) for path in console.FILES},
 }
-PROBES = frozenset({b"/health", b"/livez", b"/readyz"})
+PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
 """What load balancers and orchestrators ask, who have no name."""
-_SAFE = frozenset({b"GET", b"HEAD"})
+_SAFE: Final = frozenset({b"GET", b"HEAD"})
 
 
 def _find(path: bytes) -> Route | None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import http.client
 import socket
 import time
 from email.utils import parsedate_to_datetime
+from unittest import mock
 
 import pytest
 
@@ -49,25 +49,18 @@ def test_an_answer_at_hand_waits_for_the_one_before_it(make_face: MakeFace) -> N
     assert statuses == [b"404", b"200", b"201", b"404", b"400"]
 
 
-def test_answers_of_one_turn_leave_together(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_answers_of_one_turn_leave_together(make_face: MakeFace) -> None:
     face = make_face()
     face.service.hold = True
-    written: list[bytes] = []
-    write = protocol.HttpProtocol._write
-
-    def spy(self: protocol.HttpProtocol, transport: asyncio.Transport) -> None:
-        if self._output:
-            written.append(b"".join(self._output))
-        write(self, transport)
-
-    monkeypatch.setattr(protocol.HttpProtocol, "_write", spy)
     with face.connect() as connection:
         connection.sendall(get("/kv/a") * 16)
         face.until(lambda: len(face.service.held) == 16)
+        (served,) = face.server.connections
+        transport = served._transport = mock.Mock(wraps=served._transport)
         release(face)
         for _ in range(16):
             read_response(connection)
-    assert [len(split_responses(data)) for data in written] == [16]
+    assert [len(split_responses(*call.args)) for call in transport.write.call_args_list] == [16]
 
 
 def test_a_long_pipeline_is_worked_off_in_parts(make_face: MakeFace) -> None:
