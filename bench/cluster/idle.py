@@ -2,7 +2,7 @@
 
     python -m bench.cluster.idle --seconds 20
 
-Three members of etcd follow, if it is installed.
+Three bare loops follow, which only send and answer heartbeats; then three members of etcd, if it is installed.
 """
 
 from __future__ import annotations
@@ -14,9 +14,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.cluster import program
-from bench.cluster.nodes import running
+from bench.cluster.nodes import CHECKOUT, running
 from bench.processes import Servers
 from bench.rivals.etcd import Etcd
+from fastkv.chaos.ports import free_ports
 
 REST_S = 5.0
 """What a start brings with it is over by then."""
@@ -43,11 +44,24 @@ def in_turn(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, float
     for count in (3, 1):
         with running("idle", parent, count=count) as nodes:
             yield f"{count} nodes", measure(nodes.servers, nodes.wait_for_leader(), seconds)
+    with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
+        ports = free_ports(2)
+        for number, port in enumerate(ports, 1):
+            start_bare(servers, f"follower-{number}", "follower", port)
+        start_bare(servers, "leader", "leader", *ports)
+        yield "bare loops", measure(servers, "leader", seconds)
     etcd = Etcd(ETCD_TIMEOUTS)
     if not etcd.missing():
         with tempfile.TemporaryDirectory(dir=parent.resolve()) as directory, Servers(Path(directory)) as servers:
             etcd.start(Path(directory), servers)
             yield "etcd", measure(servers, etcd.leader(), seconds)
+
+
+def start_bare(servers: Servers, name: str, role: str, *ports: int) -> None:
+    """Start one of `bare_heartbeats`, and wait until it is ready."""
+    command = [sys.executable, "-m", "bench.cluster.bare_heartbeats", role, *map(str, ports)]
+    servers.start(name, command, {"PYTHONPATH": str(CHECKOUT)})
+    servers.until(lambda: "ready" in servers.output(name))
 
 
 def measure(servers: Servers, leader: str, seconds: float) -> dict[str, float]:

@@ -6,12 +6,13 @@ import json
 import subprocess
 import sys
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from bench.cluster import growth, program, steady
+from bench.cluster import growth, idle, program, steady
 from bench.cluster.beside_writes import Round
 
 ROOT = Path(__file__).parents[2]
@@ -71,6 +72,13 @@ def test_the_curves_are_what_a_generator_can_do(name: str) -> None:
         for each in loads:
             assert each.connections * each.depth * (shape.value_bytes + 64) <= 1 << 30
             assert shape.keys * shape.value_bytes <= 2 << 30
+
+
+def test_idle_nodes_are_measured_beside_bare_loops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idle, "REST_S", 0)
+    found = dict(islice(idle.in_turn(tmp_path, 0.1), 3))
+    assert {cluster: len(shares) for cluster, shares in found.items()} == {"3 nodes": 3, "1 nodes": 1, "bare loops": 3}
+    assert all("the leader" in shares for shares in found.values())
 
 
 def test_idle_connections_are_counted(tmp_path: Path) -> None:
