@@ -22,6 +22,7 @@ from fastkv.chaos.modes import Crowd
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import FastKVError, NotDone, PreconditionFailed
 
+HOT = "hot/"
 HOT_KEYS = 6
 HOT_FOR_S = 4.0
 ONCE_KEYS = 20_000
@@ -144,7 +145,8 @@ class Load:
                 self._once_begun += 1
                 client = await self._put(client, door, f"once/{client}/{own}", word, None)
             else:
-                keys = [f"hot/{int(now / HOT_FOR_S)}/{n}" for n in rng.sample(range(HOT_KEYS), 3 if f == "txn" else 1)]
+                numbers = rng.sample(range(HOT_KEYS), 3 if f == "txn" else 1)
+                keys = [f"{HOT}{int(now / HOT_FOR_S)}/{number}" for number in numbers]
                 client = await self._hot(client, door, f, keys, word, rng)
             await asyncio.sleep(rng.uniform(0, 2 * self._pause_s))
 

@@ -11,13 +11,14 @@ import json
 import random
 import uuid
 from collections.abc import Mapping, Sequence
+from itertools import cycle
 from typing import NamedTuple, Protocol
 
 from fastkv.chaos.http_door import Answer, DoorError, HttpDoor
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
 from fastkv.client.transaction import Transaction
-from fastkv.errors import NotDone, OutcomeUnknown, PreconditionFailed
+from fastkv.errors import LeaseNotFound, NotDone, OutcomeUnknown, PreconditionFailed
 
 TIMEOUT_S = 5.0
 """How long an operation may take, with all its tries."""
@@ -65,6 +66,7 @@ class LibraryDoor:
         self.kind = kind
         self.node = node
         self._client = AsyncClient(endpoints, timeout=TIMEOUT_S, follow_leader=node is None)
+        self._with_lease = cycle((True, False))
 
     async def get(self, key: str, consistency: ConsistencyName) -> Read:
         """See `Door`."""
@@ -72,9 +74,16 @@ class LibraryDoor:
         return Read(item.text, item.revision)
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
-        """See `Door`."""
+        """See `Door`. Every other key that ends does so with a lease, and not by a time of its own."""
         ttl = None if ttl_ms is None else ttl_ms / 1000
-        return await self._client.put(key, value, if_revision=expected, ttl=ttl)
+        if ttl is None or not next(self._with_lease):
+            return await self._client.put(key, value, if_revision=expected, ttl=ttl)
+        try:
+            lease = await self._client.grant(ttl)
+            await self._client.keep_alive(lease)
+            return await self._client.put(key, value, if_revision=expected, lease=lease)
+        except LeaseNotFound as ended:
+            raise NotDone(str(ended)) from None
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
         """See `Door`."""

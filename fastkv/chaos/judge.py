@@ -53,6 +53,8 @@ class Figures:
     overlapping: int
     settled_s: float
     keys: int
+    changes_told: int
+    past_reads: int
 
 
 @dataclass(frozen=True)
@@ -82,6 +84,7 @@ def judge(record: RunRecord) -> Judgement:
     violations = [
         *(f"acknowledged, and lost: {text}" for text in record.agreement.lost),
         *(f"the nodes differ: {text}" for text in record.agreement.divergence),
+        *record.told_wrongly,
         *record.ended_by_themselves,
         *record.trouble,
         *grown,
@@ -136,6 +139,8 @@ def _figures(record: RunRecord) -> Figures:
         overlapping=record.overlapping,
         settled_s=record.agreement.settled_s,
         keys=record.agreement.keys,
+        changes_told=record.changes_told,
+        past_reads=record.past_reads,
     )
 
 

@@ -59,6 +59,10 @@ class RunRecord:
     """None: the search did not come to an end."""
     explanation: str = ""
     """Of a history that is not linearizable: the smallest part of it that shows so."""
+    changes_told: int = 0
+    past_reads: int = 0
+    told_wrongly: list[str] = field(default_factory=list)
+    """How watches, and reads of the past, have broken their promises."""
     ended_by_themselves: list[str] = field(default_factory=list)
     trouble: list[str] = field(default_factory=list)
     """What kept the run from going on as it was meant to."""

@@ -10,25 +10,29 @@ import asyncio
 import json
 import shutil
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv.chaos import verdict
 from fastkv.chaos.agreement import agree
 from fastkv.chaos.chart import draw
-from fastkv.chaos.clients import Load
+from fastkv.chaos.clients import HOT, Load
 from fastkv.chaos.cluster import Cluster, ClusterError
 from fastkv.chaos.faults import FAULTS, Step, World
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.judge import Judgement, judge, too_little
 from fastkv.chaos.linearizability import Verdict
+from fastkv.chaos.lookout import Lookout
 from fastkv.chaos.modes import MODES, schedule
 from fastkv.chaos.namespaces import Namespaces
 from fastkv.chaos.network import MissingError, Network, Proxies
+from fastkv.chaos.operations import Operation
 from fastkv.chaos.progress import Progress
 from fastkv.chaos.record import LeaderKill, RunRecord, Taken
 from fastkv.chaos.timeline import timeline
-from fastkv.chaos.watch import Watch
+from fastkv.chaos.told import Told
+from fastkv.chaos.watchers import Watchers
 
 HISTORY = "history.jsonl"
 BEFORE_S = 0.5
@@ -59,18 +63,29 @@ async def run(plan: Plan, progress: Progress) -> Judgement:
     network: Network = Namespaces(names) if plan.network == "namespaces" else Proxies(names, seed=plan.seed)
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
     cluster = Cluster(plan.directory, network, log_bytes=MODES[plan.mode].log_bytes)
+    told = Told(HOT)
     try:
         await network.start()
         progress.say(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
         await cluster.start()
         with Recorder(plan.directory / HISTORY) as recorder:
-            await _Run(plan, record, cluster, recorder, progress).carry_out()
+            watchers = Watchers(cluster.endpoints, told, plan.seed)
+            watchers.start()
+            try:
+                await _Run(plan, record, cluster, recorder, progress).carry_out()
+                if not record.agreement.divergence:
+                    await watchers.catch_up()
+            finally:
+                await watchers.stop()
         await _stop_all(cluster, record)
     finally:
         cluster.kill_all()
         await network.close()
     progress.state("searching the history for what cannot be")
-    record.linearizable, record.explanation = examined(plan.directory / HISTORY)
+    history = read_history(plan.directory / HISTORY)
+    record.linearizable, record.explanation = examined(history)
+    record.changes_told, record.past_reads = len(told.changes), told.past_reads
+    record.told_wrongly = told.violations(history)
     judgement = judge(record)
     _leave(plan, record, judgement, progress)
     return judgement
@@ -89,9 +104,9 @@ async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
                 record.ended_by_themselves.append(text)
 
 
-def examined(path: Path) -> tuple[bool | None, str]:
+def examined(history: Sequence[Operation]) -> tuple[bool | None, str]:
     """Whether a history is linearizable, None where nobody can tell; and what shows that it is not."""
-    report = verdict.judge(read_history(path))
+    report = verdict.judge(history)
     known = {Verdict.LINEARIZABLE: True, Verdict.VIOLATION: False}.get(report.verdict)
     return known, "" if known else "\n".join(report.lines())
 
@@ -123,7 +138,7 @@ class _Run:
         self._began = time.monotonic()
         self._world = World(cluster)
         self._load = Load(cluster, self._mode.crowd, recorder, seed=plan.seed, seconds=plan.seconds)
-        self._watch = Watch(cluster, self._now)
+        self._lookout = Lookout(cluster, self._now)
         self._doing = ""
 
     def _now(self) -> float:
@@ -134,7 +149,7 @@ class _Run:
         record, cluster = self._record, self._cluster
         self._began = time.monotonic()
         self._load.start()
-        self._watch.start()
+        self._lookout.start()
         try:
             await self._let_loose()
             record.seconds = self._now()
@@ -144,7 +159,7 @@ class _Run:
             await self._load.abort()
             raise
         finally:
-            await self._watch.stop()
+            await self._lookout.stop()
         self._take_down()
         self._progress.state("looking whether all nodes agree")
         record.agreement = await agree(cluster, self._load.once)
@@ -159,7 +174,7 @@ class _Run:
         record.samples = [s._replace(began=s.began - began, ended=s.ended - began) for s in self._load.samples]
         record.kills = [LeaderKill(killed - began, again - began) for killed, again in self._world.leader_kills]
         record.overlapping = self._load.overlapping
-        record.reigns, record.resources = self._watch.reigns, self._watch.samples
+        record.reigns, record.resources = self._lookout.reigns, self._lookout.samples
 
     # -- faults --------------------------------------------------------------------------------------------------------
 
@@ -214,7 +229,7 @@ class _Run:
 
     def _show(self) -> None:
         counted = self._load.outcomes
-        reigns = self._watch.reigns
+        reigns = self._lookout.reigns
         self._progress.state(
             f"{self._now():6.0f} of {self._plan.seconds:.0f} s, {len(self._load.samples):,} operations "
             f"({counted['failed']} failed, {counted['unknown']} unknown), {len(self._record.taken)} faults, "

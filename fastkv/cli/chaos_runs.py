@@ -118,6 +118,7 @@ def _show(said: dict[str, Any], directory: Path) -> None:
                       f"{figures['unknown']:,} unknown",
         "acknowledged lost": f"{figures['acknowledged_lost']} of {figures['acknowledged_writes']:,} writes",
         "linearizable": figures["linearizable"],
+        "watched": f"{figures['changes_told']:,} changes, {figures['past_reads']:,} reads of the past",
         "availability": f"{figures['availability']:.2%} answered within a second, by clients that know all nodes",
         "longest write gap": f"{figures['longest_write_gap_s']:.2f} s",
         "after a leader kill": "none was killed" if gap is None else f"{gap:.0f} ms without a write (median of "

@@ -48,6 +48,7 @@ BAD: dict[str, Callable[[RunRecord], object]] = {
     "'once/x' is not there": lambda record: record.agreement.lost.append("'once/x' is not there"),
     "state hashes differ": lambda record: record.agreement.divergence.append("at entry 7 the state hashes differ"),
     "not linearizable": lambda record: setattr(record, "linearizable", False),
+    "missed 1 of": lambda record: record.told_wrongly.append("a watcher missed 1 of the changes"),
     "ended by itself": lambda record: record.ended_by_themselves.append("node-1 ended by itself with status 70"),
     "not within 60 s": lambda record: record.trouble.append("not within 60 s: one leader that all know"),
 }

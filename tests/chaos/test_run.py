@@ -65,6 +65,8 @@ def check(verdict: dict[str, Any], mode: str) -> None:
     figures = verdict["figures"]
     assert figures["acknowledged_lost"] == 0
     assert figures["linearizable"] == "yes"
+    assert figures["changes_told"] > 0
+    assert figures["past_reads"] > 0
     assert figures["seconds"] >= SECONDS - ROUNDED_S
     assert set(MODES[mode].must) <= figures["faults"].keys()
     assert sum(figures["faults"].values()) >= 3
@@ -152,7 +154,7 @@ def test_a_violation_is_in_the_verdict_with_what_shows_it(tmp_path: Path) -> Non
             recorder.ok(recorder.invoke("c", "put", "k", value), True, rev=revision)
         recorder.ok(recorder.invoke("c", "get", "k"), "a", rev=1)
     record = good()
-    record.linearizable, record.explanation = examined(tmp_path / HISTORY)
+    record.linearizable, record.explanation = examined(read_history(tmp_path / HISTORY))
     verdict = judge(record)
     assert verdict.outcome == FAIL
     assert verdict.violations == ["the history is not linearizable"]

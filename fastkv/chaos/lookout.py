@@ -1,4 +1,4 @@
-"""Watches a cluster during a run: its leader, and the memory, files and disk space of its nodes."""
+"""Keeps an eye on a cluster during a run: its leader, and the memory, files and disk space of its nodes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LEADER_WITHIN_S = 0.3
 RESOURCES_EVERY_S = 1.0
 
 
-class Watch:
+class Lookout:
     """`now` gives the run's time."""
 
     def __init__(self, cluster: Cluster, now: Callable[[], float]) -> None:

@@ -1,0 +1,95 @@
+"""What the watchers of a run were told, and whether that agrees with what its clients wrote.
+
+A watch that no node can go on with any more begins anew. So a watcher hears *stretches* of revisions, and in each of
+them it has to hear of every change, once and in order.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+from itertools import islice
+
+from fastkv.chaos.operations import WRITES, Operation
+
+SHOWN = 5
+
+
+@dataclass
+class Stretch:
+    """The revisions behind `after`, up to `last`, that one watcher has heard of without a break."""
+
+    watcher: str
+    after: int
+    last: int
+    count: int = 0
+    keys: set[str] = field(default_factory=set)
+    """Those that it has heard of at the last revision."""
+
+
+class Told:
+    """All changes of the keys that begin with `prefix`, as far as any watcher was told of them."""
+
+    def __init__(self, prefix: str) -> None:
+        self.prefix = prefix
+        self.changes: dict[tuple[int, str], str | None] = {}
+        """The value behind each change, by revision and key; None if the key is gone."""
+        self.past_reads = 0
+        self.wrong: list[str] = []
+        """What was seen to be wrong at once."""
+        self._stretches: list[Stretch] = []
+
+    def begin(self, watcher: str, after: int) -> Stretch:
+        """Note that a watch has begun behind a revision."""
+        self._stretches.append(Stretch(watcher, after, after))
+        return self._stretches[-1]
+
+    def hear(self, stretch: Stretch, revision: int, key: str, value: str | None) -> None:
+        """Note a change that a watcher was told of."""
+        if revision > stretch.last:
+            stretch.last, stretch.keys = revision, set()
+        if revision < stretch.last or revision == stretch.after or key in stretch.keys:
+            self.wrong.append(f"{stretch.watcher} was told of {key!r} at revision {revision} again, or too late")
+            return
+        stretch.keys.add(key)
+        stretch.count += 1
+        if (first := self.changes.setdefault((revision, key), value)) != value:
+            self.wrong.append(f"watchers were told {first!r} and {value!r} of {key!r} at revision {revision}")
+
+    def read(self, revision: int, key: str, value: str | None) -> None:
+        """Note what a read as of the revision of a change has found."""
+        self.past_reads += 1
+        if (told := self.changes[revision, key]) != value:
+            self.wrong.append(f"{key!r} as of revision {revision} was read as {value!r}, and told as {told!r}")
+
+    def violations(self, history: Sequence[Operation]) -> list[str]:
+        """The first few of each kind."""
+        writes = [op for op in history if op.f in WRITES and op.key.startswith(self.prefix) and not op.failed]
+        writes = [op for op in writes if op.outcome is not False]
+        kinds = (self.wrong, self._missed(), self._not_told(writes), self._not_written(writes))
+        return [text for kind in kinds for text in islice(kind, SHOWN)]
+
+    def _missed(self) -> Iterator[str]:
+        revisions = sorted(revision for revision, _ in self.changes)
+        for one in self._stretches:
+            missed = bisect_right(revisions, one.last) - bisect_right(revisions, one.after) - one.count
+            if missed:
+                yield f"{one.watcher} missed {missed} of the changes from revision {one.after + 1} to {one.last}"
+
+    def _not_told(self, writes: list[Operation]) -> Iterator[str]:
+        for op in writes:
+            watched = any(one.after < op.revision <= one.last for one in self._stretches)
+            if watched and self.changes.get((op.revision, op.key), False) != op.argument:
+                yield f"no watcher was told of the {op.f} of {op.key!r} at revision {op.revision}"
+
+    def _not_written(self, writes: list[Operation]) -> Iterator[str]:
+        """A value is written once, so it has one revision, also if its writer has not heard which."""
+        revisions = {(op.key, op.argument): op.revision for op in writes}
+        for (revision, key), value in self.changes.items():
+            if value is None:
+                continue
+            if (key, value) in revisions and revisions[key, value] < 0:
+                revisions[key, value] = revision
+            if revisions.get((key, value)) != revision:
+                yield f"watchers were told {value!r} of {key!r} at revision {revision}, which nobody wrote then"

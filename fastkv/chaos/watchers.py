@@ -1,0 +1,96 @@
+"""The watchers of a run: they follow the hot keys through all faults, and read their past. `told` judges them."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import deque
+
+from fastkv.chaos.clients import HOT, word_of
+from fastkv.chaos.doors import TIMEOUT_S
+from fastkv.chaos.told import Stretch, Told
+from fastkv.client import AsyncClient
+from fastkv.errors import Compacted, FastKVError, NotDone
+
+LAST_KEY = f"{HOT}last"
+"""Written at the end: whoever hears of it has heard everything."""
+CATCH_UP_S = 60.0
+PAUSE_S = 0.05
+"""Between two reads of the past, and before a watch that could not begin is tried again."""
+RECENT = 500
+"""A read of the past is for one of so many changes that were told last."""
+
+
+class Watchers:
+    """Two of them: one goes where the leader is, the other stays with any node for as long as that serves it."""
+
+    def __init__(self, endpoints: str, told: Told, seed: int) -> None:
+        self._endpoints = endpoints
+        self._told = told
+        self._rng = random.Random(f"watchers {seed}")
+        self._clients = {
+            "the watcher at the leader": AsyncClient(endpoints, timeout=TIMEOUT_S),
+            "the watcher at any node": AsyncClient(endpoints, timeout=TIMEOUT_S, follow_leader=False),
+        }
+        self._recent: deque[tuple[int, str]] = deque(maxlen=RECENT)
+        self._following: dict[asyncio.Task[None], str] = {}
+        self._reading: list[asyncio.Task[None]] = []
+
+    def start(self) -> None:
+        """Begin to watch, and to read."""
+        for name, kv in self._clients.items():
+            self._following[asyncio.create_task(self._follow(name, kv))] = name
+            self._reading.append(asyncio.create_task(self._read_the_past(kv)))
+
+    async def catch_up(self) -> None:
+        """Wait until the watchers have heard all there is. The cluster has to be well."""
+        async with AsyncClient(self._endpoints, timeout=CATCH_UP_S) as kv:
+            await kv.put(LAST_KEY, "")
+        _, behind = await asyncio.wait(self._following, timeout=CATCH_UP_S)
+        self._told.wrong += [f"{self._following[task]} never heard of the last write" for task in behind]
+
+    async def stop(self) -> None:
+        """End all of it. An error that no watch and no read may end with counts against the cluster."""
+        tasks = [*self._following, *self._reading]
+        for task in tasks:
+            task.cancel()
+        outcomes = await asyncio.gather(*tasks, return_exceptions=True)
+        for kv in self._clients.values():
+            await kv.close()
+        for outcome in outcomes:
+            if isinstance(outcome, FastKVError):
+                self._told.wrong.append(f"a watch or a read of the past ended with {outcome.code}: {outcome}")
+            elif isinstance(outcome, Exception):
+                raise outcome
+
+    async def _follow(self, name: str, kv: AsyncClient) -> None:
+        """Watch until the last key is there; anew if no node has the changes any more."""
+        while True:
+            try:
+                async with kv.watch(prefix=HOT) as watch:
+                    assert watch.revision is not None, "the watch has begun"
+                    stretch = self._told.begin(name, watch.revision)
+                    if not await kv.get(LAST_KEY):
+                        async for change in watch:
+                            if change.key.decode() == LAST_KEY:
+                                break
+                            self._hear(stretch, change.revision, change.key.decode(), change.text)
+                return
+            except (Compacted, NotDone):
+                await asyncio.sleep(PAUSE_S)
+
+    def _hear(self, stretch: Stretch, revision: int, key: str, value: str | None) -> None:
+        self._told.hear(stretch, revision, key, word_of(value))
+        if (revision, key) in self._told.changes:
+            self._recent.append((revision, key))
+
+    async def _read_the_past(self, kv: AsyncClient) -> None:
+        while True:
+            await asyncio.sleep(PAUSE_S)
+            if self._recent:
+                revision, key = self._rng.choice(self._recent)
+                try:
+                    item = await kv.get(key, revision=revision)
+                except (Compacted, NotDone):
+                    continue
+                self._told.read(revision, key, word_of(item.text))
