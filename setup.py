@@ -121,6 +121,10 @@ def translate_turn() -> None:
 class BuildCore(build_ext):
     """Translates the sources of all modules to C, and compiles them."""
 
+    def finalize_options(self) -> None:
+        super().finalize_options()
+        self.parallel = self.parallel or PROCESSORS     # here, as an editable installation drops what `setup` is told
+
     def run(self) -> None:
         if ONLY and not self.inplace:
             sys.exit("FASTKV_ONLY builds a part of the core, for `build_ext --inplace`; a package needs all of it")
@@ -137,5 +141,5 @@ if __name__ == "__main__":      # the processes that translate may import this f
     setup(
         ext_modules=TURN + CORE_MODULES,      # the longest first
         cmdclass={"build_ext": BuildCore},
-        options={"build_ext": {"build_temp": temporary, "parallel": PROCESSORS}},
+        options={"build_ext": {"build_temp": temporary}},
     )

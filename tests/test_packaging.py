@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import re
+import runpy
 import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from setuptools import Distribution
 
 from tests.test_tidy import FILES, short
 
@@ -41,3 +44,11 @@ def test_a_build_without_all_sources_fails(tmp_path: Path, lost: str, named: str
     )
     assert done.returncode != 0
     assert named in done.stderr
+
+
+def test_a_build_that_is_given_no_options_uses_all_processors(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That of an editable installation is given none."""
+    monkeypatch.chdir(ROOT)
+    build = runpy.run_path("setup.py")["BuildCore"](Distribution())
+    build.ensure_finalized()
+    assert build.parallel == os.cpu_count()
