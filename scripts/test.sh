@@ -123,7 +123,6 @@ if [[ $quick == false ]]; then
     step "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
         --ignore-unused-allowlist --allowlist .ci/stubtest-allowlist.txt
     step "branch coverage of the consensus core" consensus_coverage
-    joined
 fi
 
 # What a busy machine cannot upset goes first, a test for each processor. The others have the machine for themselves.
@@ -138,10 +137,12 @@ chosen=""
 [[ $quick == false ]] || chosen=$fast
 side_by_side=(python -m pytest -n "$(nproc)" --dist loadgroup)
 if [[ ${#arguments[@]} -gt 0 ]]; then
+    [[ $quick == true ]] || joined
     step "tests" python -m pytest -m "$chosen" "${arguments[@]}"
 else
     others=("${robust[@]/#/--ignore=}" "${virtual[@]/#/--ignore=}")
     step "tests side by side" "${side_by_side[@]}" -m "not interpreted${chosen:+ and $chosen}" "${robust[@]}"
+    [[ $quick == true ]] || joined # the debug build has taken the time in which these wait for downloads
     step "quick tests side by side" "${side_by_side[@]}" -m "not interpreted and $fast" "${others[@]}"
     beside "tests on a virtual clock, and those that replace compiled code" tests_in_spare_time
     [[ $quick == true ]] || step "tests one after the other" python -m pytest -m "slow or e2e" "${others[@]}"
