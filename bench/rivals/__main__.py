@@ -27,8 +27,7 @@ BUSY = 0.25
 """The load average for each core above which something else is running."""
 DEFAULT_LOADS = (
     "put-c1,put-c64,put-c64x16,get-c1,get-c64,get-c64x16,lease-get-c1,lease-get-c64,lease-get-c64x16,"
-    "txn-c64x16,"
-    "http-put-c64,http-get-c64"
+    "txn-c64x16,http-put-c1,http-get-c1,http-put-c64,http-get-c64"
 )
 
 
