@@ -10,6 +10,7 @@ from typing import Any
 import lmdb
 import pytest
 
+from fastkv.version import PROTOCOL_VERSION
 from tests.cli.test_against_a_cluster import fastkv
 from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
 
@@ -21,6 +22,8 @@ WITHIN_S = 60.0
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with running_cluster(tmp_path_factory.mktemp("cluster"), extra=PATIENT) as running:
         leader = running.leader()
+        # The last of the entries that a new cluster writes by itself: so none of them comes between those of the tests.
+        eventually(lambda: leader.status()["protocol_version"] == PROTOCOL_VERSION, within_s=WITHIN_S, what="a version")
         for number in range(30):
             assert leader.put(f"user:{number:02d}", f"name {number}")[0] == 201
         assert leader.request("PUT", "/kv/raw", b"\xff\xfe")[0] == 201
