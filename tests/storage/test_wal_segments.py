@@ -221,6 +221,19 @@ def test_a_recycled_segment_that_was_not_begun_is_the_spare(tmp_path: Path) -> N
         fill(wal, 300, first=last_index + 1)
 
 
+def test_a_start_keeps_what_was_kept_for_reuse(tmp_path: Path) -> None:
+    with opened(tmp_path, segment_bytes=16384) as wal:
+        fill(wal, 400)
+        wal.compact(400)
+        kept = set(until_tidy(wal, tmp_path))
+    assert len(kept) > 1
+    with opened(tmp_path, segment_bytes=16384, keep_above=400) as wal:
+        assert set(until_tidy(wal, tmp_path)) == kept
+        fill(wal, 600, first=401)
+    assert not any(file.exists() for file in kept), "they were not used"
+    assert sorted(reference(tmp_path).entries)[-600:] == list(range(401, 1001))
+
+
 @pytest.mark.slow
 def test_a_recycled_segment_costs_no_zeros(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     filled: list[int] = []

@@ -14,6 +14,7 @@ import pytest
 
 from fastkv.log_types import HardState
 from fastkv.storage.wal.format import log_position
+from fastkv.storage.wal.recovery import WIPED_BYTES
 from tests.storage.logs import (
     SMALL_BYTES,
     copied,
@@ -107,6 +108,24 @@ def test_garbage_behind_the_end_is_cut_and_nothing_is_lost(one: Path, tmp_path: 
     with opened(path) as wal:
         assert wal.recovered.last_index == 5
     assert sorted(reference(path).entries) == [1, 2, 3, 4, 5]
+
+
+def test_a_start_wipes_every_header_of_a_torn_write_and_not_the_whole_segment(tmp_path: Path) -> None:
+    """A torn record may become whole when the same entries are written again. Without its header it cannot."""
+    size = 8 * WIPED_BYTES
+    with opened(tmp_path / "live", segment_bytes=size) as wal:
+        write(wal, run(1, 1, b"durable"))
+        write(wal, run(2, 1, b"a" * 3 * WIPED_BYTES), run(3, 1, b"b" * 100))
+        path = copied_log(wal, tmp_path / "live", tmp_path / "copy")
+    torn = records(segment(path, 1))[-2:]
+    for _, end, _ in torn:
+        patch(segment(path, 1), end - 20, b"torn")
+    patch(segment(path, 1), size - len(GARBAGE), GARBAGE)       # as of a recycled segment
+    with opened(path, segment_bytes=size) as wal:
+        assert wal.recovered.last_index == 1
+    content = segment(path, 1).read_bytes()
+    assert not any(content[torn[0][0] + 200 : torn[1][1]])      # behind the seal of the clean end
+    assert content.endswith(GARBAGE)
 
 
 def test_a_zero_tail_is_a_clean_end(one: Path) -> None:

@@ -47,6 +47,9 @@ from fastkv.storage.wal.seal import read_seal
 from fastkv.storage.wal.tail import Tail, holds_configuration
 from fastkv.storage.whole_file import read_whole
 
+WIPED_BYTES = 1 << 20
+"""Zeros that a start writes behind the last header of a torn write."""
+
 _SEGMENT_NAME = re.compile(r"([0-9a-f]{16})\.wal")
 
 
@@ -96,7 +99,7 @@ class Scan:
     spare: Path | None = None
     """A segment that was prepared and has not been begun."""
     torn: Region | None = None
-    """What lies behind the end in the last segment: the residue of a torn write, or of a recycled segment."""
+    """What is to be wiped behind the end of the log: the residue of a torn write, or of a recycled segment."""
     surplus: list[Path] = field(default_factory=list)
     """Later segments that belong to the torn write, whole, and what was prepared behind them."""
 
@@ -305,21 +308,35 @@ def _judge_end(result: Scan, contents: Iterable[tuple[int, Path, memoryview]]) -
             if record.durable_position > result.end:
                 raise _damaged(last_path, result, record)
         if number == 0:
-            result.torn = None if zero else Region(path, start, len(data))
+            result.torn = None if zero else Region(path, start, _end_of_residue(data, segment_id, start))
         elif number == 1 and not behind and parse_segment_header(data) is None:
             result.spare = path     # zeros, or a recycled segment
         else:
             result.surplus.append(path)
 
 
-def records_behind(data: bytes | memoryview, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
-    """Every self-valid record at `start` or behind it, wherever it begins, in order."""
+def _end_of_residue(data: memoryview, segment_id: int, start: int) -> int:
+    """How far to wipe what lies behind the end: beyond all that might ever pass for a record of this segment.
+
+    The rest is no worse than what a recycled segment has there anyway, and to wipe it may take longer than all else.
+    """
+    return min(max(_headers_behind(data, segment_id, start), default=start) + WIPED_BYTES, len(data))
+
+
+def _headers_behind(data: bytes | memoryview, segment_id: int, start: int) -> Iterator[int]:
+    """Every offset from `start` on at which something names its own position, as the header of a record does."""
     offset = start + -start % ALIGNMENT
     while (offset := wal_record.find_header(data, offset, log_position(segment_id, offset))) >= 0:
+        yield offset
+        offset += ALIGNMENT
+
+
+def records_behind(data: bytes | memoryview, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
+    """Every self-valid record at `start` or behind it, wherever it begins, in order."""
+    for offset in _headers_behind(data, segment_id, start):
         record = parse_record(data, offset, log_position(segment_id, offset), salt)
         if record is not None:
             yield record
-        offset += ALIGNMENT
 
 
 def repair(directory: Path, result: Scan) -> None:

@@ -14,6 +14,7 @@ writes wait for room. Any other error is final and raised by the next call of th
 from __future__ import annotations
 
 import os
+import re
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -21,7 +22,7 @@ from pathlib import Path
 
 from fastkv.storage.sync import lacks_space, sync_directory, sync_file
 from fastkv.storage.wal.format import ALIGNMENT
-from fastkv.storage.wal.recovery import Region, overwrite, segment_path
+from fastkv.storage.wal.recovery import Region, find_segments, overwrite, segment_path
 from fastkv.storage.write_back import Pace, Syncing, yield_disk
 
 FILL_BYTES = 1 << 20
@@ -36,6 +37,8 @@ BLOCK_BYTES = 512
 """What `st_blocks` counts."""
 BLANK_BYTES = 4096
 """The beginning of a recycled segment that is zeroed: no header there is taken for this segment's."""
+
+_RECYCLED_NAME = re.compile(r"[0-9a-f]{16}\.tmp")
 
 
 class SegmentFile:
@@ -78,7 +81,10 @@ class SegmentPreparer:
     """
 
     def __init__(self, directory: Path, segment_bytes: int, recycled: int, log: Syncing | None = None) -> None:
-        """Keeps up to `recycled` segments for reuse; `log` says how long it has waited for its disk."""
+        """Keeps up to `recycled` segments for reuse, also those that `remove_leftovers` has spared.
+
+        `log` says how long it has waited for its disk.
+        """
         self._pace = Pace(None if log is None else lambda: log)
         self._directory = directory
         self._segment_bytes = segment_bytes
@@ -86,7 +92,7 @@ class SegmentPreparer:
         self._changed = threading.Condition()
         self._wanted: tuple[int, int] | None = None     # segment id and bytes of what is to be made
         self._ready: tuple[int, int] | None = None      # what has been made
-        self._retired: deque[Path] = deque()
+        self._retired = deque(sorted(directory.glob("*.tmp")))
         self._recycled: deque[Path] = deque()
         self._stuck = False         # a full file system does not even let go of what was retired
         self._shrink = False        # what is kept for reuse is to be given up
@@ -339,11 +345,14 @@ def create_first_segment(directory: Path, segment_id: int, nbytes: int, content:
 
 
 def remove_leftovers(directory: Path) -> None:
-    """Remove segments that a crash left half made or half recycled, and make the names of the others durable.
+    """Remove segments that a crash left half made, and make the names of the others durable.
 
     A process that was killed between rename and sync leaves names that only the kernel knows; the log goes on in such a
-    segment as in any other.
+    segment as in any other. Those that the log has left behind stay, to be used again: to remove one takes a twentieth
+    of a second.
     """
+    oldest_id = min((segment_id for segment_id, _ in find_segments(directory)), default=0)
     for path in sorted(directory.glob("*.tmp")):
-        path.unlink()
+        if not (_RECYCLED_NAME.fullmatch(path.name) and int(path.stem, 16) < oldest_id):
+            path.unlink()
     sync_directory(directory)
