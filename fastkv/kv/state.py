@@ -269,6 +269,11 @@ class StateMachine:
         return max(limit_bytes, min(millions * self._memtable_bytes, self._most_memtable_bytes))
 
     @property
+    def log_limit_bytes(self) -> int:
+        """How much log makes a checkpoint due: about as much as the log lets go of after one."""
+        return self._stretched(self._checkpoint_log_bytes)
+
+    @property
     def over_limit(self) -> bool:
         """Whether to refuse writes, because checkpoints fail or cannot keep up."""
         return self.table.active_bytes > HARD_LIMIT * self._stretched(self._memtable_bytes)
@@ -311,7 +316,7 @@ class StateMachine:
             bool(self._wanted)
             or self._copy_due
             or self.table.active_bytes >= self._stretched(self._memtable_bytes)
-            or self._log_bytes >= self._stretched(self._checkpoint_log_bytes)
+            or self._log_bytes >= self.log_limit_bytes
             or self._age >= self._checkpoint_age_ticks
         )
 

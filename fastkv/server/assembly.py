@@ -83,7 +83,7 @@ class Assembly:
         if pending is not None:
             # A crash has interrupted the installation of a snapshot. The log restarts behind it first, then the store.
             log.info("completing the installation of a snapshot that ends with entry %d", pending[0])
-            self._open_log(pending[0], restart_at=pending).close()
+            self._open_log(pending[0], lambda: storage.checkpoint_wal_bytes, restart_at=pending).close()
         copy = postgres.copy_of(config, directory.disk) if storage.engine == "postgres" else None
         self.store = LmdbStore(
             directory.store_path,
@@ -115,17 +115,19 @@ class Assembly:
             history_age_ticks=self._ticks(config.history.age_s * 1000),
             has_copy=copy is not None,
         )
-        self.log = self._open_log(self.machine.applied_index)
+        self.log = self._open_log(self.machine.applied_index, lambda: self.machine.log_limit_bytes)
         self.archive = self._open_archive()
 
-    def _open_log(self, keep_above: int, restart_at: tuple[int, int] | None = None) -> Wal:
+    def _open_log(
+        self, keep_above: int, recycle_bytes: Callable[[], int], restart_at: tuple[int, int] | None = None
+    ) -> Wal:
         return Wal(
             self._directory.wal_path,
             cluster=self._config.cluster.name,
             node_id=self._config.node_id,
             segment_bytes=self._config.storage.segment_bytes,
             keep_above=keep_above,
-            recycle_bytes=self._config.storage.checkpoint_wal_bytes,
+            recycle_bytes=recycle_bytes,
             restart_at=restart_at,
             awaits_snapshot=self._directory.awaits_snapshot,
         )

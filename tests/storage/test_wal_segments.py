@@ -267,12 +267,13 @@ def test_zeros_are_written_while_records_are_small_and_there_is_time(tmp_path, m
 
 
 def test_no_more_is_kept_than_was_asked_for_and_it_can_be_given_up(tmp_path: Path) -> None:
-    wal = Wal(tmp_path, cluster=CLUSTER, node_id=NODE, segment_bytes=4096, recycle_bytes=3 * 4096)
-    fill(wal, 200)
-    wal.compact(200)
-    assert len(until_tidy(wal, tmp_path)) == 3
+    wal = Wal(tmp_path, cluster=CLUSTER, node_id=NODE, segment_bytes=4096, recycle_bytes=lambda: asked * 4096)
+    for asked, last in ((3, 200), (5, 400)):
+        fill(wal, 200, first=last - 199)
+        wal.compact(last)
+        assert len(until_tidy(wal, tmp_path)) == asked
     wal.shrink()
     while list(tmp_path.glob("0*.tmp")):
         os.sched_yield()
-    fill(wal, 50, first=201)
+    fill(wal, 50, first=401)
     wal.close()

@@ -80,15 +80,17 @@ class SegmentPreparer:
     The methods belong to the log's thread; only `take` may wait.
     """
 
-    def __init__(self, directory: Path, segment_bytes: int, recycled: int, log: Syncing | None = None) -> None:
-        """Keeps up to `recycled` segments for reuse, also those that `remove_leftovers` has spared.
+    def __init__(
+        self, directory: Path, segment_bytes: int, recycle_bytes: Callable[[], int], log: Syncing | None = None
+    ) -> None:
+        """Keeps segments for reuse, also those that `remove_leftovers` has spared; its thread asks for how many bytes.
 
         `log` says how long it has waited for its disk.
         """
         self._pace = Pace(None if log is None else lambda: log)
         self._directory = directory
         self._segment_bytes = segment_bytes
-        self._keep = recycled
+        self._recycle_bytes = recycle_bytes
         self._changed = threading.Condition()
         self._wanted: tuple[int, int] | None = None     # segment id and bytes of what is to be made
         self._ready: tuple[int, int] | None = None      # what has been made
@@ -224,8 +226,9 @@ class SegmentPreparer:
 
     def _take_back(self, path: Path) -> None:
         """Out of the log, durably, before the next one goes: a crash leaves no gap."""
+        enough = len(self._recycled) >= self._recycle_bytes() // self._segment_bytes
         try:
-            if len(self._recycled) >= self._keep or path.stat().st_size != self._segment_bytes:
+            if enough or path.stat().st_size != self._segment_bytes:
                 path.unlink()
             else:
                 kept = path.with_suffix(".tmp")

@@ -71,7 +71,7 @@ class Wal:
         segment_bytes: int = 64 << 20,
         keep_above: int = 0,
         keep_bytes: int = 64 << 20,
-        recycle_bytes: int = 256 << 20,
+        recycle_bytes: Callable[[], int] = lambda: 256 << 20,
         restart_at: tuple[int, int] | None = None,
         awaits_snapshot: bool = False,
     ) -> None:
@@ -79,7 +79,7 @@ class Wal:
 
         `keep_above` is the index that the state machine has durably applied, from entries that were durable here: of
         those above it, the last `keep_bytes` bytes are in `recovered.segments`, and older ones come from `read`.
-        `segment_bytes` is the size of new segments; of those that are not needed any more, `recycle_bytes` are kept for
+        `segment_bytes` is the size of new segments; of those that are no longer needed, `recycle_bytes()` are kept for
         reuse. With `restart_at`, the index (which `keep_above` is as well) and term where a snapshot ends that a crash
         kept from being installed, the log restarts there first. With `awaits_snapshot` it may begin behind what is
         applied. DamagedLog where entries are lost that had been durable, WrongDirectory for another node's log,
@@ -112,7 +112,7 @@ class Wal:
         self.kept_from: Callable[[], int] = lambda: self._current.segment_id
         """The first segment that somebody else still needs, whatever `compact` is told."""
         self._writer = WalWriter()
-        self._preparer = SegmentPreparer(directory, segment_bytes, recycle_bytes // segment_bytes, self._writer)
+        self._preparer = SegmentPreparer(directory, segment_bytes, recycle_bytes, self._writer)
         if found.spare is not None:
             self._preparer.adopt(self._current.segment_id + 1, found.spare)
         else:
