@@ -56,15 +56,15 @@ cdef enum:
 
 
 cdef struct Node:
-    uint64_t prefixes[FANOUT]
-    Slot* slots[FANOUT]            # leaf: its keys; inner: a key not above the smallest of each child (the first: any)
-    Node* next                  # leaves only
-    Node* previous
-    Slot* low                   # not above any key of the node; NULL at the left edge of the tree
-    Slot* high                  # above all of them; NULL at the right edge
     uint16_t shared             # bytes that begin all keys between `low` and `high`; `prefixes` are of what follows
     uint16_t count
     uint8_t leaf
+    Node* next                  # leaves only
+    uint64_t prefixes[FANOUT]   # a search reads no further
+    Slot* slots[FANOUT]            # leaf: its keys; inner: a key not above the smallest of each child (the first: any)
+    Node* previous              # leaves only
+    Slot* low                   # not above any key of the node; NULL at the left edge of the tree
+    Slot* high                  # above all of them; NULL at the right edge
     Node* children[FANOUT]        # inner nodes only; a leaf is allocated without it
 
 

@@ -31,7 +31,8 @@ cdef extern from *:
 
 cdef enum:
     RECORD_LINES = 4                # of the cache: as far as a small record reaches, with a slot before it
-    LEAF_LINES = 10
+    SEARCHED_LINES = 5              # of a node
+    SLOTS_A_LINE = 8
 
 
 cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil:
@@ -182,16 +183,22 @@ cdef class Memtable(Arena):
         """Put the new slots into the tree. They go down level by level, and wait for each together."""
         cdef Node* nodes[APPROACHED]
         cdef Node* siblings[APPROACHED]
-        cdef int i, count = self.unordered_count
+        cdef int[APPROACHED] places
+        cdef int i, at, count = self.unordered_count
         self.unordered_count = 0
         for i in range(count):
             nodes[i] = self.root
         while count and not nodes[0].leaf:
             for i in range(count):
-                nodes[i] = nodes[i].children[child_for(nodes[i], self.unordered[i])]
-            prefetch_all(nodes, count, LEAF_LINES)
+                places[i] = child_for(nodes[i], self.unordered[i])
+                prefetch(&nodes[i].children[places[i]])
+            for i in range(count):
+                nodes[i] = nodes[i].children[places[i]]
+            prefetch_all(nodes, count, SEARCHED_LINES)
         for i in range(count):
             siblings[i] = nodes[i].next
+            for at in range(nodes[i].count - 1, -1, -SLOTS_A_LINE):
+                prefetch(&nodes[i].slots[at])
         for i in range(count):
             if nodes[i].count < FANOUT and nodes[i].next == siblings[i]:        # else it is split, or was since
                 insert_into_leaf(nodes[i], self.unordered[i])
