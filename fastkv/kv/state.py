@@ -28,6 +28,10 @@ from fastkv.log_types import Segment
 HARD_LIMIT = 2
 """Memtables may grow to this many times `memtable_bytes` while checkpoints fail; then writes are refused."""
 
+LARGE_STORE_KEYS = 2_000_000
+KEYS_A_MEMTABLE = 500_000
+"""A large store's checkpoints wait for `memtable_bytes` of changes for each so many keys."""
+
 SETTLED_A_TICK = 2000
 """Keys that the cache takes over from a checkpoint in a tick: a few tenths of a millisecond."""
 
@@ -263,10 +267,10 @@ class StateMachine:
 
         A checkpoint writes whole pages. In a large store hardly two changes fall on one page, unless there are many.
         """
-        millions = (self.table.key_count + self.table.active_count) // 1_000_000     # deleted ones are changes, too
-        if millions < 2:
+        keys = self.table.key_count + self.table.active_count       # deleted ones are changes, too
+        if keys < LARGE_STORE_KEYS:
             return limit_bytes
-        return max(limit_bytes, min(millions * self._memtable_bytes, self._most_memtable_bytes))
+        return max(limit_bytes, min(keys // KEYS_A_MEMTABLE * self._memtable_bytes, self._most_memtable_bytes))
 
     @property
     def log_limit_bytes(self) -> int:

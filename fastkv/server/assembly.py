@@ -36,7 +36,7 @@ TICKS_A_HEARTBEAT = 5
 """A tick is a fifth of a heartbeat: fine enough to spread election timeouts."""
 IDLE_MS = 500
 """A node that has nothing to do looks after itself so often."""
-MEMTABLE_SHARE, CACHE_SHARE = 32, 8
+MEMTABLE_SHARE, CACHE_SHARE = 20, 8
 """A part so large of the memory may go to each memtable, and to the cache."""
 
 DISK_PATIENCE_MS = 750

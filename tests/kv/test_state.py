@@ -105,7 +105,7 @@ def test_a_run_that_is_applied_in_pieces_counts_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("keys", "due_at_bytes"), [(0, 100_000), (1_999_000, 100_000), (3_000_000, 300_000), (90_000_000, 500_000)]
+    ("keys", "due_at_bytes"), [(0, 100_000), (1_999_000, 100_000), (2_000_000, 400_000), (90_000_000, 500_000)]
 )
 def test_a_large_store_waits_for_more_changes(keys: int, due_at_bytes: int) -> None:
     """Of the memtable and of the log. A memtable of one small record has some 10,000 bytes already."""
