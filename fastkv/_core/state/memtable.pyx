@@ -184,7 +184,7 @@ cdef class Memtable(Arena):
         cdef Node* nodes[APPROACHED]
         cdef Node* siblings[APPROACHED]
         cdef int[APPROACHED] places
-        cdef int i, at, count = self.unordered_count
+        cdef int i, line, count = self.unordered_count
         self.unordered_count = 0
         for i in range(count):
             nodes[i] = self.root
@@ -197,8 +197,8 @@ cdef class Memtable(Arena):
             prefetch_all(nodes, count, SEARCHED_LINES)
         for i in range(count):
             siblings[i] = nodes[i].next
-            for at in range(nodes[i].count - 1, -1, -SLOTS_A_LINE):
-                prefetch(&nodes[i].slots[at])
+            for line in range(nodes[i].count // SLOTS_A_LINE + 1):
+                prefetch(nodes[i].slots + line * SLOTS_A_LINE)
         for i in range(count):
             if nodes[i].count < FANOUT and nodes[i].next == siblings[i]:        # else it is split, or was since
                 insert_into_leaf(nodes[i], self.unordered[i])
