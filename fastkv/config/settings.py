@@ -240,8 +240,8 @@ class StorageSettings:
     )
     memtable_bytes: int = whole(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
-        "A checkpoint begins when this much has changed since the last one. A store of several million keys gets as "
-        "much for each half a million, up to a 20th of the memory.",
+        "A checkpoint begins when this much has changed since the last one. A store of several million keys gets up to "
+        "as much for each half a million, up to a 20th of the memory.",
     )
     cache_bytes: int = whole(
         0, "bytes", 0, 64 * GIB,

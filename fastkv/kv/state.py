@@ -273,6 +273,13 @@ class StateMachine:
         return max(limit_bytes, min(keys // KEYS_A_MEMTABLE * self._memtable_bytes, self._most_memtable_bytes))
 
     @property
+    def _due_bytes(self) -> int:
+        """How large a memtable makes a checkpoint due. New keys often come in order, and share pages anyway."""
+        due_bytes = self._stretched(self._memtable_bytes)
+        mostly_new = 2 * (self.key_count - self._store.meta.key_count) > self.table.active_count
+        return max(self._memtable_bytes, due_bytes // 2) if mostly_new else due_bytes
+
+    @property
     def log_limit_bytes(self) -> int:
         """How much log makes a checkpoint due: about as much as the log lets go of after one."""
         return self._stretched(self._checkpoint_log_bytes)
@@ -319,7 +326,7 @@ class StateMachine:
         return (
             bool(self._wanted)
             or self._copy_due
-            or self.table.active_bytes >= self._stretched(self._memtable_bytes)
+            or self.table.active_bytes >= self._due_bytes
             or self._log_bytes >= self.log_limit_bytes
             or self._age >= self._checkpoint_age_ticks
         )

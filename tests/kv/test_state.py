@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import random
+from itertools import count, islice, repeat
 
 import pytest
 
-from fastkv._core.codes import Kind
+from fastkv._core.codes import RECORD_HEADER_BYTES, Kind
 from fastkv._core.state.apply import CorruptEntry
 from fastkv._core.state.state_hash import hash_of
 from fastkv.kv.state import HARD_LIMIT, SETTLED_A_TICK
@@ -105,20 +106,26 @@ def test_a_run_that_is_applied_in_pieces_counts_once() -> None:
 
 
 @pytest.mark.parametrize(
-    ("keys", "due_at_bytes"), [(0, 100_000), (1_999_000, 100_000), (2_000_000, 400_000), (90_000_000, 500_000)]
+    ("keys", "due_at_bytes", "new_due_at_bytes"),
+    [(100, 100_000, 100_000), (1_999_000, 100_000, 100_000), (2_000_000, 400_000, 200_000), (10**8, 600_000, 300_000)],
 )
-def test_a_large_store_waits_for_more_changes(keys: int, due_at_bytes: int) -> None:
-    """Of the memtable and of the log. A memtable of one small record has some 10,000 bytes already."""
-    limits = {"memtable_bytes": 100_000, "most_memtable_bytes": 500_000}
-    stored = StoredState(meta=StoreMeta(key_count=keys))
-    for changed, log in ((b"large", 10**9), (b"", 100_000)):
-        harness = Harness(stored, **limits, checkpoint_log_bytes=log)
-        for number in range(due_at_bytes // 20_000 - 1):
-            harness.apply(put(changed + b"%d" % (number if changed else 0), bytes(19_900)))
-            assert not harness.machine.checkpoint_due
-        for number in range(3):
-            harness.apply(put(changed + b"again %d" % (number if changed else 0), bytes(19_900)))
-        assert harness.machine.checkpoint_due
+@pytest.mark.parametrize("changed", ["stored", "new", "one"])
+def test_a_large_store_waits_for_more_changes(keys, due_at_bytes, new_due_at_bytes, changed):
+    """Changes to one key fill only the log. A memtable of one small record has some 10,000 bytes already."""
+    records = {b"stored %d" % number: bytes(RECORD_HEADER_BYTES) for number in range(100)}
+    harness = Harness(
+        StoredState(records, StoreMeta(key_count=keys)),
+        memtable_bytes=100_000,
+        most_memtable_bytes=600_000,
+        checkpoint_log_bytes=100_000 if changed == "one" else 10**9,
+    )
+    names = repeat(b"one") if changed == "one" else (b"%s %d" % (changed.encode(), number) for number in count())
+    for name in islice(names, (new_due_at_bytes if changed == "new" else due_at_bytes) // 20_000 - 1):
+        harness.apply(put(name, bytes(19_900)))
+        assert not harness.machine.checkpoint_due
+    for name in islice(names, 3):
+        harness.apply(put(name, bytes(19_900)))
+    assert harness.machine.checkpoint_due
 
 
 def test_due_for_age() -> None:
