@@ -61,40 +61,55 @@ step() {
 }
 
 # beside NAME COMMAND...: begin one part, which runs beside the next steps until `joined`.
+beside_names=()
+beside_groups=()
 beside() {
-    beside_name=$1
+    local log=build/beside-${#beside_names[@]}.log
+    beside_names+=("$1")
     shift
     mkdir -p build
     set -m # a process group of its own, so that all of it ends where this script is interrupted
-    "$@" >build/beside.log 2>&1 &
+    "$@" >"$log" 2>&1 &
     set +m
-    beside_group=$!
-    trap 'kill -- "-$beside_group"' EXIT
+    beside_groups+=($!)
+    trap 'kill -- "${beside_groups[@]/#/-}" 2>/dev/null' EXIT
 }
 
-# Wait for that part, and show what it has said.
+# Wait for those parts, and show what they have said.
 joined() {
-    wait "$beside_group" || failed+=("$beside_name")
+    local number
+    for number in "${!beside_names[@]}"; do
+        wait "${beside_groups[number]}" || failed+=("${beside_names[number]}")
+        say "== ${beside_names[number]}"
+        cat "build/beside-$number.log"
+    done
     trap - EXIT
-    say "== $beside_name"
-    cat build/beside.log
+    beside_names=()
+    beside_groups=()
 }
+
+# What waits for no real clock takes only the processor time that the other tests leave.
+in_spare_time=(chrt --idle 0)
+patient_tests=(python -m pytest --timeout=1800 -p no:cacheprovider)
 
 # The core again with bounds checks, overflow checks and assertions on, also under simulated faults. Built in a copy,
 # because an extension module of a debug build has the same file name as the one that the other tests use.
+debug_copy=build/debug
 debug_build_tests() {
-    local copy=build/debug
-    rm -rf "$copy" && mkdir -p "$copy" &&
-        cp -R config docs fastkv scripts tests setup.py pyproject.toml README.md LICENSE "$copy" &&
-        find "$copy" -name '*.so' -delete || return
+    rm -rf "$debug_copy" && mkdir -p "$debug_copy" &&
+        cp -R config docs fastkv scripts tests setup.py pyproject.toml README.md LICENSE "$debug_copy" &&
+        find "$debug_copy" -name '*.so' -delete || return
     (
-        cd "$copy" &&
-            FASTKV_DEBUG=1 python setup.py --quiet build_ext --inplace &&
+        cd "$debug_copy" &&
+            FASTKV_DEBUG=1 "${in_spare_time[@]}" python setup.py --quiet build_ext --inplace &&
             python -c 'import os, fastkv; assert fastkv.__file__.startswith(os.getcwd()), fastkv.__file__' &&
-            python -m pytest -q -p no:cacheprovider -n "$(nproc)" tests/core tests/storage &&
-            python -m tests.sim --seed 900000 --count 10 --quiet
+            "${in_spare_time[@]}" "${patient_tests[@]}" -q tests/core &&
+            "${in_spare_time[@]}" python -m tests.sim --seed 900000 --count 10 --quiet
     )
 }
+
+# These need the disk, so they do not run beside nodes.
+debug_storage_tests() { (cd "$debug_copy" && "${patient_tests[@]}" -q -n "$(nproc)" tests/storage); }
 
 # The tests of consensus once more, on its sources, so that their coverage can be measured. Without the random lives,
 # which take long when every line is counted.
@@ -106,9 +121,8 @@ consensus_coverage() {
         python -m coverage report --data-file="$data" --show-missing --skip-covered --fail-under=98
 }
 
-# These wait for no real clock, so they take only the processor time that the other tests leave.
 tests_in_spare_time() {
-    local status=0 tests=(chrt --idle 0 python -m pytest --timeout=1800 -p no:cacheprovider)
+    local status=0 tests=("${in_spare_time[@]}" "${patient_tests[@]}")
     "${tests[@]}" -m "not interpreted${chosen:+ and $chosen}" "${virtual[@]}" || status=1
     FASTKV_INTERPRETED=1 "${tests[@]}" -m "interpreted${chosen:+ and $chosen}" || status=1
     return $status
@@ -117,12 +131,11 @@ tests_in_spare_time() {
 step "ruff" ruff check .
 step "cython-lint" cython-lint fastkv
 if [[ $quick == false ]]; then
-    beside "the core's tests on a debug build" debug_build_tests
     step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/fastkv deploy/docker/healthcheck
-    step "mypy" mypy
-    step "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
+    beside "mypy" mypy
+    beside "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
         --ignore-unused-allowlist --allowlist .ci/stubtest-allowlist.txt
-    step "branch coverage of the consensus core" consensus_coverage
+    beside "branch coverage of the consensus core" consensus_coverage
 fi
 
 # What a busy machine cannot upset goes first, a test for each processor. The others have the machine for themselves.
@@ -137,17 +150,22 @@ chosen=""
 [[ $quick == false ]] || chosen=$fast
 side_by_side=(python -m pytest -n "$(nproc)" --dist loadgroup)
 if [[ ${#arguments[@]} -gt 0 ]]; then
-    [[ $quick == true ]] || joined
+    [[ $quick == true ]] || beside "the core's tests on a debug build" debug_build_tests
+    joined
     step "tests" python -m pytest -m "$chosen" "${arguments[@]}"
 else
     others=("${robust[@]/#/--ignore=}" "${virtual[@]/#/--ignore=}")
     step "tests side by side" "${side_by_side[@]}" -m "not interpreted${chosen:+ and $chosen}" "${robust[@]}"
-    [[ $quick == true ]] || joined # the debug build has taken the time in which these wait for downloads
+    joined # those checks have taken the time in which these wait for downloads
     step "quick tests side by side" "${side_by_side[@]}" -m "not interpreted and $fast" "${others[@]}"
     beside "tests on a virtual clock, and those that replace compiled code" tests_in_spare_time
-    [[ $quick == true ]] || step "tests one after the other" python -m pytest -m "slow or e2e" "${others[@]}"
+    if [[ $quick == false ]]; then
+        beside "the core's tests on a debug build" debug_build_tests
+        step "tests one after the other" python -m pytest -m "slow or e2e" "${others[@]}"
+    fi
     joined
 fi
+[[ $quick == true ]] || step "the storage's tests on a debug build" debug_storage_tests
 
 if [[ ${#failed[@]} -gt 0 ]]; then
     die "failed: $(printf '%s, ' "${failed[@]}" | sed 's/, $//')"
