@@ -44,22 +44,33 @@ async def agree(cluster: Cluster, acknowledged: Mapping[str, str]) -> Agreement:
     try:
         found.leader = await cluster.agreed_leader(within_s=AGREE_LIMIT_S)
         found.settled_s = time.monotonic() - began
-        states = await _equal_indexes(cluster)
+        what = "a listing of all nodes during which no key changes"
+        contents, found.divergence = await eventually(
+            lambda: _compared(cluster), within_s=AGREE_LIMIT_S, what=what, else_see=cluster.directory
+        )
     except ClusterError as error:
         found.divergence.append(str(error))
         return found
-    found.divergence += compare_states(states)
+    for name, content in contents.items():
+        found.keys = len(content)
+        found.lost += [f"{text} on {name}" for text in lost(acknowledged, content)]
+    return found
+
+
+async def _compared(cluster: Cluster) -> tuple[dict[str, Content], list[str]] | None:
+    """Each node's content, and the differences. None if a key has changed meanwhile: some end after the load has."""
+    before = await _equal_indexes(cluster)
+    differing = compare_states(before)
     contents: dict[str, Content] = {}
     for name, place in cluster.network.places.items():
         try:
             contents[name] = await _content(place.raft)
         except FastKVError as error:
-            found.divergence.append(f"{name} cannot be read: {error}")
-    found.divergence += compare_contents(contents)
-    for name, content in contents.items():
-        found.keys = len(content)
-        found.lost += [f"{text} on {name}" for text in lost(acknowledged, content)]
-    return found
+            differing.append(f"{name} cannot be read: {error}")
+    after = await _equal_indexes(cluster)
+    if not differing and any(after[name]["revision"] != state["revision"] for name, state in before.items()):
+        return None
+    return contents, differing + compare_contents(contents)
 
 
 async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:

@@ -108,6 +108,26 @@ def test_a_member_is_replaced(tmp_path: Path) -> None:
     with_cluster(tmp_path, act)
 
 
+def test_a_key_that_ends_while_the_nodes_are_listed_is_no_difference(tmp_path, monkeypatch):
+    async def act(cluster: Cluster) -> None:
+        async with AsyncClient(cluster.endpoints, timeout=LIMIT_S) as kv:
+            await kv.put("ends", "w:1:10".ljust(10))
+            listed = agreement._content
+
+            async def listed_and_ended(endpoint: str) -> agreement.Content:
+                content = await listed(endpoint)
+                if "ends" in content:
+                    await kv.delete("ends")
+                    await agreement._equal_indexes(cluster)
+                return content
+
+            monkeypatch.setattr(agreement, "_content", listed_and_ended)
+            found = await agreement.agree(cluster, {})
+        assert (found.divergence, found.keys) == ([], 0)
+
+    with_cluster(tmp_path, act)
+
+
 def test_what_does_not_come_is_said_with_where_to_look(tmp_path: Path) -> None:
     async def never() -> None:
         return None
