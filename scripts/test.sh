@@ -60,9 +60,10 @@ step() {
     "$@" || failed+=("$name")
 }
 
-# beside NAME COMMAND...: begin one part, which runs beside the next steps until `joined`.
 beside_names=()
 beside_groups=()
+
+# beside NAME COMMAND...: begin one part, which runs beside the next steps until `joined`.
 beside() {
     local log=build/beside-${#beside_names[@]}.log
     beside_names+=("$1")

@@ -29,6 +29,8 @@ HARD_LIMIT = 2
 """Memtables may grow to this many times `memtable_bytes` while checkpoints fail; then writes are refused."""
 
 LARGE_STORE_KEYS = 2_000_000
+"""From so many keys on, a store is large."""
+
 KEYS_A_MEMTABLE = 500_000
 """A large store's checkpoints wait for `memtable_bytes` of changes for each so many keys."""
 

@@ -83,9 +83,9 @@ class SegmentPreparer:
     def __init__(
         self, directory: Path, segment_bytes: int, recycle_bytes: Callable[[], int], log: Syncing | None = None
     ) -> None:
-        """Keeps segments for reuse, also those that `remove_leftovers` has spared; its thread asks for how many bytes.
+        """Keeps up to `recycle_bytes()` of segments for reuse, first those that `remove_leftovers` has spared.
 
-        `log` says how long it has waited for its disk.
+        That is called on its own thread. `log` says how long it has waited for its disk.
         """
         self._pace = Pace(None if log is None else lambda: log)
         self._directory = directory
@@ -351,8 +351,7 @@ def remove_leftovers(directory: Path) -> None:
     """Remove segments that a crash left half made, and make the names of the others durable.
 
     A process that was killed between rename and sync leaves names that only the kernel knows; the log goes on in such a
-    segment as in any other. Those that the log has left behind stay, to be used again: to remove one takes a twentieth
-    of a second.
+    segment as in any other. Those that were kept for reuse stay: to remove them would slow the start.
     """
     oldest_id = min((segment_id for segment_id, _ in find_segments(directory)), default=0)
     for path in sorted(directory.glob("*.tmp")):
