@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import os
-import random
 import signal
-import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
+from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Node, running_cluster
 
 ROOT = Path(__file__).parent.parent.parent
@@ -23,17 +21,8 @@ LIMIT_S = 60.0
 
 
 def free_range(count: int) -> int:
-    """The first of `count` consecutive ports on which nobody listens."""
-    for _ in range(200):
-        base = random.randrange(20_000, 32_000)
-        with ExitStack() as held:
-            try:
-                for port in range(base, base + count):
-                    held.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            except OSError:
-                continue
-            return base
-    raise AssertionError("no free ports")
+    """Return the first of `count` consecutive free ports."""
+    return free_ports(count)[0]
 
 
 class Running:

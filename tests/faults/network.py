@@ -68,8 +68,7 @@ class LinkedCluster(Cluster):
 
     def __init__(self, directory: Path, nodes: int = 3, *, extra: str = "") -> None:
         super().__init__(directory, nodes, extra=extra)
-        own = {port for node in self for port in (node.raft_port, node.http_port)}
-        fronts = [port for port in free_ports(3 * nodes) if port not in own][:nodes]
+        fronts = free_ports(nodes)
         text = self.config.read_text()
         for node, front in zip(self, fronts, strict=True):
             text = text.replace(f'raft: "127.0.0.1:{node.raft_port}"', f'raft: "127.0.0.1:{front}"')
