@@ -31,7 +31,6 @@ def as_twin(parsed: tuple[int, int, int, int, int, int, list[tuple[int, EntryBat
     return term, prev_index, prev_term, commit, low_water, context, payloads
 
 
-@settings(deadline=None)
 @given(appends())
 def test_body_is_written_and_read_as_by_the_twin(append: twin.Append) -> None:
     term, prev_index, prev_term, commit, low_water, context, payloads = append
@@ -41,7 +40,7 @@ def test_body_is_written_and_read_as_by_the_twin(append: twin.Append) -> None:
     assert as_twin(parse_append(body)) == append
 
 
-@settings(deadline=None, max_examples=500)
+@settings(max_examples=500)
 @given(damaged(appends().map(twin.encode_append)) | st.binary(max_size=100))
 def test_damaged_body_is_judged_as_by_the_twin(body: bytes) -> None:
     try:
@@ -53,7 +52,7 @@ def test_damaged_body_is_judged_as_by_the_twin(body: bytes) -> None:
         assert as_twin(parse_append(body)) == expected
 
 
-@settings(deadline=None, max_examples=20)
+@settings(max_examples=20)
 @given(appends())
 def test_every_truncation_is_refused(append: twin.Append) -> None:
     body = twin.encode_append(append)
@@ -62,7 +61,7 @@ def test_every_truncation_is_refused(append: twin.Append) -> None:
             parse_append(body[:nbytes])
 
 
-@settings(deadline=None, max_examples=20)
+@settings(max_examples=20)
 @given(appends(), st.integers(0, 7))
 def test_every_flipped_bit_of_a_payload_is_noticed(append: twin.Append, bit: int) -> None:
     assume(append[-1])
@@ -137,7 +136,7 @@ def flatten(segments: list[Segment]) -> list[tuple[int, int, bytes]]:
     ]
 
 
-@settings(deadline=None, max_examples=300)
+@settings(max_examples=300)
 @given(
     st.lists(st.lists(st.integers(0, 30), min_size=1, max_size=6), min_size=1, max_size=5),
     st.integers(1, 100),

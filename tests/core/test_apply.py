@@ -125,7 +125,7 @@ class Stored:
 # -- commands --------------------------------------------------------------------------------------------------------
 
 
-@settings(deadline=None, max_examples=200)
+@settings(max_examples=200)
 @given(entry_lists)
 def test_results_and_records_are_the_twins(entries: Entries) -> None:
     stored = Stored()
@@ -136,7 +136,7 @@ def test_results_and_records_are_the_twins(entries: Entries) -> None:
         assert list(view.items()) == [(key, record.encode()) for key, record in stored.twin.view().items()]
 
 
-@settings(deadline=None, max_examples=40)
+@settings(max_examples=40)
 @given(entry_lists)
 def test_a_batch_may_be_split_at_every_point(entries: Entries) -> None:
     batch = batch_of(entries)
@@ -148,7 +148,7 @@ def test_a_batch_may_be_split_at_every_point(entries: Entries) -> None:
         assert results.take() == expected
 
 
-@settings(deadline=None, max_examples=40)
+@settings(max_examples=40)
 @given(entry_lists)
 def test_nobody_has_to_ask_for_results(entries: Entries) -> None:
     asked, silent = Table({}.get), Table({}.get)
@@ -159,7 +159,7 @@ def test_nobody_has_to_ask_for_results(entries: Entries) -> None:
     assert (asked.revision, asked.state_hash) == (silent.revision, silent.state_hash)
 
 
-@settings(deadline=None, max_examples=60)
+@settings(max_examples=60)
 @given(entry_lists)
 def test_what_sessions_remember_outlives_a_restart(entries: Entries) -> None:
     stored = Stored()

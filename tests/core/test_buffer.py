@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from fastkv._core.buffer import WriteBuffer
@@ -19,7 +19,6 @@ steps = st.lists(
 )
 
 
-@settings(deadline=None)
 @given(steps)
 def test_holds_what_a_bytearray_would(steps: list[tuple[str, int | bytes]]) -> None:
     buffer, twin = WriteBuffer(), bytearray()

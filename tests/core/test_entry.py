@@ -40,7 +40,6 @@ def build(entries: list[tuple[int, bytes]]) -> EntryBatch:
 # -- commands --------------------------------------------------------------------------------------------------------
 
 
-@settings(deadline=None)
 @given(keys, st.binary(max_size=200), options)
 def test_command_is_encoded_as_by_the_twin(key: bytes, value: bytes, options: dict[str, object]) -> None:
     body = encode_command(Kind.ENTRY_PUT, key, value, **options)  # type: ignore[arg-type]
@@ -58,13 +57,12 @@ def judge(kind: int, body: bytes, value_limit_bytes: int) -> tuple[int, tuple[ob
         return error.status, None
 
 
-@settings(deadline=None, max_examples=400)
+@settings(max_examples=400)
 @given(write_kinds, encoded_commands | damaged(encoded_commands) | st.binary(max_size=40), st.integers(0, 60))
 def test_any_body_is_judged_as_by_the_twin(kind: int, body: bytes, value_limit_bytes: int) -> None:
     assert judge(kind, body, value_limit_bytes) == twin.decode_command(kind, body, value_limit_bytes)
 
 
-@settings(deadline=None)
 @given(encoded_commands)
 def test_every_truncation_is_judged_as_by_the_twin(body: bytes) -> None:
     for nbytes in range(min(len(body), 48)):
@@ -138,7 +136,6 @@ def test_opening_a_session() -> None:
 # -- batches ---------------------------------------------------------------------------------------------------------
 
 
-@settings(deadline=None)
 @given(entry_lists)
 def test_batch_is_built_as_by_the_twin(entries: list[tuple[int, bytes]]) -> None:
     batch = build(entries)
@@ -149,7 +146,7 @@ def test_batch_is_built_as_by_the_twin(entries: list[tuple[int, bytes]]) -> None
     assert batch == EntryBatch(data, len(entries), batch.checksum)
 
 
-@settings(deadline=None, max_examples=400)
+@settings(max_examples=400)
 @given(damaged(entry_lists.map(twin.encode_batch)) | st.binary(max_size=60), st.integers(-1, 14))
 def test_any_bytes_are_a_batch_just_where_the_twin_says_so(data: bytes, count: int) -> None:
     try:
@@ -161,7 +158,6 @@ def test_any_bytes_are_a_batch_just_where_the_twin_says_so(data: bytes, count: i
         assert EntryBatch(data, count).entries() == expected
 
 
-@settings(deadline=None)
 @given(entry_lists)
 def test_every_other_count_is_refused(entries: list[tuple[int, bytes]]) -> None:
     data = twin.encode_batch(entries)
@@ -170,7 +166,6 @@ def test_every_other_count_is_refused(entries: list[tuple[int, bytes]]) -> None:
             EntryBatch(data, count)
 
 
-@settings(deadline=None)
 @given(entry_lists, st.data())
 def test_slice_is_a_batch_of_those_entries(entries: list[tuple[int, bytes]], data: st.DataObject) -> None:
     start = data.draw(st.integers(0, len(entries) - 1))
@@ -190,7 +185,6 @@ def test_slice_of_no_entries_is_refused(start: int, stop: int) -> None:
         build([(0, b""), (1, b"one")]).slice(start, stop)
 
 
-@settings(deadline=None)
 @given(entry_lists, st.data(), st.integers(-10, 400))
 def test_fit_takes_as_many_as_the_budget_allows(
     entries: list[tuple[int, bytes]], data: st.DataObject, max_bytes: int
@@ -257,7 +251,6 @@ wrongly_asked_for = st.tuples(write_kinds, damaged(encoded_commands)) | st.tuple
 )
 
 
-@settings(deadline=None)
 @given(st.lists(asked_for | asked_for | wrongly_asked_for, min_size=1, max_size=4), st.integers(0, 60))
 def test_a_batch_of_commands_is_told_from_any_other(entries: list[tuple[int, bytes]], value_limit_bytes: int) -> None:
     if all(twin.may_be_asked_for(kind, body, value_limit_bytes) for kind, body in entries):

@@ -47,7 +47,6 @@ def encode_all(frames: list[twin.Frame]) -> bytes:
     return b"".join(map(twin.encode_frame, frames))
 
 
-@settings(deadline=None)
 @given(frames)
 def test_frame_is_encoded_as_by_the_twin(frame: twin.Frame) -> None:
     assert encode_frame(*frame) == twin.encode_frame(frame)
@@ -64,7 +63,7 @@ def test_stream_split_at_every_point_gives_the_same_frames(receive: Way) -> None
 
 
 @ways
-@settings(deadline=None, max_examples=200)
+@settings(max_examples=200)
 @given(sent=st.lists(frames, max_size=20), rest=st.binary(max_size=15), data=st.data())
 def test_stream_cut_anywhere_gives_the_same_frames(
     receive: Way, sent: list[twin.Frame], rest: bytes, data: st.DataObject
@@ -82,7 +81,7 @@ def test_stream_cut_anywhere_gives_the_same_frames(
 
 
 @ways
-@settings(deadline=None, max_examples=300)
+@settings(max_examples=300)
 @given(stream=st.binary(max_size=200), limit_bytes=st.integers(0, 100))
 def test_any_bytes_are_cut_as_by_the_twin(receive: Way, stream: bytes, limit_bytes: int) -> None:
     expected, rest, broken = twin.cut(stream, limit_bytes)
@@ -144,7 +143,7 @@ def test_an_announced_length_alone_gets_no_memory() -> None:
     assert reader.held_bytes == READ_BYTES
 
 
-@settings(deadline=None, max_examples=30)
+@settings(max_examples=30)
 @given(st.integers(0, 1 << 20), st.integers())
 def test_memory_stays_in_proportion_to_what_was_received(nbytes: int, seed: int) -> None:
     rng = random.Random(seed)

@@ -9,7 +9,7 @@ import time
 import tracemalloc
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from fastkv._core.state.memtable import Memtable
@@ -38,7 +38,6 @@ def filled(*named: bytes) -> Memtable:
     return table
 
 
-@settings(deadline=None)
 @given(st.lists(st.tuples(keys, values), max_size=120), keys)
 def test_holds_the_newest_records_in_order(writes: list[tuple[bytes, bytes | None]], other: bytes) -> None:
     table, twin = Memtable(), Twin()

@@ -67,7 +67,7 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
         assert (reader.pending_bytes, reader.held_bytes) == (0, 0)
 
 
-@settings(deadline=None, max_examples=1000)
+@settings(max_examples=1000)
 @given(
     st.lists(st.one_of(arguments.map(twin.encode), typed, nonsense), max_size=5).map(b"".join), st.booleans(), st.data()
 )

@@ -24,7 +24,7 @@ def test_good_bytes_are_taken(decoder: Decoder) -> None:
 
 
 @each
-@settings(deadline=None, derandomize=True, max_examples=150, suppress_health_check=list(HealthCheck))
+@settings(max_examples=150, suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_damaged_bytes_are_refused_or_taken(decoder: Decoder, data: st.DataObject) -> None:
     body = data.draw(damaged(st.sampled_from(decoder.seeds)) | st.binary(max_size=100))

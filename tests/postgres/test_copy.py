@@ -159,7 +159,8 @@ def test_a_server_without_room_has_some_later(server: Server, small_disk: Path, 
         write(crowded, 0, 1, {b"kept": record(1)})
         free = os.statvfs(small_disk).f_bavail * os.statvfs(small_disk).f_frsize
         (small_disk / "ballast").write_bytes(bytes(free - 300_000))
-        changes: Items = {b"%04d" % number: record(number, random.randbytes(500)) for number in range(1000)}
+        rng = random.Random(1)
+        changes: Items = {b"%04d" % number: record(number, rng.randbytes(500)) for number in range(1000)}
         for _ in range(2):
             with pytest.raises(StoreAway, match="Check free disk space"):
                 write(crowded, 1, 2, changes)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import random
 from collections.abc import Callable
 from pathlib import Path
 
@@ -57,7 +58,8 @@ def test_every_segment_begins_with_the_state(tmp_path: Path) -> None:
 
 
 def test_a_record_larger_than_a_segment_gets_one_of_its_size(tmp_path: Path) -> None:
-    large = run(1, 1, os.urandom(3 * SMALL_BYTES), os.urandom(5))
+    rng = random.Random(1)
+    large = run(1, 1, rng.randbytes(3 * SMALL_BYTES), rng.randbytes(5))
     with opened(tmp_path) as wal:
         write(wal, large)
         write(wal, run(3, 1, b"small"))

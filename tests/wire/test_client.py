@@ -87,7 +87,7 @@ forms = pytest.mark.parametrize("form", FORMS.values(), ids=FORMS.keys())
 
 
 @forms
-@settings(deadline=None, max_examples=50)
+@settings(max_examples=50)
 @given(data=st.data())
 def test_what_is_encoded_is_decoded(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
@@ -96,7 +96,7 @@ def test_what_is_encoded_is_decoded(form: Any, data: st.DataObject) -> None:
 
 
 @forms
-@settings(deadline=None, max_examples=200)
+@settings(max_examples=200)
 @given(data=st.data())
 def test_damaged_bytes_are_refused_or_mean_something_else(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
@@ -111,7 +111,7 @@ def test_damaged_bytes_are_refused_or_mean_something_else(form: Any, data: st.Da
 
 
 @forms
-@settings(deadline=None, max_examples=10)
+@settings(max_examples=10)
 @given(data=st.data())
 def test_every_truncation_is_refused(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
@@ -124,7 +124,7 @@ def test_every_truncation_is_refused(form: Any, data: st.DataObject) -> None:
 
 
 @forms
-@settings(deadline=None, max_examples=10)
+@settings(max_examples=10)
 @given(data=st.data())
 def test_bytes_behind_the_end_are_refused(form: Any, data: st.DataObject) -> None:
     values, encode, decode = form
@@ -192,7 +192,6 @@ def test_page_that_announces_more_items_than_it_has_is_refused() -> None:
         decode_scan_page(encode_scan_page(1, 2**32 - 1, b"", b""))
 
 
-@settings(deadline=None)
 @given(u64, u32, records, u8)
 def test_stale_prefix_comes_before_the_record(applied_index: int, age_ms: int, record: Record, junk: int) -> None:
     prefix = applied_index.to_bytes(8, "little") + age_ms.to_bytes(4, "little") + bytes([junk, 0, 0, 0])

@@ -90,7 +90,6 @@ def fields(message: Message) -> list[object]:
     return [getattr(message, name) for name in FIELDS]
 
 
-@settings(deadline=None)
 @given(raft_messages)
 def test_raft_message_survives(message: Message) -> None:
     opcode, flags, code, request_id, body = only_frame(encode_message(message))
@@ -98,7 +97,6 @@ def test_raft_message_survives(message: Message) -> None:
     assert fields(decode_raft("node-1", "node-2", body, Message)) == fields(message)
 
 
-@settings(deadline=None)
 @given(append_messages())
 def test_append_survives(message: Message) -> None:
     opcode, flags, code, request_id, body = only_frame(encode_message(message))
@@ -108,7 +106,6 @@ def test_append_survives(message: Message) -> None:
     assert decoded.segments == message.segments
 
 
-@settings(deadline=None)
 @given(command_lists, u64)
 def test_forwarded_batch_survives(entries: list[tuple[int, bytes]], forward_id: int) -> None:
     batch = build(entries)
@@ -117,7 +114,7 @@ def test_forwarded_batch_survives(entries: list[tuple[int, bytes]], forward_id: 
     assert decode_forward(body) == batch
 
 
-@settings(deadline=None, max_examples=300)
+@settings(max_examples=300)
 @given(
     damaged(raft_messages.map(lambda message: encode_message(message)[16:]))
     | damaged(append_messages().map(lambda message: encode_message(message)[16:]))

@@ -61,7 +61,11 @@ def test_delete(face: Face) -> None:
         assert missing.json == {"error": "Key not found", "code": "KEY_NOT_FOUND", "key": "a"}
 
 
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+# A list in @settings replaces the profile's list, so include that too.
+SHARED_FIXTURE = [*settings().suppress_health_check, HealthCheck.function_scoped_fixture]
+
+
+@settings(max_examples=150, suppress_health_check=SHARED_FIXTURE)
 @given(key=st.binary(min_size=1, max_size=511), every_byte=st.booleans(), lower=st.booleans())
 def test_any_key_survives_percent_encoding(face: Face, key: bytes, every_byte: bool, lower: bool) -> None:
     encoded = "".join(f"%{byte:02X}" for byte in key) if every_byte else quote(key, safe="/:")
@@ -73,7 +77,7 @@ def test_any_key_survives_percent_encoding(face: Face, key: bytes, every_byte: b
     assert (named["key"].encode() if "key" in named else base64.b64decode(named["key_base64"])) == key
 
 
-@settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
+@settings(max_examples=100, suppress_health_check=SHARED_FIXTURE)
 @given(value=st.one_of(st.binary(min_size=1, max_size=200), st.text(min_size=1).map(str.encode)))
 def test_any_value_survives(face: Face, value: bytes) -> None:
     stored = face.request("PUT", "/kv/k", value, {"Content-Type": "application/octet-stream"})

@@ -46,7 +46,7 @@ async def all_said(client: Conversation, said: list[tuple[bytes, ...]]) -> list[
     ]
 
 
-@settings(deadline=None, max_examples=60)
+@settings(max_examples=60)
 @given(st.lists(commands, max_size=40))
 def test_the_same_answers_as_without_the_compiled_connection(said: list[tuple[bytes, ...]]) -> None:
     async def scenario() -> None:
