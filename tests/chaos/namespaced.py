@@ -39,8 +39,6 @@ for host, word in zip(sys.argv[2::2], sys.argv[3::2]):
     except PermissionError:
         pass    # dropped where it leaves: the kernel says so to who sends a datagram
 """
-GRACE_S = 0.2
-"""What is said earlier by another way might, on another processor, arrive a little later."""
 
 
 class Listeners:
@@ -79,17 +77,19 @@ class Listeners:
         pairs = [part for target, word in words for part in (self.hosts[target], word)]
         subprocess.run(self._command(source, SAY, str(PORT), *pairs), check=True)
 
-    def deaf(self) -> list[str]:
+    async def deaf(self) -> list[str]:
         """Who does not hear whom, as "who speaks>who is to hear"."""
         self._said += 1
+        dropped_before = await self._network.withheld()
         pairs = [(s, t) for s in self.hosts for t in self.hosts if s != t]
         for source in self.hosts:
             self.say(source, *((t, f"{source}>{t}{self._said}") for s, t in pairs if s == source))
-        for name in self.hosts:
-            self.say(name, (name, f"last{self._said}"))
-        self._until_all_have(f"last{self._said}")
-        time.sleep(GRACE_S)
-        return [f"{s or 'client'}>{t or 'client'}" for s, t in pairs if f"{s}>{t}{self._said}" not in self.words(t)]
+        async with asyncio.timeout(LIMIT_S):
+            while True:     # until every datagram has either arrived or been counted as dropped
+                missing = [(s, t) for s, t in pairs if f"{s}>{t}{self._said}" not in self.words(t)]
+                if len(missing) == await self._network.withheld() - dropped_before:
+                    return [f"{s or 'client'}>{t or 'client'}" for s, t in missing]
+                await asyncio.sleep(0.01)
 
     def close(self) -> None:
         """Nobody listens any more."""
@@ -119,16 +119,16 @@ def devices() -> list[str]:
 
 async def under_rules(network: Namespaces, listeners: Listeners) -> dict[str, object]:
     """Who is deaf to whom."""
-    found: dict[str, object] = {"free": listeners.deaf()}
+    found: dict[str, object] = {"free": await listeners.deaf()}
     await network.set({("a", "b"): BLOCKED})
-    found["one way"] = listeners.deaf()
+    found["one way"] = await listeners.deaf()
     found["withheld"] = await network.withheld()
     await network.set({("c", CLIENT): BLOCKED, (CLIENT, "c"): BLOCKED})
-    found["clients"] = listeners.deaf()
+    found["clients"] = await listeners.deaf()
     await network.set({("a", "b"): Rule(loss=0.5)})
     listeners.say("a", *(("b", f"lossy{number}") for number in range(LOSSY)))
     await network.set({})
-    found["healed"] = listeners.deaf()
+    found["healed"] = await listeners.deaf()
     found["withheld in all"] = await network.withheld()
     found["lossy"] = LOSSY - sum(word.startswith("lossy") for word in listeners.words("b"))
     return found

@@ -6,7 +6,7 @@ import asyncio
 
 from fastkv.chaos.links import CLIENT, PASS, RETRANSMISSION_S, Links, Rule
 from fastkv.wire.client import CLIENT_ROLE
-from tests.chaos.test_links import BLOCKED, LIMIT_S, ROUNDED_S, Streams, echoed, hello, is_silent, running
+from tests.chaos.test_links import BLOCKED, LIMIT_S, Streams, echoed, hello, running, until
 
 
 async def ended(streams: Streams) -> bytes:
@@ -21,18 +21,19 @@ async def test_what_is_lost_comes_after_a_retransmission_and_in_order() -> None:
     async with running() as network:
         streams = await network.dial_as("a")
         network.links.set("a", "target", Rule(loss=0.9))
-        waits = [RETRANSMISSION_S]       # the first is lost, and nothing else
+        waits = [3600.0]        # the first is lost, and nothing else
 
         def wait_s(rule: Rule) -> float:
             return waits.pop() if rule.loss and waits else 0.0
 
         network.links.retransmissions_s = wait_s  # type: ignore[method-assign]
-        began = asyncio.get_running_loop().time()
+        whole = b""
         for text in (b"first ", b"second ", b"third "):
             streams[1].write(text)
-            await asyncio.sleep(0.01)
-        assert await asyncio.wait_for(streams[0].readexactly(19), LIMIT_S) == b"first second third "
-        assert asyncio.get_running_loop().time() - began >= RETRANSMISSION_S - ROUNDED_S
+            whole += text
+            await network.until_held("a", "target", len(whole))
+        network.advance(3600)
+        assert await asyncio.wait_for(streams[0].readexactly(len(whole)), LIMIT_S) == whole
 
 
 async def test_a_link_that_loses_nothing_any_more_has_sent_everything_again() -> None:
@@ -41,7 +42,7 @@ async def test_a_link_that_loses_nothing_any_more_has_sent_everything_again() ->
         network.links.set("a", "target", Rule(loss=0.9))
         network.links.retransmissions_s = lambda rule: 3600.0  # type: ignore[method-assign]
         streams[1].write(b"lost")
-        assert await is_silent(streams)
+        await network.until_held("a", "target", 4)
         network.links.set("a", "target", PASS)
         assert await asyncio.wait_for(streams[0].readexactly(4), LIMIT_S) == b"lost"
 
@@ -62,9 +63,9 @@ async def test_a_half_open_connection_swallows_everything_and_is_cut_in_the_end(
         dead, other = await network.dial_as("a"), await network.dial_as("b")
         assert network.links.deaden("a", "target") == 1
         dead[1].write(b"anybody there?")
-        assert await is_silent(dead)
-        assert network.links.withheld == len(b"anybody there?")
+        await until(lambda: network.links.withheld == len(b"anybody there?"))
         await echoed(other, b"still here")
+        assert b"anybody there?" not in network.node.received
         fresh = await network.dial_as("a")      # a new connection is as good as ever
         await echoed(fresh, b"hello")
         network.links.revive()
@@ -76,8 +77,10 @@ async def test_nobody_hears_of_the_end_of_who_is_at_a_half_open_connection() -> 
     async with running() as network:
         streams = await network.dial_as("a")
         network.links.deaden("target", "a")
+        (pipe,) = network.pipes("a", "target")
         streams[1].close()
-        await asyncio.sleep(0.1)
+        await until(pipe._sender.transport.is_closing)
+        await network.barrier()
         assert not network.node.ended.is_set()
         network.links.revive()
         await asyncio.wait_for(network.node.ended.wait(), LIMIT_S)
@@ -88,8 +91,9 @@ async def test_clients_connections_can_be_half_open() -> None:
         client, node = await network.dial(hello(CLIENT_ROLE, "")), await network.dial_as("a")
         assert network.links.deaden(CLIENT, "target") == 1
         client[1].write(b"ping")
-        assert await is_silent(client)
-        await echoed(node, b"ping")
+        await until(lambda: network.links.withheld == 4)
+        await echoed(node, b"pong")
+        assert b"ping" not in network.node.received
 
 
 async def test_what_meets_a_blocked_link_is_counted() -> None:
@@ -99,7 +103,7 @@ async def test_what_meets_a_blocked_link_is_counted() -> None:
         assert network.links.withheld == 0
         network.links.set("a", "target", BLOCKED)
         streams[1].write(b"held")
-        assert await is_silent(streams)
+        await network.until_held("a", "target", 4)
         assert network.links.withheld == 4
         network.links.set("a", "target", PASS)
         assert await asyncio.wait_for(streams[0].readexactly(4), LIMIT_S) == b"held"

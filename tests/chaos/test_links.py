@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections import deque
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 from fastkv._core.codes import Opcode
 from fastkv._core.door.frames import encode_frame
-from fastkv.chaos.links import CLIENT, PASS, Links, Rule
+from fastkv.chaos.links import CLIENT, PASS, Links, Pipe, Rule
 from fastkv.chaos.ports import free_ports
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
 
 LIMIT_S = 60.0
-ROUNDED_S = 0.002
-"""A loop's clock may count whole milliseconds."""
 BLOCKED = Rule(blocked=True)
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -66,6 +65,28 @@ class Network:
         """Connect as a node does."""
         return await self.dial(hello(PEER_ROLE, node))
 
+    def pipes(self, source: str, target: str) -> list[Pipe]:
+        """Return the proxy's pipes in one direction."""
+        return [pipe for pipe in self.links.pipes if (pipe.source, pipe.target) == (source, target)]
+
+    def held(self, source: str, target: str) -> int:
+        """Return how many bytes the proxy has read in one direction and not delivered."""
+        return sum(pipe._held_bytes for pipe in self.pipes(source, target))
+
+    async def until_held(self, source: str, target: str, nbytes: int) -> None:
+        """Wait until the proxy has read this many bytes and decided not to deliver them yet."""
+        await until(lambda: self.held(source, target) == nbytes)
+
+    def advance(self, seconds: float) -> None:
+        """Let time pass for the proxy, by backdating the arrival of everything that it holds."""
+        for pipe in list(self.links.pipes):
+            pipe._held = deque((arrived - seconds, *rest) for arrived, *rest in pipe._held)
+            pipe.deliver()
+
+    async def barrier(self) -> None:
+        """Complete a round trip on another link, so that the proxy and the node have handled everything before it."""
+        await self.dial_as("barrier")
+
     async def hang_up(self) -> None:
         for writer in self._writers:
             writer.close()
@@ -95,21 +116,18 @@ async def running() -> AsyncIterator[Network]:
         await node.until_idle()
 
 
-async def echoed(streams: Streams, text: bytes) -> float:
-    """How long a text took there and back."""
+async def echoed(streams: Streams, text: bytes) -> None:
+    """Send a text and wait for its echo."""
     reader, writer = streams
-    began = asyncio.get_running_loop().time()
     writer.write(text)
     assert await asyncio.wait_for(reader.readexactly(len(text)), LIMIT_S) == text
-    return asyncio.get_running_loop().time() - began
 
 
-async def is_silent(streams: Streams) -> bool:
-    try:
-        await asyncio.wait_for(streams[0].read(1), 0.1)
-    except TimeoutError:
-        return True
-    return False
+async def until(condition: Callable[[], bool]) -> None:
+    """Poll until the condition holds."""
+    async with asyncio.timeout(LIMIT_S):
+        while not condition():  # noqa: ASYNC110 -- the proxy has no event to wait for
+            await asyncio.sleep(0.001)
 
 
 async def test_without_a_rule_everything_passes() -> None:
@@ -124,12 +142,11 @@ async def test_a_delay_is_for_one_direction_of_one_link() -> None:
     async with running() as network:
         slow, fast = await network.dial_as("a"), await network.dial_as("b")
         for pair in (("a", "target"), ("target", "a")):
-            network.links.set(*pair, Rule(delay_s=0.1))
-            assert await echoed(slow, b"there and back") >= 0.1 - ROUNDED_S
             network.links.set(*pair, Rule(delay_s=3600))
             slow[1].write(b"on its way")
+            await network.until_held(*pair, 10)
             await echoed(fast, b"there and back")
-            assert await is_silent(slow)
+            assert network.held(*pair) == 10
             network.links.set(*pair, PASS)
             assert await asyncio.wait_for(slow[0].readexactly(10), LIMIT_S) == b"on its way"
 
@@ -137,15 +154,18 @@ async def test_a_delay_is_for_one_direction_of_one_link() -> None:
 async def test_delayed_bytes_keep_their_order_and_do_not_wait_for_each_other() -> None:
     async with running() as network:
         reader, writer = await network.dial_as("a")
-        network.links.set("a", "target", Rule(delay_s=0.5))
-        began = asyncio.get_running_loop().time()
-        texts = [f"{number:04};".encode() for number in range(100)]
-        for text in texts:
+        network.links.set("a", "target", Rule(delay_s=3600))
+        whole = b""
+        for number in range(100):
+            text = f"{number:04};".encode()
             writer.write(text)
-            await asyncio.sleep(0.001)
-        whole = b"".join(texts)
+            whole += text
+            await network.until_held("a", "target", len(whole))
+        network.advance(3000)
+        assert network.held("a", "target") == len(whole), "the delay has not passed"
+        network.advance(600)
+        assert network.held("a", "target") == 0
         assert await asyncio.wait_for(reader.readexactly(len(whole)), LIMIT_S) == whole
-        assert asyncio.get_running_loop().time() - began < 45     # one by one they would have taken fifty seconds
 
 
 async def test_what_is_blocked_comes_once_it_is_not() -> None:
@@ -153,7 +173,7 @@ async def test_what_is_blocked_comes_once_it_is_not() -> None:
         streams = await network.dial_as("a")
         network.links.set("a", "target", BLOCKED)
         streams[1].write(b"held")
-        assert await is_silent(streams)
+        await network.until_held("a", "target", 4)
         network.links.set("a", "target", PASS)
         assert await asyncio.wait_for(streams[0].readexactly(4), LIMIT_S) == b"held"
 
@@ -163,7 +183,7 @@ async def test_the_way_back_can_be_blocked_alone() -> None:
         streams = await network.dial_as("a")
         network.links.set("target", "a", BLOCKED)
         streams[1].write(b"asked")
-        assert await is_silent(streams)
+        await network.until_held("target", "a", 5)
         assert network.node.received.endswith(b"asked")
         network.links.set("target", "a", PASS)
         assert await asyncio.wait_for(streams[0].readexactly(5), LIMIT_S) == b"asked"
@@ -178,8 +198,9 @@ async def test_rules_for_all_nodes_leave_clients_alone() -> None:
         await echoed(other, b"ping")
         network.links.set(CLIENT, "target", BLOCKED)
         client[1].write(b"ping")
-        assert await is_silent(client)
-        assert await is_silent(node)
+        node[1].write(b"ping")
+        await network.until_held(CLIENT, "target", 4)
+        await network.until_held("a", "target", 4)
 
 
 async def test_a_hello_in_pieces_is_a_hello() -> None:
@@ -190,7 +211,7 @@ async def test_a_hello_in_pieces_is_a_hello() -> None:
         for byte in hello(PEER_ROLE, "a"):
             writer.write(bytes((byte,)))
             await asyncio.sleep(0)
-        assert await is_silent((reader, writer))
+        await network.until_held("a", "target", len(hello(PEER_ROLE, "a")))
         network.links.set("a", "target", PASS)
         assert await asyncio.wait_for(reader.readexactly(len(hello(PEER_ROLE, "a"))), LIMIT_S) == hello(PEER_ROLE, "a")
 

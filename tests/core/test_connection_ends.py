@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import select
+import socket
 
 import pytest
 
 from fastkv._core.codes import Opcode, Status
+from fastkv._core.door.allowance import Allowance
 from tests.core.tcp import OUTPUT_LIMIT, Answer, Client, run, serving
 from tests.core.test_connection import RESPONSE, get, ping, put
 
@@ -19,16 +22,17 @@ async def fill(client: Client, value: bytes) -> None:
     await client.answer()
 
 
-async def pour(client: Client, request: bytes, times: int) -> int:
-    """Send without reading until the server takes no more; how often `request` was sent whole."""
+async def pour(client: Client, transport: asyncio.Transport, request: bytes, times: int) -> int:
+    """Send without reading until the server stops reading and the socket is full. Returns how many were sent."""
     sent = 0
-    try:
-        for _ in range(times):
-            async with asyncio.timeout(0.5):
-                await client.send(request)
+    while sent < times:
+        if select.select([], [client.socket], [], 0)[1]:
+            await client.send(request)
             sent += 1
-    except TimeoutError:
-        pass
+        elif transport.is_reading():
+            await asyncio.sleep(0)
+        else:
+            break
     return sent
 
 
@@ -38,17 +42,21 @@ def test_a_slow_reader_is_read_no_more_and_memory_stays_bounded() -> None:
             slow, other = await server.client(), await server.client()
             await fill(slow, bytes(20_000))
             burst = b"".join(get(number, b"k") for number in range(100))
-            sent = await pour(slow, burst, 20_000)
-            assert sent < 20_000  # the kernel's buffers are full: the server has stopped reading
             transport = server.connections[0].transport_seen
+            # A fixed buffer, so that the kernel cannot absorb the replies later and let the server resume.
+            transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 17)
+            sent = await pour(slow, transport, burst, 20_000)
+            assert sent < 20_000  # the kernel's buffers are full: the server has stopped reading
+            await server.until(lambda: any(reads for _, reads in server.turns))
             held = transport.get_write_buffer_size()
             assert OUTPUT_LIMIT < held < 5 * OUTPUT_LIMIT + REFUSALS_OF_A_TURN
             await other.send(ping(5))  # nobody else is kept waiting
             assert (await other.answer()).request_id == 5
-            turns = len(server.turns)
-            await asyncio.sleep(0.05)
-            assert transport.get_write_buffer_size() == held
-            assert len(server.turns) == turns
+            held, turns = transport.get_write_buffer_size(), len(server.turns)
+            await other.send(ping(6))  # a barrier: the loop polls every socket that it still reads
+            assert (await other.answer()).request_id == 6
+            assert transport.get_write_buffer_size() <= held
+            assert not any(reads for _, reads in server.turns[turns:])
             answers = await slow.answers(100 * sent)  # it reads at last: everything is there, and in order
             assert [answer.request_id for answer in answers] == list(range(100)) * sent
             assert {answer.code for answer in answers} <= {Status.OK, Status.OVERLOADED}
@@ -99,11 +107,12 @@ def test_a_client_that_is_gone_before_its_answer() -> None:
 
     async def scenario() -> None:
         async with serving() as server:
+            server.allowance = Allowance(server.outbox.tally, per_s=0, in_flight=0)
             gone, other = await server.client(), await server.client()
             server.paused = True
             await gone.send(put(1, b"k", b"v"))
             await other.send(put(2, b"l", b"v"))
-            await asyncio.sleep(0.05)
+            await server.until_counted(2)
             gone.reset()
             await server.until(lambda: len(server.lost) == 1)
             server.paused = False

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.log.wal_writer import BATCH_BOUNDS, FSYNC_BOUNDS_S, WalWriter
+from tests.e2e.cluster import eventually
 
 FILE_BYTES = 1 << 20
 
@@ -40,7 +41,7 @@ def test_writes_header_payload_and_padding(writer: WalWriter, file: int) -> None
     os.pwrite(file, b"x" * 64, 0)
     writer.submit(file, 8, b"head", b"payload", 5, 1)
     writer.kick()
-    assert writer.wait(1, 10)
+    assert writer.wait(1, 60)
     assert read(file, 0, 26) == b"x" * 8 + b"headpayload" + bytes(5) + b"xx"
     assert writer.durable_ticket == 1
 
@@ -48,10 +49,10 @@ def test_writes_header_payload_and_padding(writer: WalWriter, file: int) -> None
 def test_nothing_is_written_before_the_kick(writer: WalWriter, file: int) -> None:
     writer.submit(file, 0, b"one", b"", 0, 1)
     with pytest.raises(ValueError, match="not been handed"):
-        writer.wait(1, 10)
+        writer.wait(1, 60)
     assert read(file, 0, 3) == bytes(3)
     writer.kick()
-    assert writer.wait(1, 10)
+    assert writer.wait(1, 60)
     assert read(file, 0, 3) == b"one"
 
 
@@ -67,7 +68,7 @@ def test_more_jobs_than_one_call_takes(writer: WalWriter, file: int) -> None:
         if ticket % 500 == 0:
             offset += 4096
     writer.kick()
-    assert writer.wait(3000, 10)
+    assert writer.wait(3000, 60)
     assert read(file, 0, FILE_BYTES) == expected
     assert sum(writer.fsync_seconds[0]) == 1, "one group commit"
     assert writer.batch_entries == ([0] * 12 + [1, 0, 0, 0], 3000.0)
@@ -79,7 +80,7 @@ def test_several_files(writer: WalWriter, tmp_path: Path) -> None:
         fd = fds[(ticket - 1) // 10]
         writer.submit(fd, (ticket - 1) % 10, b"%d" % (ticket % 10), b"", 0, ticket)
     writer.kick()
-    assert writer.wait(30, 10)
+    assert writer.wait(30, 60)
     assert [read(fd, 0, 20) for fd in fds] == [b"1234567890"] * 3
     for fd in fds:
         os.close(fd)
@@ -95,7 +96,7 @@ def test_the_eventfd_says_that_what_is_waited_for_is_there(writer: WalWriter, fi
         assert writer.notify_at(ticket)
         writer.submit(file, ticket, b"x", b"", 0, ticket)
         writer.kick()
-        assert signalled(writer, within_s=10)
+        assert signalled(writer, within_s=60)
         assert writer.collect() == ticket
         assert not signalled(writer)
 
@@ -104,7 +105,7 @@ def test_nobody_is_woken_who_does_not_wait(writer: WalWriter, file: int) -> None
     for ticket in (1, 2):
         writer.submit(file, ticket, b"x", b"", 0, ticket)
         writer.kick()
-        assert writer.wait(ticket, 10)
+        assert writer.wait(ticket, 60)
         assert not writer.notify_at(ticket), "it is there already"
     watched = os.dup(writer.fileno())
     writer.close()          # behind it, the thread has done all that it was going to do
@@ -119,8 +120,8 @@ def test_there_is_one_signal_for_the_lowest_of_several_tickets(writer: WalWriter
     for ticket in (1, 2, 3):
         writer.submit(file, ticket, b"x", b"", 0, ticket)
         writer.kick()
-        assert writer.wait(ticket, 10)
-        assert signalled(writer, within_s=10 if ticket == 2 else 0) == (ticket == 2)
+        assert writer.wait(ticket, 60)
+        assert signalled(writer, within_s=60 if ticket == 2 else 0) == (ticket == 2)
         writer.collect()
 
 
@@ -134,7 +135,7 @@ def test_bytes_are_kept_until_they_are_durable(writer: WalWriter, file: int) -> 
     writer.submit(file, 0, b"", payload, 0, 1)
     assert sys.getrefcount(payload) == before + 1
     writer.kick()
-    assert writer.wait(1, 10)
+    assert writer.wait(1, 60)
     writer.collect()
     assert sys.getrefcount(payload) == before
     assert read(file, 0, len(payload)) == payload
@@ -145,7 +146,7 @@ def test_bytes_that_nobody_waits_for_are_let_go_with_the_next_write(writer: WalW
     before = sys.getrefcount(payload)
     writer.submit(file, 0, b"", payload, 0, 1)
     writer.kick()
-    assert writer.wait(1, 10)
+    assert writer.wait(1, 60)
     assert sys.getrefcount(payload) == before + 1
     writer.submit(file, 1 << 16, b"x", b"", 0, 2)
     writer.kick()
@@ -193,15 +194,15 @@ def test_the_first_error_is_final(writer: WalWriter, file: int, tmp_path: Path) 
     os.close(closed)
     writer.submit(file, 0, b"good", b"", 0, 1)
     writer.kick()
-    assert writer.wait(1, 10)
+    assert writer.wait(1, 60)
     writer.submit(closed, 0, b"bad", b"", 0, 2)
     writer.kick()
     with pytest.raises(OSError, match="pwritev") as raised:
-        writer.wait(2, 10)
+        writer.wait(2, 60)
     assert raised.value.errno == errno.EBADF
     with pytest.raises(OSError, match="pwritev"):
         writer.submit(file, 0, b"later", b"", 0, 3)
-    assert select.select([writer.fileno()], [], [], 10)[0], "the loop hears of it"
+    assert select.select([writer.fileno()], [], [], 60)[0], "the loop hears of it"
     with pytest.raises(OSError, match="pwritev"):
         writer.collect()
     assert writer.durable_ticket == 1
@@ -213,8 +214,8 @@ def test_a_full_device_is_waited_for_until_the_writer_is_closed(writer: WalWrite
     full = os.open("/dev/full", os.O_RDWR)
     writer.submit(full, 0, b"x", b"", 0, 1)
     writer.kick()
-    assert not writer.wait(1, 0.5), "nothing is durable, and nothing has failed"
-    assert writer.full
+    eventually(lambda: writer.full, within_s=60, what="the writer to find the device full")
+    assert not writer.wait(1, 0), "nothing is durable, and nothing has failed"
     assert writer.error is None
     writer.close()
     assert writer.durable_ticket == 0
@@ -258,7 +259,7 @@ with WalWriter() as writer:
         try:
             writer.submit(fd, ticket * 100, b"h" * 30, b"p" * 70, 0, ticket)
             writer.kick()
-            writer.wait(ticket, 10)
+            writer.wait(ticket, 60)
         except OSError as error:
             print("failed", ticket, error.errno, error)
     print("durable", writer.durable_ticket)
@@ -319,12 +320,13 @@ with WalWriter() as writer:
         writer.submit(fd, ticket, b"x", b"", 0, ticket)
         writer.kick()
         if ticket == 1:
-            writer.wait(1, 0.25)       # the first sync is under way now, and takes a second
-            print(200_000_000 < writer.stalled_ns() < 1_000_000_000)
-    print(writer.wait(100, 0.01), writer.wait(100, 10), writer.stalled_ns())
+            while not os.fstat(fd).st_size:     # once the first write is done, its delayed sync follows
+                os.sched_yield()
+            print(0 < writer.stalled_ns())
+    print(writer.wait(100, 0), writer.wait(100, 60), writer.stalled_ns())
     print(sum(writer.fsync_seconds[0]), writer.fsync_seconds[1] > 1)
 """
-    lines, trace = injected(tmp_path, "fdatasync:delay_enter=1000000:when=1", script=script)
+    lines, trace = injected(tmp_path, "fdatasync:delay_enter=3000000:when=1", script=script)
     assert lines == ["0", "True", "False True 0", "2 True"]
     assert trace.count("fdatasync(") == 2
 
@@ -340,6 +342,6 @@ def test_buckets_are_those_of_the_metrics() -> None:
 def test_batch_buckets(writer: WalWriter, file: int, entries: int, bucket: int) -> None:
     writer.submit(file, 0, b"x", b"", 0, 1, entries)
     writer.kick()
-    writer.wait(1, 10)
+    writer.wait(1, 60)
     counts, total = writer.batch_entries
     assert (counts.index(1), sum(counts), total) == (bucket, 1, entries)

@@ -27,7 +27,7 @@ def test_no_turn_reaches_a_closed_log(tmp_path: Path, monkeypatch: pytest.Monkey
             await runtime.close()
             monkeypatch.setattr(runtime.node, "pump", lambda: turns.append("a turn"))
             runtime.node.campaign()
-            await asyncio.sleep(0.01)
+            await asyncio.sleep(0)      # resumes after the callbacks that are already scheduled
 
     asyncio.run(live())
     assert turns == []

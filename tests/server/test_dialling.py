@@ -16,7 +16,7 @@ from tests.server.test_peer_link import DISK, Events, Peer, run
 
 
 def test_silent_hanging_and_foreign_addresses_hide_no_peer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(dialling, "TIMEOUT_S", 0.5)
+    monkeypatch.setattr(dialling, "TIMEOUT_S", 2.0)
 
     async def scenario() -> None:
         peer, stranger, events = Peer(), Peer(), Events()

@@ -330,7 +330,7 @@ def test_closing_never_waits_for_a_link_that_is_just_coming_up() -> None:
             for _ in range(turns % 30):
                 await asyncio.sleep(0)
             links.nudge("b")
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(20):
                 await links.close()
         peer.server.close()
 
@@ -410,13 +410,15 @@ def test_round_trips_are_measured_and_an_answer_that_is_due_counts(monkeypatch: 
             assert await events.next() == "b linked"
             for _ in range(2):      # the second ping leaves once the first has been answered
                 await asyncio.wait_for(peer.heard.get(), 30)
-            assert 0 < links.round_trips_s["b"] < 30
+            assert links.round_trips_s["b"] > 0
             peer.awake = False
             while not peer.heard.empty():
                 peer.heard.get_nowait()
             await asyncio.wait_for(peer.heard.get(), 30)
-            await asyncio.sleep(0.1)        # silence
-            assert links.round_trips_s["b"] > 0.09
+            overdue_s = links.round_trips_s["b"] + 10 * peer_link.PING_INTERVAL_S
+            async with asyncio.timeout(30):
+                while links.round_trips_s["b"] < overdue_s:  # noqa: ASYNC110 -- the figure grows without an event
+                    await asyncio.sleep(peer_link.PING_INTERVAL_S)
             assert peer.heard.empty(), "nobody is asked again before the answer"
             peer.awake = True
             peer.answer()

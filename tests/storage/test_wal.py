@@ -33,7 +33,7 @@ def test_what_is_appended_is_there_afterwards(tmp_path: Path) -> None:
     state = HardState(3, "node-2", 2)
     with opened(tmp_path) as wal:
         ticket = wal.append(state, [run(1, 1, b"a", b"b"), run(3, 3, b"", b"d")])
-        assert wal.wait(ticket, 10)
+        assert wal.wait(ticket, 60)
         assert wal.durable_ticket >= ticket
         assert wal.last_index == 4
         assert [wal.term_at(index) for index in range(5)] == [0, 1, 1, 3, 3]
@@ -53,7 +53,7 @@ def test_tickets_grow_and_the_eventfd_tells_of_them(tmp_path: Path) -> None:
         assert first < second
         assert wal.notify_at(second) or wal.durable_ticket >= second
         while wal.collect() < second:
-            assert select.select([wal.fileno()], [], [], 10)[0]
+            assert select.select([wal.fileno()], [], [], 60)[0]
         assert wal.durable_ticket == second
         assert wal.append(None, []) == second, "nothing to write: durable with what was written before"
 

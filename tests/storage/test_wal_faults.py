@@ -367,7 +367,7 @@ with opened(path, segment_bytes=8192) as wal:
 def test_prepared_segments_do_not_hold_the_log_up(tmp_path: Path) -> None:
     """The next segment is ready long before it is needed; a roll then touches no directory."""
     with opened(tmp_path / "wal", segment_bytes=SMALL_BYTES) as wal:
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + 60
         while not wal._preparer.ready_bytes:
             assert time.monotonic() < deadline
             os.sched_yield()

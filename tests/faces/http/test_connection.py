@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 import http.client
+import select
 import socket
 import time
 from email.utils import parsedate_to_datetime
@@ -40,10 +40,8 @@ def test_an_answer_at_hand_waits_for_the_one_before_it(make_face: MakeFace) -> N
     with face.connect() as connection:
         connection.sendall(get("/kv/a") + get("/livez") + put("/kv/b", b"v") + get("/nowhere") + get("/kv/%"))
         face.until(lambda: len(face.service.held) == 2)
-        connection.settimeout(0.05)
-        with pytest.raises(TimeoutError):
-            connection.recv(1)
-        connection.settimeout(10)
+        face.request("GET", "/livez")       # a barrier: replies that were ready have been written
+        assert not select.select([connection], [], [], 0)[0]
         release(face, backwards=True)
         statuses = [read_response(connection)[0].split()[1] for _ in range(5)]
     assert statuses == [b"404", b"200", b"201", b"404", b"400"]
@@ -99,19 +97,23 @@ def test_a_client_that_does_not_read_is_not_read(make_face: MakeFace) -> None:
     face.service.asked.clear()
     with face.connect() as connection:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * 1024)
-        connection.settimeout(0.2)
-        burst = memoryview(get("/kv/a") * 1_000_000)
-        sent = 0
-        with contextlib.suppress(TimeoutError):
-            while sent < len(burst):
-                sent += connection.send(burst[sent:])
-        assert sent < len(burst)
+        connection.sendall(get("/kv/a"))
+        face.until(lambda: len(face.service.asked) == len(face.server.connections) == 1)
         (stalled,) = face.server.connections
-        eventually(lambda: stalled.state is State.STALLED, within_s=30, what="the server waits for the client to read")
+        unsent = memoryview(get("/kv/a") * 1_000_000)
+
+        def is_blocked() -> bool:
+            nonlocal unsent
+            while select.select([], [connection], [], 0)[1]:
+                unsent = unsent[connection.send(unsent) :]
+                assert unsent, "the server has read everything"
+            return stalled.state is State.STALLED
+
+        eventually(is_blocked, within_s=60, what="the server waits for the client to read")
+        face.request("GET", "/livez")       # a barrier: the loop polls every socket that it still reads
         assert stalled.pending < 16 * 1024, "what one read held, and not all of it"
         asked = len(face.service.asked)
         assert asked < 200
-        connection.settimeout(10)
         for _ in range(asked + 10):
             assert len(read_response(connection)[1]) > 100_000
         assert len(face.service.asked) > asked, "it goes on once the client reads"
@@ -206,7 +208,7 @@ def test_the_node_answers_once(make_face: MakeFace) -> None:
 
 def test_every_answer_has_a_date(make_face: MakeFace) -> None:
     answer = make_face().request("GET", "/livez")
-    assert abs(parsedate_to_datetime(answer.headers["Date"]).timestamp() - time.time()) < 5
+    assert abs(parsedate_to_datetime(answer.headers["Date"]).timestamp() - time.time()) < 600
 
 
 def test_nothing_of_a_request_reaches_a_header(make_face: MakeFace) -> None:

@@ -3,84 +3,90 @@
 from __future__ import annotations
 
 import contextlib
-import time
-from typing import Any
+import select
 
 import pytest
 
 from fastkv.faces.http import server
 from fastkv.faces.http.protocol import State
-from tests.faces.http.harness import MakeFace, get, put, read_response, receive_all, release, split_responses
+from tests.faces.http.harness import Face, MakeFace, get, put, read_response, receive_all, release, split_responses
+
+SHORT_S = 0.25
 
 # -- limits of time ---------------------------------------------------------------------------------------------------
 
 
 @pytest.fixture
-def quick(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
-    """Options of a server whose clock ticks fast and whose patience is short."""
+def face(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> Face:
+    """Start a server that checks its time limits often."""
     monkeypatch.setattr(server, "TICK_S", 0.01)
-    return {"time_limits_s": dict.fromkeys((State.IDLE, State.RECEIVING, State.STALLED, State.LINGERING), 0.25)}
+    return make_face()
 
 
-def test_an_idle_connection_is_closed(make_face: MakeFace, quick: dict[str, Any]) -> None:
-    face = make_face(**quick)
+def shorten_limits(face: Face, *states: State) -> None:
+    """Shorten time limits once a test is set up, so that they cannot expire while the client is still preparing."""
+    face.call(lambda: face.server._time_limits_s.update(dict.fromkeys(states, SHORT_S)))
+
+
+def test_an_idle_connection_is_closed(face: Face) -> None:
     with face.connect() as silent, face.connect() as used:
         used.sendall(get("/livez"))
         read_response(used)
+        shorten_limits(face, State.IDLE)
         assert silent.recv(1) == b""
         assert used.recv(1) == b""
 
 
 @pytest.mark.parametrize(
-    "start", [b"GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: 1", put("/kv/a", b"v" * 100)[:-50], get("/livez") + b"PUT /"]
+    "start",
+    [b"GET /kv/a HTTP/1.1\r\nHost: x\r\nX-Slow: 1", put("/kv/a", b"v" * 9000)[:-8950], get("/livez") + b"PUT /"],
 )
-def test_a_request_that_trickles_is_answered_408(make_face: MakeFace, quick: dict[str, Any], start: bytes) -> None:
-    face = make_face(**quick)
+def test_a_request_that_trickles_is_answered_408(face: Face, start: bytes) -> None:
     with face.connect() as connection:
         connection.sendall(start)
         if start.startswith(get("/livez")):
             read_response(connection)
-        began = time.monotonic()
+        shorten_limits(face, State.RECEIVING)
         # One byte at a time does not keep it alive.
-        connection.settimeout(0.01)
         top = b""
         while b"\r\n\r\n" not in top:
-            assert time.monotonic() - began < 50
-            try:
-                top += connection.recv(65536)
-            except TimeoutError:
+            if select.select([connection], [], [], 0.01)[0]:
+                received = connection.recv(65536)
+                assert received, "closed without a response"
+                top += received
+            else:
                 connection.sendall(b"x")
     assert top.startswith(b"HTTP/1.1 408 ")
     assert b"Connection: close" in top
 
 
-def test_a_request_that_waits_for_the_node_is_not_cut(make_face: MakeFace, quick: dict[str, Any]) -> None:
-    face = make_face(**quick)
+def test_a_request_that_waits_for_the_node_is_not_cut(face: Face) -> None:
     face.service.hold = True
     with face.connect() as connection:
         connection.sendall(get("/kv/a"))
         face.until(lambda: len(face.service.held) == 1)
+        shorten_limits(face, State.IDLE, State.RECEIVING, State.STALLED, State.LINGERING)
         began = face.server.now
-        face.until(lambda: face.server.now > began + 0.6)
+        face.until(lambda: face.server.now > began + 2 * SHORT_S)
         release(face)
         assert read_response(connection)[0].startswith(b"HTTP/1.1 404 ")
 
 
-def test_a_client_that_never_reads_is_cut(make_face: MakeFace, quick: dict[str, Any]) -> None:
-    face = make_face(**quick)
+def test_a_client_that_never_reads_is_cut(face: Face) -> None:
     face.request("PUT", "/kv/a", b"v" * 1_000_000)
     with face.connect() as connection:
         connection.sendall(get("/kv/a") * 16)
-        face.until(lambda: len(face.server.connections) == 1)
+        face.until(lambda: [each.state for each in face.server.connections] == [State.STALLED])
+        shorten_limits(face, State.STALLED)
         face.until(lambda: not face.server.connections)
 
 
-def test_a_refused_client_that_does_not_hang_up_is_cut(make_face: MakeFace, quick: dict[str, Any]) -> None:
-    face = make_face(**quick)
+def test_a_refused_client_that_does_not_hang_up_is_cut(face: Face) -> None:
     with face.connect() as connection:
         connection.sendall(b"nonsense\r\n\r\n")
         read_response(connection)
         assert connection.recv(1) == b"", "our half is closed at once"
+        shorten_limits(face, State.LINGERING)
         face.until(lambda: not face.server.connections)
 
 
@@ -93,7 +99,7 @@ def test_close_lets_due_answers_out(make_face: MakeFace) -> None:
     with face.connect() as idle, face.connect() as busy:
         busy.sendall(get("/kv/a") + get("/kv/b") + b"GET /kv/c HT")
         face.until(lambda: len(face.service.held) == 2)
-        face.loop.call_soon_threadsafe(lambda: face.loop.create_task(face.server.close(grace_s=10)))
+        face.loop.call_soon_threadsafe(lambda: face.loop.create_task(face.server.close(grace_s=60)))
         assert idle.recv(1) == b""
         with pytest.raises(ConnectionRefusedError):
             face.connect()

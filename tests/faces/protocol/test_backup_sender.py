@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import time
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -219,9 +218,8 @@ def test_a_client_that_takes_nothing_for_too_long_is_given_up(
     async def work(served: Served) -> None:
         client = served.client()
         await client.have_sent(await client.begin())
-        began = time.monotonic()
         await served.until_nothing_is_read()
-        assert time.monotonic() - began >= 0.9
+        assert not served.server._sending
 
     with caplog.at_level(logging.WARNING):
         run(work)

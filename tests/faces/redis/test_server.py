@@ -175,18 +175,31 @@ def test_a_stop_answers_what_was_taken_and_closes(monkeypatch):
     run(scenario)
 
 
-def test_who_reads_nothing_is_not_listened_to():
+def test_who_reads_nothing_is_not_listened_to(monkeypatch):
+    transports = []
+
+    class Observed(module.RedisConnection):
+        def connection_made(self, transport):
+            transports.append(transport)
+            super().connection_made(transport)
+
+    monkeypatch.setattr(module, "RedisConnection", Observed)
+
     async def scenario():
         async with serving(Limits(output_bytes=64 << 10)) as served:
             slow, other = await served.connect(), await served.connect()
             command = hiredis.pack_command(("x" * 100, "y" * 100))
             count = 200_000
             slow.send(command * count)
-            with pytest.raises(TimeoutError):
-                async with asyncio.timeout(0.5):
-                    await slow.writer.drain()
             other.send("DEL k")
             assert await other.answer() == 0
+            served_slow = transports[0]
+            while served_slow.is_reading() or not served_slow.get_write_buffer_size():
+                assert slow.writer.transport.get_write_buffer_size(), "the server has read everything"
+                await asyncio.sleep(0)
+            other.send("DEL k")
+            assert await other.answer() == 0
+            assert slow.writer.transport.get_write_buffer_size()
             answers = await slow.answers(100)
             assert all(str(answer).startswith("ERR unknown command") for answer in answers)
             slow.writer.transport.abort()
