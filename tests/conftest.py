@@ -10,11 +10,18 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from hypothesis import HealthCheck, settings
 
 from fastkv import compiled
 from fastkv.config import PostgresSettings
 from tests.postgres.engines import LMDB, Engine
 from tests.postgres.server import PASSWORD, Server
+
+# The same examples in every run, and no limit that depends on the machine's speed.
+settings.register_profile(
+    "fastkv", derandomize=True, database=None, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+)
+settings.load_profile("fastkv")
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
