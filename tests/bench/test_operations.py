@@ -7,6 +7,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,14 +17,15 @@ from bench.cluster import nodes
 from bench.cluster.nodes import Nodes
 from fastkv.chaos.ports import free_ports
 from fastkv.errors import Unavailable
+from tests.e2e.cluster import TOLERANT_ELECTION_MS
 
 ROOT = Path(__file__).parents[2]
+TOLERANT = {"raft": {"election_timeout_ms": TOLERANT_ELECTION_MS}}
 
 
 @pytest.fixture(scope="module")
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
-    patient = {"raft": {"election_timeout_ms": 1000, "heartbeat_timeout_ms": 100}}
-    with nodes.running("operations", tmp_path_factory.getbasetemp(), settings=patient) as started:
+    with nodes.running("operations", tmp_path_factory.getbasetemp(), settings=TOLERANT) as started:
         yield started
 
 
@@ -52,6 +54,7 @@ def test_against_a_cluster_of_its_own_where_none_runs(
         raise Unavailable("no node answers")
 
     monkeypatch.setattr(program, "leader_address", nobody)
+    monkeypatch.setattr(program, "running", partial(nodes.running, settings=TOLERANT))
     monkeypatch.setattr(program, "DATA_DIR", tmp_path / "data")
     assert program.main(["writes", "1500", "--keys", "300", "--json"], {}) == 0
     out, errors = capfd.readouterr()

@@ -10,13 +10,16 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
+from typing import Any
+from unittest import mock
 
 import pytest
 
 from fastkv.chaos import agreement, resources
-from fastkv.chaos.cluster import Cluster, ClusterError, eventually
+from fastkv.chaos.cluster import Cluster, ClusterError, eventually, settings
 from fastkv.chaos.network import Proxies
 from fastkv.client import AsyncClient
+from tests.e2e.cluster import TOLERANT_ELECTION_MS
 
 NAMES = ["node-1", "node-2", "node-3"]
 LIMIT_S = 60.0
@@ -24,12 +27,20 @@ LIMIT_S = 60.0
 pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 
+def tolerant_settings(log_bytes: int) -> dict[str, dict[str, Any]]:
+    """Return the settings of a chaos run, with an election timeout that a busy machine cannot trip."""
+    sections = settings(log_bytes)
+    sections["raft"]["election_timeout_ms"] = TOLERANT_ELECTION_MS
+    return sections
+
+
 def with_cluster(directory: Path, act: Callable[[Cluster], Awaitable[None]]) -> None:
     """Three nodes behind proxies, and what a test does with them."""
 
     async def run() -> None:
         network = Proxies(NAMES)
-        cluster = Cluster(directory, network)
+        with mock.patch("fastkv.chaos.cluster.settings", tolerant_settings):
+            cluster = Cluster(directory, network)
         try:
             await network.start()
             await cluster.start()
@@ -139,7 +150,10 @@ def test_what_does_not_come_is_said_with_where_to_look(tmp_path: Path) -> None:
 RUN = """
 import asyncio, sys
 from pathlib import Path
-from fastkv.chaos.cluster import Cluster
+from typing import Any
+from unittest import mock
+from fastkv.chaos.cluster import Cluster, settings
+from tests.e2e.cluster import TOLERANT_ELECTION_MS
 from fastkv.chaos.network import Proxies
 
 async def run():

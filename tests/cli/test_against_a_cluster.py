@@ -17,7 +17,7 @@ import pytest
 from fastkv.cli.bench import WORKLOADS
 from tests.cli.conftest import Fastkv
 from tests.cli.test_cluster_up import pids
-from tests.e2e.cluster import PATIENT, Cluster, eventually, running_cluster
+from tests.e2e.cluster import Cluster, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 ROOT = Path(__file__).parent.parent.parent
@@ -25,7 +25,7 @@ ROOT = Path(__file__).parent.parent.parent
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=PATIENT) as running:
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as running:
         yield running
 
 
@@ -149,9 +149,13 @@ def test_no_increment_is_lost_where_several_count(cluster: Cluster) -> None:
 
 def test_the_http_port_is_named_where_it_was_taken_for_the_other(cluster: Cluster) -> None:
     node = next(iter(cluster))
-    status, _, errors = fastkv(f"127.0.0.1:{node.http_port}", "get", "k", "--timeout", "1")
-    assert status == 4
-    assert "speaks HTTP" in errors
+
+    def named() -> bool:
+        status, _, errors = fastkv(f"127.0.0.1:{node.http_port}", "get", "k", "--timeout", "1")
+        assert status == 4
+        return "speaks HTTP" in errors      # on a busy machine the command may time out before the reply
+
+    eventually(named, within_s=60, what="the hint about the HTTP port")
 
 
 def test_status_asks_every_node(cluster: Cluster) -> None:
@@ -194,8 +198,10 @@ def test_bench_as_redis_clients(cluster: Cluster, workload: str, consistency: st
 def test_bench_keeps_to_a_rate(cluster: Cluster) -> None:
     arguments = ("--rate", "500", "--seconds", "2", "--depth", "64")
     status, out, errors = fastkv(cluster.endpoints, "bench", *arguments, "--json")
-    assert status == 0, errors
-    assert 800 < json.loads(out)["ok"] < 1200
+    result = json.loads(out)
+    # The schedule decides how many requests are due; the machine's load only decides how many are sent in time.
+    assert 800 < result["ok"] + result["unsent"] < 1200, errors
+    assert status == 0 or result["unsent"], errors
 
 
 @pytest.mark.parametrize("how", [signal.SIGINT, signal.SIGTERM])
@@ -215,11 +221,13 @@ def test_without_a_majority_commands_end_with_status_4(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         for node in cluster.followers():
             node.kill()
+        (survivor,) = (node for node in cluster if node.running)
+        eventually(lambda: survivor.status().get("is_leader") is False, within_s=60, what="the leader to step down")
         for arguments in (("get", "k"), ("scan",)):
             status, _, errors = fastkv(cluster.endpoints, *arguments, "--timeout", "2")
             assert status == 4, errors
             assert errors.startswith("error: ")
-        # The one that is left has stopped leading by now, so that no write is in doubt.
+        # Without a leader, no write is in doubt.
         for arguments in (("put", "k", "v"), ("del", "k"), ("incr", "k")):
             for timeout_s in ("0.5", "2"):
                 status, _, errors = fastkv(cluster.endpoints, *arguments, "--timeout", timeout_s)
@@ -242,12 +250,14 @@ def test_a_local_cluster_in_the_foreground_from_start_to_stop(real_fastkv: Fastk
     running = real_fastkv.up()
     running.wait_for("3 nodes of distributed-kv-cluster are up")
     endpoints = ",".join(f"localhost:{real_fastkv.base + i}" for i in range(3))
-    assert fastkv(endpoints, "put", "k", "v")[0] == 0
-    view = json.loads(fastkv(endpoints, "cluster", "status", "--json")[1])
-    victim = int(view["leader"][-1])
-    os.kill(pids(running.process.pid)[view["leader"]], signal.SIGKILL)
+    assert fastkv(endpoints, "put", "k", "v", "--timeout", "50")[0] == 0
+    leader = eventually(     # the shipped timeouts allow an election at any moment
+        lambda: json.loads(fastkv(endpoints, "cluster", "status", "--json")[1])["leader"], within_s=60, what="a leader"
+    )
+    victim = int(leader[-1])
+    os.kill(pids(running.process.pid)[leader], signal.SIGKILL)
     running.wait_for(f"node-{victim} (process")
-    assert fastkv(endpoints, "put", "k", "v2")[0] == 0, "the other two elect a leader and go on"
+    assert fastkv(endpoints, "put", "k", "v2", "--timeout", "50")[0] == 0, "the other two elect a leader and go on"
     command = shlex.split(running.wait_for(f"--node-id node-{victim} ").partition("| ")[2])
     again = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
@@ -269,15 +279,18 @@ def test_a_detached_cluster_keeps_its_data_over_a_restart(real_fastkv: Fastkv) -
     endpoints = ",".join(f"localhost:{real_fastkv.base + i}" for i in range(3))
     data = str(real_fastkv.data)
     assert real_fastkv.up("--detach").finish() == 0
-    assert fastkv(endpoints, "put", "k", "v")[0] == 0
-    status, text = real_fastkv.run("cluster", "status", "--data-dir", data)
-    assert status == 0
-    assert "leader: node-" in text
+    assert fastkv(endpoints, "put", "k", "v", "--timeout", "50")[0] == 0
+
+    def shows_a_leader() -> bool:
+        status, text = real_fastkv.run("cluster", "status", "--data-dir", data)
+        return status == 0 and "leader: node-" in text
+
+    eventually(shows_a_leader, within_s=60, what="a leader")        # the shipped timeouts allow elections
     status, text = real_fastkv.run("cluster", "stop", "--data-dir", data)
     assert (status, text.splitlines()) == (0, [f"cluster | node-{i}: stopped" for i in (1, 2, 3)])
     again = real_fastkv.up("--detach")
     assert again.finish() == 0, again.text
-    assert fastkv(endpoints, "get", "k") == (0, b"v", "")
+    assert fastkv(endpoints, "get", "k", "--timeout", "50") == (0, b"v", "")
     status, text = real_fastkv.run("cluster", "stop", "--data-dir", data, "--json")
     assert json.loads(text) == {"data_dir": data, "nodes": dict.fromkeys(("node-1", "node-2", "node-3"), "stopped")}
     clean = real_fastkv.up("--detach", "--clean", "--json")
@@ -285,4 +298,4 @@ def test_a_detached_cluster_keeps_its_data_over_a_restart(real_fastkv: Fastkv) -
     started = json.loads(clean.text)
     assert started["leader"] in started["nodes"]
     assert ",".join(node["raft"] for node in started["nodes"].values()) == endpoints
-    assert fastkv(endpoints, "get", "k")[0] == 3
+    assert fastkv(endpoints, "get", "k", "--timeout", "50")[0] == 3

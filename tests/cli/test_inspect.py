@@ -12,7 +12,7 @@ import pytest
 
 from fastkv.version import PROTOCOL_VERSION
 from tests.cli.test_against_a_cluster import fastkv
-from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e
 WITHIN_S = 60.0
@@ -20,7 +20,7 @@ WITHIN_S = 60.0
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=PATIENT) as running:
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as running:
         leader = running.leader()
         # The last of the entries that a new cluster writes by itself: so none of them comes between those of the tests.
         eventually(lambda: leader.status()["protocol_version"] == PROTOCOL_VERSION, within_s=WITHIN_S, what="a version")
@@ -120,7 +120,7 @@ def altered(node: Node) -> None:
 
 @pytest.mark.slow
 def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
-    quick = PATIENT + "storage: {checkpoint_age_s: 1, verify_bytes: 0}\n"
+    quick = "storage: {checkpoint_age_s: 1, verify_bytes: 0}\n"
     with running_cluster(tmp_path, extra=quick) as cluster:
         leader = cluster.leader()
         for number in range(5):

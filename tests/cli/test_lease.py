@@ -41,11 +41,12 @@ def test_a_lease_from_grant_to_revoke(one_node: str) -> None:
 
 
 def test_a_lease_is_kept_alive_until_it_has_ended(one_node: str, real_fastkv: Fastkv) -> None:
-    kept = str(asked(one_node, "lease", "grant", "3s")["lease"])
+    # The TTL must cover the start of the keep-alive process.
+    kept = str(asked(one_node, "lease", "grant", "8s")["lease"])
     revision = asked(one_node, "put", "kept:a", "v", "--lease", kept)["revision"]
     keeper = real_fastkv.start("lease", "keep-alive", kept, "--forever", "--endpoints", one_node)
-    keeper.wait_for("3 s left")
-    asked(one_node, "put", "kept:b", "v", "--ttl", "3s")        # which ends after the other would have
+    keeper.wait_for("8 s left")
+    asked(one_node, "put", "kept:b", "v", "--ttl", "8s")        # which ends after the other would have
     watch = real_fastkv.start("watch", "--prefix", "kept:", "--from", str(revision), "--endpoints", one_node)
     watch.wait_for("expire\tkept:b")
     assert run("get", "kept:a", "--endpoints", one_node).stdout == "v"

@@ -89,7 +89,7 @@ def test_the_command_is_told_to_end_and_killed_before_the_lock_can_be_anothers(
     shared_node: Node, real_fastkv: Fastkv
 ) -> None:
     """And so is what it has started: the output ends only when nobody has it any more."""
-    locked = ("lock", "--ttl", "2s", "--timeout", "2", "--endpoints", shared_node.endpoint)
+    locked = ("lock", "--ttl", "6s", "--timeout", "2", "--endpoints", shared_node.endpoint)
     stubborn = real_fastkv.start(*locked, "jobs/b", "--", "bash", "-c", STUBBORN)
     obedient = real_fastkv.start(*locked, "jobs/b2", "--", "bash", "-c", f"trap 'exit 5' TERM; ({STUBBORN}) & wait")
     stubborn.wait_for("begun")

@@ -10,12 +10,7 @@ from fastkv.chaos.ports import free_ports
 from tests.console.browser import Browser, Page
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 
-# Long timeouts, so that no busy machine changes the leader while a test looks at it; a test that wants another one
-# does not wait for them to pass many times.
 CONFIG = """
-raft:
-  election_timeout_ms: 1500
-  heartbeat_timeout_ms: 100
 limits:
   leader_wait_ms: 300
 console:

@@ -25,18 +25,13 @@ from tests.e2e.scrape import Scrape
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 WITHIN_S = 60.0
-CONFIG = """
-raft:
-  election_timeout_ms: 2000
-  heartbeat_timeout_ms: 100
-"""
 RANGE = "[60s]"
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes with a leader, which all tests share."""
-    with running_cluster(tmp_path_factory.mktemp("scraped"), extra=CONFIG) as started:
+    with running_cluster(tmp_path_factory.mktemp("scraped")) as started:
         yield started
 
 

@@ -6,6 +6,7 @@ import http.client
 import json
 import os
 import signal
+import socket
 import ssl
 import subprocess
 import sys
@@ -15,12 +16,17 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
+import yaml
+
 from fastkv.chaos.ports import free_ports
+from fastkv.config.settings import RaftSettings
 
 Result = TypeVar("Result")
 START_TIMEOUT_S = 60.0
-PATIENT = "raft: {election_timeout_ms: 1000, heartbeat_timeout_ms: 100}\n"
-"""For tests of what is planned: no election that a busy machine brings about is to come between its steps."""
+TOLERANT_ELECTION_MS = 2000
+"""The default election timeout of test clusters: long enough that a busy machine causes no election."""
+FAST_ELECTIONS = f"raft:\n  election_timeout_ms: {RaftSettings().election_timeout_ms}\n"
+"""`extra` for tests of failover: the shipped timeout. Such tests must tolerate an election at any moment."""
 
 
 def eventually(probe: Callable[[], Result | None], *, within_s: float, what: str) -> Result:
@@ -84,6 +90,11 @@ class Node:
     def running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
+    def listens(self) -> bool:
+        """Return whether the HTTP port accepts connections."""
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", self.http_port)) == 0
+
     def log_text(self) -> str:
         return self.log_path.read_text(errors="replace")
 
@@ -120,10 +131,14 @@ class Node:
     def status(self) -> dict[str, Any]:
         """GET /cluster/status; empty while the node does not answer."""
         try:
-            status, answer = self.request("GET", "/cluster/status", timeout_s=2)
+            status, answer = self.request("GET", "/cluster/status", timeout_s=10)
         except (OSError, http.client.HTTPException):
             return {}
         return answer if status == 200 else {}
+
+
+def _to_yaml(sections: dict[str, Any]) -> str:
+    return yaml.safe_dump(sections) if sections else ""
 
 
 class Cluster:
@@ -132,7 +147,11 @@ class Cluster:
     def __init__(
         self, directory: Path, nodes: int = 3, *, extra: str = "", ports: Sequence[int] | None = None
     ) -> None:
-        """`ports` are those of an earlier life, of nodes that are not to move."""
+        """Write the configuration. `extra` is more YAML; `ports` lets nodes keep the ports of an earlier run.
+
+        The election timeout is TOLERANT_ELECTION_MS unless `extra` sets it. A single node keeps the shipped timeout:
+        it cannot lose leadership, and every restart waits for one timeout.
+        """
         self.directory = directory
         self.ports = ports = ports or free_ports(2 * nodes)
         names = [f"node-{i + 1}" for i in range(nodes)]
@@ -140,10 +159,15 @@ class Cluster:
             f'    {name}: {{raft: "127.0.0.1:{ports[2 * i]}", http: "127.0.0.1:{ports[2 * i + 1]}"}}\n'
             for i, name in enumerate(names)
         )
+        sections = yaml.safe_load(extra) or {}
+        raft = sections.pop("raft", {})
+        if nodes > 1:
+            raft.setdefault("election_timeout_ms", TOLERANT_ELECTION_MS)
         config = directory / "cluster.yaml"
-        config.write_text(
+        config.write_text(      # `raft` comes first, so that tests can append nodes to the file
+            f'{_to_yaml({"raft": raft} if raft else {})}'
             f'cluster:\n  name: "test-{directory.name}"\n  bootstrap_id: "node-1"\n'
-            f'  data_dir: "{directory / "data"}"\n  nodes:\n{listing}{extra}'
+            f'  data_dir: "{directory / "data"}"\n  nodes:\n{listing}{_to_yaml(sections)}'
         )
         self.config = config
         self.nodes = {
@@ -158,7 +182,15 @@ class Cluster:
         return ",".join(node.endpoint for node in self)
 
     def start(self) -> None:
-        for node in self:
+        """Start all nodes and wait for a leader."""
+        first, *others = self
+        is_new = not first.data_path.exists()
+        first.start()
+        if is_new and others:
+            # The bootstrap node campaigns only once, as soon as it has dialled a peer. If that peer has not dialled it
+            # yet, the vote is lost and the cluster waits for an election timeout. So let it listen first.
+            eventually(first.listens, within_s=START_TIMEOUT_S, what=f"{first.node_id} to listen; see {first.log_path}")
+        for node in others:
             node.start()
         self.leader()
 

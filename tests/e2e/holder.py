@@ -62,7 +62,7 @@ def go_on(kv: fastkv.Client, lock: Any) -> None:
 
 def main() -> None:
     """One thread for the lock, and one for the semaphore."""
-    with fastkv.connect(sys.argv[1]) as kv, ThreadPoolExecutor() as threads:
+    with fastkv.connect(sys.argv[1], timeout=60) as kv, ThreadPoolExecutor() as threads:
         locks = kv.lock(LOCK, ttl=TTL_S), kv.semaphore(SEMAPHORE, PLACES, ttl=TTL_S)
         for done in [threads.submit(go_on, kv, lock) for lock in locks]:
             done.result()

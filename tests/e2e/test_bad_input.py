@@ -34,7 +34,7 @@ def single(tmp_path: Path) -> Iterator[Node]:
 def wait_ready(node: Node) -> None:
     def ready() -> bool:
         try:
-            return node.request("GET", "/readyz", timeout_s=2)[0] == 200
+            return node.request("GET", "/readyz")[0] == 200
         except (OSError, http.client.HTTPException):
             return False
 

@@ -19,8 +19,6 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 SMALL = """
 raft:
-  election_timeout_ms: 1000
-  heartbeat_timeout_ms: 100
   snapshot_log_bytes: 65536
   snapshot_chunk_bytes: 65536
 storage:
@@ -104,7 +102,7 @@ def test_a_node_that_was_down_for_a_million_writes(cluster: Cluster) -> None:
         str(leader.endpoint), Workload({"put": 1}, value_bytes=256), connections=16, depth=64, count=1_050_000,
         max_seconds=1000,
     )  # fmt: skip
-    assert done["ok"] >= 1_000_000, done        # a busy machine may cost an election, and what was under way then
+    assert done["ok"] >= 1_000_000, done
     with Writers(cluster.endpoints) as writers:
         away.start()
         eventually(lambda: away.status().get("nodes"), within_s=60, what="the node to answer")

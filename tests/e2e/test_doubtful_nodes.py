@@ -18,7 +18,7 @@ import fastkv
 from fastkv._core.codes import RECORD_HEADER_BYTES
 from fastkv._core.state.state_hash import hash_of
 from fastkv.storage.lmdb.format import META_KEY, NAMED_DATABASES, decode_meta, encode_meta
-from tests.e2e.cluster import Cluster, Node, eventually
+from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -47,8 +47,16 @@ def stalling(node: Node, trace: Path) -> Iterator[None]:
         tracer.wait(timeout=60)
 
 
+@pytest.fixture
+def fast_cluster(tmp_path: Path) -> Iterator[Cluster]:
+    """Start three nodes whose election timeout is much shorter than the stall."""
+    with running_cluster(tmp_path, extra=FAST_ELECTIONS) as started:
+        yield started
+
+
 @pytest.mark.skipif(STRACE is None, reason="strace is not installed: a leader with a silent disk is NOT tested")
-def test_a_leader_whose_disk_is_silent_leads_no_more(cluster: Cluster, tmp_path: Path) -> None:
+def test_a_leader_whose_disk_is_silent_leads_no_more(fast_cluster: Cluster, tmp_path: Path) -> None:
+    cluster = fast_cluster
     old = cluster.leader()
     others = [node for node in cluster if node is not old]
     with Writers(cluster.endpoints) as writers:

@@ -11,7 +11,7 @@ import pytest
 
 import fastkv
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
+from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 from tests.e2e.restoring import SMALL_SEGMENTS, restore
 from tests.e2e.test_members import add, until_voters
 
@@ -25,7 +25,7 @@ def ruined(tmp_path: Path) -> Iterator[tuple[Node, Node]]:
     """Of three nodes, the one that alone has what was acknowledged last, and one that was away. The leader is lost."""
     directory = tmp_path / "old"
     directory.mkdir()
-    with running_cluster(directory, extra=PATIENT) as old:
+    with running_cluster(directory) as old:
         leader = old.leader()
         last, away = old.followers()
         eventually(partial(knows_its_disks, leader), within_s=60, what="the cluster to know its members by their disks")
@@ -48,7 +48,8 @@ def knows_its_disks(leader: Node) -> bool:
 def successor(last: Node, directory: Path, name: str = "") -> Cluster:
     """A new cluster of one node, where that node was: whoever looks for the old cluster finds it."""
     directory.mkdir()
-    new = Cluster(directory, 1, ports=(last.raft_port, last.http_port), extra=SMALL_SEGMENTS)
+    extra = f"{SMALL_SEGMENTS}raft: {{election_timeout_ms: {TOLERANT_ELECTION_MS}}}\n"      # a second node will join
+    new = Cluster(directory, 1, ports=(last.raft_port, last.http_port), extra=extra)
     if name:
         new.config.write_text(new.config.read_text().replace(f"test-{directory.name}", name))
     return new

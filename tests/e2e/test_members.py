@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
+from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -20,7 +20,8 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 def of_nobody(directory: Path, node_id: str) -> Node:
     """A node that knows nothing but its own ports."""
     config = directory / "nobody.yaml"
-    config.write_text(f'cluster:\n  data_dir: "{directory / "data"}"\n{PATIENT}')
+    raft = f"raft: {{election_timeout_ms: {TOLERANT_ELECTION_MS}}}\n"
+    config.write_text(f'cluster:\n  data_dir: "{directory / "data"}"\n{raft}')
     http_port, raft_port = free_ports(2)
     return Node(node_id, config, http_port, raft_port, directory)
 

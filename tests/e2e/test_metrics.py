@@ -20,12 +20,9 @@ from tests.e2e.scrape import Scrape
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 WITHIN_S = 60.0
-# Long timeouts, so that no busy machine changes the leader, nor ends what a test looks at; little log, so that a node
-# that was away needs a snapshot.
+# Long limits, so that nothing expires while a test inspects it; a short log, so that a restarted node needs a snapshot.
 CONFIG = """
 raft:
-  election_timeout_ms: 2000
-  heartbeat_timeout_ms: 200
   snapshot_log_bytes: 65536
 storage:
   segment_bytes: 1048576
@@ -111,9 +108,8 @@ def test_requests_of_the_raw_port(cluster: Cluster, through: str) -> None:
         count = sum(number for (counted, _), number in answered.items() if counted == op)
         timed = during.of("request_duration_seconds_count", op=op) - before.of("request_duration_seconds_count", op=op)
         assert timed == count, op
-    # A write waits for a disk at least; nothing takes longer than all of this test.
     took = during.of("request_duration_seconds_sum", op="put") - before.of("request_duration_seconds_sum", op="put")
-    assert 21 * 0.00001 < took < WITHIN_S
+    assert 21 * 0.00001 < took < WITHIN_S, "the unit is seconds"
 
 
 def test_requests_over_http_count_with_the_others(cluster: Cluster) -> None:

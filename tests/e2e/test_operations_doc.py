@@ -111,6 +111,7 @@ def test_the_page_s_commands(cluster: Cluster, tmp_path: Path) -> None:
         with Writers(cluster.endpoints) as writers:
             for command in COMMANDS:
                 operator.happens_before(command)
+                writers.until(20)       # if the leader was killed, wait for the election
                 if command[1] != "serve":
                     operator.types(command)
                 operator.until_settled(command)

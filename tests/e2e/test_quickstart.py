@@ -15,7 +15,7 @@ import pytest
 
 from fastkv.cli.local.running import running_nodes
 from tests.cli.conftest import free_range
-from tests.e2e.cluster import eventually
+from tests.e2e.cluster import TOLERANT_ELECTION_MS, eventually
 from tests.e2e.shell import LIMIT_S, Shell
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -23,8 +23,6 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "quickstart.md").read_text()
 STEPS = re.findall(r"^```(console|bash|python)\n(.*?)^```", PAGE, re.DOTALL | re.MULTILINE)
-PATIENT = "raft: {election_timeout_ms: 2000, heartbeat_timeout_ms: 200}\n"
-"""So that a busy machine costs no leader where the page does not expect it."""
 
 
 class Reader:
@@ -34,9 +32,10 @@ class Reader:
         self.base = free_range(10)
         self.second_terminal: subprocess.Popen[bytes] | None = None
         self.said: dict[str, str] = {}
-        config = directory / "patient.yaml"
+        config = directory / "tolerant.yaml"
         nodes = "".join(f'    node-{i}: "localhost:900{i}"\n' for i in (1, 2, 3))
-        config.write_text(f'cluster:\n  name: "quickstart"\n  data_dir: "./data/cluster"\n  nodes:\n{nodes}{PATIENT}')
+        raft = f"raft: {{election_timeout_ms: {TOLERANT_ELECTION_MS}}}\n"
+        config.write_text(f'cluster:\n  name: "quickstart"\n  data_dir: "./data/cluster"\n  nodes:\n{nodes}{raft}')
         up = f"-m fastkv cluster up --config {config} --base-raft-port {self.base} --base-http-port {self.base + 5}"
         self.start = f"{shlex.quote(sys.executable)} {up}"
         self.shell = Shell(directory, {"FASTKV_ENDPOINTS": ",".join(f"localhost:{self.base + i}" for i in range(3))})

@@ -20,9 +20,7 @@ README = (Path(__file__).parents[2] / "README.md").read_text()
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    # Patient, so that a busy machine costs no leader in the middle of a measurement: `fastkv bench` tells every error.
-    patient = "raft: {election_timeout_ms: 3000, heartbeat_timeout_ms: 300}\n"
-    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=patient) as started:
+    with running_cluster(tmp_path_factory.mktemp("cluster")) as started:
         yield started
 
 

@@ -9,6 +9,7 @@ import re
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
@@ -21,20 +22,27 @@ from typing import Any
 import pytest
 
 import fastkv
-from tests.e2e.cluster import Cluster, paused, running_cluster
+from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 from tests.e2e.holder import LOCK, PLACES, SEMAPHORE
 
 pytestmark = pytest.mark.e2e
 
 HOLDERS = 4
+TTL_S = 4
+"""For a lease that a test lets expire: its holder must be able to renew it on a busy machine until then."""
 PAGE = (Path(__file__).parents[2] / "docs" / "recipes.md").read_text()
 PROGRAMS = re.findall(r"```python\n(.*?)```", PAGE, flags=re.DOTALL)
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    with running_cluster(tmp_path_factory.mktemp("cluster")) as started:
+    with running_cluster(tmp_path_factory.mktemp("cluster"), extra=FAST_ELECTIONS) as started:
         yield started
+
+
+def connect(cluster: Cluster) -> fastkv.Client:
+    """Connect with a timeout that outlasts any election."""
+    return fastkv.connect(cluster.endpoints, timeout=60)
 
 
 @contextmanager
@@ -70,7 +78,7 @@ def process_of(held: fastkv.Item) -> int:
 
 
 def test_never_two_have_the_same_place_at_once(cluster: Cluster, tmp_path: Path) -> None:
-    with fastkv.connect(cluster.endpoints) as kv, holders(cluster, tmp_path) as processes:
+    with connect(cluster) as kv, holders(cluster, tmp_path) as processes:
         key = f"fastkv/lock/{LOCK}#held/0"
         held = until_another_holds(kv, fastkv.Item(key.encode(), None))
 
@@ -97,7 +105,10 @@ def test_never_two_have_the_same_place_at_once(cluster: Cluster, tmp_path: Path)
         statuses = {pid: process.wait(timeout=60) for pid, process in processes.items()}
         assert {pid for pid, status in statuses.items() if status} == {killed}
         counts = {item.key.decode().removeprefix("count/"): int(item.value or 0) for item in kv.scan("count/")}
-        assert not [*kv.scan("fastkv/lock/"), *kv.scan("fastkv/semaphore/")]
+        eventually(
+            lambda: not [*kv.scan("fastkv/lock/"), *kv.scan("fastkv/semaphore/")],
+            within_s=60, what="the killed holder's leases to expire",
+        )  # fmt: skip
 
     holds: list[dict[str, Any]] = []
     for path in tmp_path.glob("holder-*"):
@@ -121,13 +132,13 @@ ASLEEP = """
 import asyncio, sys, fastkv
 endpoints, what, deed = sys.argv[1:]
 async def main():
-    async with fastkv.AsyncClient(endpoints) as kv, eval(what):
+    async with fastkv.AsyncClient(endpoints, timeout=60) as kv, eval(what):
         print("held", flush=True)
         await asyncio.Event().wait()
 try:
     if deed == "async":
         asyncio.run(main())
-    with fastkv.connect(endpoints) as kv, eval(what) as held:
+    with fastkv.connect(endpoints, timeout=60) as kv, eval(what) as held:
         print("held", flush=True)
         sys.stdin.readline()
         exec(deed)
@@ -136,16 +147,16 @@ except fastkv.LockLost:
     print("lost", flush=True)
 """
 HELD = {
-    "kv.lock('asleep', ttl=1)": "held.check()",
-    "kv.lock('awaits', ttl=1)": "async",
-    "kv.election('asleep').campaign('host-1', ttl=1)": "held.check()",
-    "kv.queue('asleep').take(ttl=1)": "held.done()",
+    f"kv.lock('asleep', ttl={TTL_S})": "held.check()",
+    f"kv.lock('awaits', ttl={TTL_S})": "async",
+    f"kv.election('asleep').campaign('host-1', ttl={TTL_S})": "held.check()",
+    f"kv.queue('asleep').take(ttl={TTL_S})": "held.done()",
 }
 """What somebody holds who is then paused, and what that one does next."""
 
 
 def test_whoever_was_paused_finds_out_before_acting(cluster: Cluster) -> None:
-    with fastkv.connect(cluster.endpoints) as kv, ExitStack() as processes:
+    with connect(cluster) as kv, ExitStack() as processes:
         kv.queue("asleep").put("once")
         paused_ones = []
         for what, deed in HELD.items():
@@ -158,7 +169,7 @@ def test_whoever_was_paused_finds_out_before_acting(cluster: Cluster) -> None:
             assert process.stdout.readline() == b"held\n"
             process.send_signal(signal.SIGSTOP)
         for what in HELD:
-            with eval(what.replace("ttl=1", "ttl=60"), {"kv": kv}) as held:
+            with eval(what.replace(f"ttl={TTL_S}", "ttl=60"), {"kv": kv}) as held:
                 assert held.token
         for process in paused_ones:
             process.send_signal(signal.SIGCONT)
@@ -166,7 +177,7 @@ def test_whoever_was_paused_finds_out_before_acting(cluster: Cluster) -> None:
 
 
 def test_a_lock_that_somebody_else_has_is_not_waited_for_longer_than_said(cluster: Cluster) -> None:
-    with fastkv.connect(cluster.endpoints) as kv, kv.lock("taken") as held:
+    with connect(cluster) as kv, kv.lock("taken") as held:
         assert not kv.lock("taken", wait=0).acquire()
         assert not kv.lock("taken", wait=0.1).acquire()
         with pytest.raises(fastkv.Timeout):
@@ -194,7 +205,7 @@ def test_the_five_programs_of_the_page_go_on_over_a_change_of_leaders(cluster: C
 
     with ThreadPoolExecutor() as threads, ExitStack() as clients:
         clients.callback(finished.set)
-        kv, reader, *machines = (clients.enter_context(fastkv.connect(cluster.endpoints)) for _ in range(4))
+        kv, reader, *machines = (clients.enter_context(connect(cluster)) for _ in range(4))
         kv.put_many({"flags/dark-mode": "off", "stock:7": "4", "cart:9": "1 of 7"})
 
         reads = threads.submit(exec, flag, {"kv": reader, "print": lambda *words: said.put(words)})
@@ -231,7 +242,7 @@ def test_the_five_programs_of_the_page_go_on_over_a_change_of_leaders(cluster: C
 
 def test_the_other_programs_of_the_page(cluster: Cluster) -> None:
     done: list[object] = []
-    with fastkv.connect(cluster.endpoints) as kv:
+    with connect(cluster) as kv:
         names = {
             "kv": kv,
             "parts": [1, 2],
@@ -249,7 +260,7 @@ def test_the_other_programs_of_the_page(cluster: Cluster) -> None:
 @contextmanager
 def elsewhere(cluster: Cluster, what: str) -> Iterator[None]:
     """A process that does something with `kv`, and is killed at the end of the block."""
-    program = f"import signal, sys, fastkv\nwith fastkv.connect(sys.argv[1]) as kv:\n    {what}\n    signal.pause()"
+    program = f"import signal, sys, fastkv\nkv = fastkv.connect(sys.argv[1], timeout=60)\n{what}\nsignal.pause()"
     process = subprocess.Popen([sys.executable, "-c", program, cluster.endpoints])
     try:
         yield
@@ -259,11 +270,11 @@ def elsewhere(cluster: Cluster, what: str) -> Iterator[None]:
 
 
 def test_everybody_sees_who_leads(cluster: Cluster) -> None:
-    with fastkv.connect(cluster.endpoints) as kv:
+    with connect(cluster) as kv:
         election = kv.election("scheduler")
         leaders = election.observe()
         assert not next(leaders)
-        with elsewhere(cluster, "kv.election('scheduler').campaign('host-1', ttl=1).acquire()"):
+        with elsewhere(cluster, f"kv.election('scheduler').campaign('host-1', ttl={TTL_S}).acquire()"):
             first = next(leaders)
             assert first.text == "host-1"
             assert election.leader() == first
@@ -278,7 +289,7 @@ def test_everybody_sees_who_leads(cluster: Cluster) -> None:
 
 
 def test_nobody_passes_a_barrier_before_all_are_there(cluster: Cluster) -> None:
-    with fastkv.connect(cluster.endpoints) as kv, ThreadPoolExecutor() as threads:
+    with connect(cluster) as kv, ThreadPoolExecutor() as threads:
         barrier = kv.barrier("ready", 3)
         with pytest.raises(fastkv.Timeout):
             kv.barrier("ready", 3, wait=0.1).wait()
@@ -297,29 +308,31 @@ def test_nobody_passes_a_barrier_before_all_are_there(cluster: Cluster) -> None:
 
 
 def test_an_item_is_done_once_and_comes_back_if_its_taker_dies(cluster: Cluster) -> None:
-    with fastkv.connect(cluster.endpoints) as kv, ThreadPoolExecutor() as threads:
+    with connect(cluster) as kv, ThreadPoolExecutor() as threads:
         queue, done = kv.queue("letters"), list[int]()
-        with elsewhere(cluster, "kv.queue('letters').take(ttl=1).acquire()"):
+        with elsewhere(cluster, f"kv.queue('letters').take(ttl={TTL_S}).acquire()"):
             numbers = [queue.put(str(number)) for number in range(40)]
             assert numbers == sorted(set(numbers))
             with kv.watch(prefix="fastkv/queue/letters#taken/", after=0) as takers:
                 assert next(takers).kind == "put"
-        with suppress(ZeroDivisionError), queue.take() as job:
-            assert job.value == b"1"
-            raise ZeroDivisionError
+            with suppress(ZeroDivisionError), queue.take() as job:
+                assert job.value == b"1"
+                raise ZeroDivisionError
 
         def work() -> None:
-            with fastkv.connect(cluster.endpoints) as own:
-                job = own.queue("letters").take(wait=1.5)
-                while job.acquire():
-                    job.done()
-                    done.append(int(job.value))
+            with connect(cluster) as own:
+                job = own.queue("letters").take(wait=0.5)
+                deadline = time.monotonic() + 60
+                while len(done) < len(numbers) and time.monotonic() < deadline:
+                    if job.acquire():
+                        job.done()
+                        done.append(int(job.value))
 
         leader = cluster.leader()
         working = [threads.submit(work) for _ in range(3)]
         with paused(leader):
             for each in working:
-                each.result(timeout=60)
+                each.result(timeout=90)
         assert sorted(done) == list(range(40))
         assert [item.key for item in kv.scan("fastkv/queue/letters")] == [b"fastkv/queue/letters#last"]
 
@@ -327,7 +340,7 @@ def test_an_item_is_done_once_and_comes_back_if_its_taker_dies(cluster: Cluster)
 async def follow_changes(cluster: Cluster) -> None:
     """Compare what a cache has at many moments with what the cluster had at the revisions that the cache names."""
     leader, seen = cluster.leader(), dict[int, dict[bytes, fastkv.Item]]()
-    async with fastkv.AsyncClient(cluster.endpoints) as kv, kv.cache("c/") as cache:
+    async with fastkv.AsyncClient(cluster.endpoints, timeout=60) as kv, kv.cache("c/") as cache:
         with ExitStack() as pause:
             for number in range(60):
                 if number == 20:

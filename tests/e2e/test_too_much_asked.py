@@ -18,7 +18,7 @@ from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.door.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
-from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
@@ -92,7 +92,7 @@ def test_an_address_that_asks_too_much_is_refused_and_no_other(tmp_path: Path) -
 def test_the_nodes_of_a_cluster_are_no_clients(tmp_path: Path) -> None:
     """They come from the same address, and need more than it may ask for, to elect a leader and to copy a write."""
     limits = "limits: {address_requests_per_s: 2, address_requests_in_flight: 1}\n"
-    cluster = Cluster(tmp_path, extra=PATIENT + limits)
+    cluster = Cluster(tmp_path, extra=limits)
     try:
         for node in cluster:
             node.start()
@@ -113,7 +113,7 @@ def test_no_crowd_of_clients_comes_before_the_nodes(tmp_path: Path) -> None:
         encode_frame(Opcode.PUT, 0, 0, number, encode_command(Kind.ENTRY_PUT, b"k%d" % number, b"v" * 100))
         for number in range(1, REQUESTS + 1)
     )
-    with running_cluster(tmp_path, extra=PATIENT) as cluster:
+    with running_cluster(tmp_path) as cluster:
         leader, elected = cluster.leader(), leadership(cluster)
         with ThreadPoolExecutor(CROWD) as crowd:
             answered = list(crowd.map(lambda _: answers_to(asked, leader), range(CROWD)))

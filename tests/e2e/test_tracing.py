@@ -21,9 +21,6 @@ pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 WITHIN_S = 60.0
 CONFIG = """
-raft:
-  election_timeout_ms: 2000
-  heartbeat_timeout_ms: 100
 tracing:
   enabled: true
 """

@@ -4,16 +4,24 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 import fastkv
-from tests.e2e.cluster import Cluster, paused
+from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
 Told = dict[int, dict[bytes, bytes | None]]
 """The changes of each revision; None for a key that was deleted."""
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with running_cluster(tmp_path, extra=FAST_ELECTIONS) as started:
+        yield started
 
 
 async def write(kv: fastkv.AsyncClient, name: str, written: Told, stop: asyncio.Event) -> None:
@@ -67,18 +75,18 @@ def test_what_is_told_is_what_was_written(cluster: Cluster) -> None:
         stop, stopped = asyncio.Event(), asyncio.Event()
         async with (
             fastkv.AsyncClient(cluster.endpoints, timeout=60) as kv,
-            fastkv.AsyncClient(cluster.endpoints, follow_leader=False) as anywhere,
+            fastkv.AsyncClient(cluster.endpoints, follow_leader=False, timeout=60) as anywhere,
             asyncio.TaskGroup() as tasks,
         ):
             begin = await kv.put("begin", "")
             listeners = [tasks.create_task(listen(each, begin, stopped, written)) for each in (kv, kv, anywhere)]
             writers = [asyncio.create_task(write(kv, str(number), written, stop)) for number in range(4)]
             await asyncio.to_thread(trouble, cluster)
+            await asyncio.to_thread(eventually, lambda: len(written) > 100, within_s=60, what="100 writes")
             stop.set()
             await asyncio.gather(*writers)
             stopped.set()
             for listener in listeners:
                 assert await listener == written
-            assert len(written) > 100
 
     asyncio.run(check())

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import cycle
@@ -114,12 +115,23 @@ def jump(shifted: Shifted, victims: list[Node], shift_s: float, watch: Watch) ->
         before = terms(shifted.cluster)
         for node in victims:
             shifted.clocks[node.node_id].set_wall(shift_s)
-        time.sleep(2 * ELECTION_S)      # whoever waits for a heartbeat that does not come has campaigned by then
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(outlast_election_timeout, shifted.cluster))
         watch.until(20)
         if terms(shifted.cluster) == before:
             return
         shift_s = -shift_s
     raise AssertionError(f"an election after each of five jumps by {shift_s} s of {[node.node_id for node in victims]}")
+
+
+def outlast_election_timeout(node: Node) -> None:
+    """Wait until the node's own timers have counted the longest election timeout: a long poll of a constant key."""
+
+    def expired() -> bool:
+        revision = node.request("GET", "/health")[1]["revision"]
+        return node.get("once", f"?after={revision}&wait={2 * ELECTION_S}")[0] == 200
+
+    eventually(expired, within_s=LIMIT_S, what=f"a long poll on {node.node_id} to expire")
 
 
 def terms(cluster: Cluster) -> set[int]:

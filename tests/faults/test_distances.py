@@ -8,7 +8,7 @@ import pytest
 
 from fastkv.chaos.links import Rule
 from tests.e2e.background import LIMIT_S
-from tests.e2e.cluster import eventually
+from tests.e2e.cluster import FAST_ELECTIONS, eventually
 from tests.faults.network import linked_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -21,7 +21,7 @@ FAR = Rule(delay_s=0.35)
 def test_reads_and_writes_end_on_a_node_that_is_farther_away_than_an_election_timeout(
     tmp_path: Path, consistency: str
 ) -> None:
-    with linked_cluster(tmp_path) as cluster:
+    with linked_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:
         near = cluster.leader()
         far = next(node for node in cluster if node is not near)
         cluster.network.set_around(far, [node for node in cluster if node is not far], FAR)

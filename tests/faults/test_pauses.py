@@ -18,7 +18,7 @@ from fastkv.client import load
 from fastkv.client.addresses import Address
 from fastkv.wire.client import decode_stale_prefix, encode_get
 from tests.e2e.background import LIMIT_S
-from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
+from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
 from tests.faults.watch import Questions, Watch
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
@@ -31,7 +31,7 @@ both_kinds_of_reads = pytest.mark.parametrize("reads", ["read-index", "lease"])
 
 @both_kinds_of_reads
 def test_a_leader_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
-    with running_cluster(tmp_path, extra=f"raft:\n  reads: {reads}\n") as cluster:
+    with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster:
         for number in range(4):
             before, after = f"{number} before", f"{number} after"
             assert write(cluster, "k", before)
@@ -58,7 +58,7 @@ def write(cluster: Cluster, key: str, value: str, *, among: list[Node] | None = 
 @both_kinds_of_reads
 @pytest.mark.timeout(240)
 def test_whoever_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
-    with running_cluster(tmp_path, extra=f"raft:\n  reads: {reads}\n") as cluster, Watch(cluster) as watch:
+    with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster, Watch(cluster) as watch:
         for _ in range(2):
             pause(cluster, watch, [cluster.leader()])
         for follower in cluster.followers():
@@ -91,7 +91,7 @@ def pause(cluster: Cluster, watch: Watch, victims: list[Node]) -> None:
 
 
 def test_a_stale_read_is_told_of_the_pause_in_which_it_waited(tmp_path: Path) -> None:
-    with running_cluster(tmp_path) as cluster:
+    with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:
         assert write(cluster, "k", "v")
         for node in cluster:
             with load.connect(Address.parse(node.endpoint)) as connection:

@@ -19,7 +19,7 @@ from fastkv.cli import cli
 from fastkv.cli.local.postgres import in_postgres
 from fastkv.errors import ConfigError, OutcomeUnknown, Overloaded
 from tests.cli.conftest import free_range
-from tests.e2e.cluster import PATIENT, Cluster, Node, eventually, running_cluster
+from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.restoring import restore, save
 from tests.e2e.scrape import Scrape
 from tests.postgres.server import PASSWORD, Server
@@ -62,7 +62,7 @@ def clean(server: Server, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def test_the_tables_follow_and_the_server_may_go(server: Server, tmp_path: Path) -> None:
-    extra = PATIENT + storage(server)
+    extra = storage(server)
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
         kv.put("user:1", '{"name": "Ada"}')
         kv.put("session", "s", ttl=3600)
@@ -172,7 +172,7 @@ def test_a_server_that_is_away_at_a_start_is_no_hindrance(server: Server, tmp_pa
 
 
 def test_a_node_goes_from_one_engine_to_the_other_and_back(server: Server, tmp_path: Path) -> None:
-    extra = PATIENT + "storage: {checkpoint_age_s: 1}\n"
+    extra = "storage: {checkpoint_age_s: 1}\n"
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
         moved = cluster.followers()[0]
         to_postgres = {"KV_STORAGE_ENGINE": "postgres", "KV_DB_HOST": "127.0.0.1", "KV_DB_PORT": str(server.port)}
@@ -190,7 +190,7 @@ def test_a_node_goes_from_one_engine_to_the_other_and_back(server: Server, tmp_p
 
 def test_a_node_catches_up_from_one_with_the_other_engine(server: Server, tmp_path: Path) -> None:
     """By a snapshot, as the others keep little log; then its tables lack everything, and are written anew."""
-    extra = "raft: {election_timeout_ms: 1000, heartbeat_timeout_ms: 100, snapshot_log_bytes: 65536}\n"
+    extra = "raft: {snapshot_log_bytes: 65536}\n"
     extra += "storage: {segment_bytes: 65536, checkpoint_wal_bytes: 1048576, checkpoint_age_s: 1}\n"
     to_postgres = {"KV_STORAGE_ENGINE": "postgres", "KV_DB_HOST": "127.0.0.1", "KV_DB_PORT": str(server.port)}
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=60) as kv:
@@ -271,7 +271,7 @@ def write_until_refused(kv: fastkv.Client) -> int:
 
 
 def test_writes_are_refused_before_memory_runs_out(server: Server, tmp_path: Path) -> None:
-    extra = PATIENT + storage(server, memtable_bytes=65536)
+    extra = storage(server, memtable_bytes=65536)
     with running_cluster(tmp_path, extra=extra) as cluster, fastkv.connect(cluster.endpoints, timeout=20) as kv:
         kv.put("first", "1")
         server.freeze()

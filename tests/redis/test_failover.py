@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 import redis
-from redis.backoff import NoBackoff
+from redis.backoff import ConstantBackoff, NoBackoff
 from redis.retry import Retry
 
-from tests.e2e.cluster import eventually, running_cluster
+from tests.e2e.cluster import FAST_ELECTIONS, eventually, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
 
@@ -75,7 +75,7 @@ def wait_for_more(client: redis.Redis, keys: list[str]) -> None:
 
 def test_counting_goes_on_while_the_leader_is_killed(tmp_path: Path, modules: Path) -> None:
     stop = threading.Event()
-    with running_cluster(tmp_path) as cluster, ThreadPoolExecutor(6) as pool:
+    with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster, ThreadPoolExecutor(6) as pool:
         leader = cluster.leader()
         ports = {"once": leader.raft_port, "again": next(node for node in cluster if node is not leader).raft_port}
         counting = {
@@ -83,7 +83,8 @@ def test_counting_goes_on_while_the_leader_is_killed(tmp_path: Path, modules: Pa
             for kind, sends in product(("redis-py", "ioredis", "node-redis"), ports)
         }
         try:
-            with redis.Redis(port=ports["again"]) as watching:
+            # Retry reads that an election interrupts.
+            with redis.Redis(port=ports["again"], retry=Retry(ConstantBackoff(0.05), 1000)) as watching:
                 wait_for_more(watching, list(counting))
                 leader.kill()
                 wait_for_more(watching, [key for key in counting if key.endswith("again")])

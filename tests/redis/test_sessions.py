@@ -26,7 +26,8 @@ IN_DJANGO, IN_FLASK = re.findall(r"```python\n(.*?)```", PAGE, flags=re.DOTALL)
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Cluster]:
     """Three nodes, to which the name `fastkv` leads: first to the leader."""
-    with running_cluster(tmp_path) as started:
+    # The failover must end within the retries that the documented client settings allow.
+    with running_cluster(tmp_path, extra="raft: {election_timeout_ms: 1000}\n") as started:
         ports = [node.raft_port for node in (started.leader(), *started.followers())]
         found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port)) for port in ports]
         resolve = socket.getaddrinfo
