@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from fastkv._core.codes import Status
+from fastkv.codec import Status
 
 
 class FastKVError(Exception):

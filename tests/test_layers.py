@@ -12,14 +12,16 @@ import pytest
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
-LEAVES = {"background_stream", "config", "errors", "log_types", "logs", "version"}
+LEAVES = {"background_stream", "codec", "config", "errors", "log_types", "logs", "version"}
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "_core": set(),
     "version": set(),
     "compiled": set(),
     "log_types": {"_core"},
-    "errors": {"_core"},
+    "extensions": set(),
+    "codec": {"_core", "extensions"},
+    "errors": {"codec"},
     "config": {"errors", "version"},
     "background_stream": set(),
     "logs": {"background_stream", "config"},
@@ -35,7 +37,7 @@ MAY_IMPORT: dict[str, set[str]] = {
     "server": {"faces", "net", "node", "offline", "service", *LOWER, *LEAVES},
     "client": {"_core", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
-    "cli": {"_core", "chaos", "client", "net", "offline", "server", "wire", *LEAVES},
+    "cli": {"_core", "chaos", "client", "extensions", "net", "offline", "server", "wire", *LEAVES},
     "__init__": {"client", "compiled", "errors", "version"},
     "__main__": {"cli"},
 }
@@ -165,7 +167,14 @@ def test_the_compiled_core_is_a_leaf(path: Path) -> None:
 
 def test_a_client_s_compiled_code_is_no_node_s() -> None:
     mine = {layer_of(path) for path in PYTHON_FILES for _, name in imported(path) if "fastkv._core.client" in name}
-    assert mine - {"_core"} == {"client", "cli"}
+    assert mine - {"_core"} == {"codec"}
+
+
+def test_the_client_uses_compiled_code_only_through_the_codec() -> None:
+    """The load generator is exempt: it is part of `fastkv bench`, which needs the server."""
+    sources = [path for path in PYTHON_FILES if layer_of(path) in ("client", "cli", "errors", "net")]
+    direct = {short(path) for path in sources for _, name in imported(path) if name.startswith("fastkv._core")}
+    assert direct == {"fastkv/cli/bench.py", "fastkv/client/load.py", "fastkv/client/load_tls.py"}
 
 
 def test_the_check_sees_imports_wherever_they_stand() -> None:

@@ -18,19 +18,21 @@
 * `output`, `advice` and `options`: what all commands share: exit codes, errors and hints, `--json`, `--endpoints`
 * `texts`, `items`, `tables` and `ending`: keys and values as arguments and as output, tables, and how a command ends
   whatever happens; `children`: commands that it runs
+* `installation`: the error for commands that need the server if only the client is installed; `json_codec`: JSON
 """
 
 from __future__ import annotations
 
 import difflib
 import importlib
+import os
 import sys
 from collections.abc import Sequence
 from typing import Any
 
 import click
 
-from fastkv.cli.ending import ended, prepare_streams
+from fastkv.extensions import DISABLING_VARIABLE
 from fastkv.version import __version__
 
 EPILOG = "Exit status: 0 done, 1 failed, 2 wrong usage, 3 not found, 4 no leader or unreachable, 5 outcome unknown."
@@ -98,6 +100,8 @@ class Commands(click.Group):
         **extra: Any,
     ) -> Any:
         """click's own, which ends as `ending` says."""
+        from fastkv.cli.ending import ended
+
         given = list(sys.argv[1:] if args is None else args)
 
         def run() -> Any:
@@ -130,5 +134,10 @@ def cli() -> None:
 
 def main() -> None:
     """The console script's entry."""
+    if sys.argv[1:2] == ["serve"]:
+        os.environ.pop(DISABLING_VARIABLE, None)  # a node always uses the compiled codec
+    # Imported only now, because importing the codec reads that variable.
+    from fastkv.cli.ending import prepare_streams
+
     prepare_streams()
     cli(prog_name="fastkv")

@@ -6,7 +6,7 @@ here: "" stands for that, so that no code is forgotten. docs/failures.md says mo
 
 from __future__ import annotations
 
-from fastkv._core.codes import MAX_KEY_BYTES
+from fastkv.codec import MAX_KEY_BYTES
 
 SAFE = "nothing was done, so trying again is safe"
 UNKNOWN = "it may have been done: look (`fastkv get KEY`, `fastkv member list`) before you try again"

@@ -5,20 +5,22 @@ A node that cannot, or that goes away meanwhile, is passed over; the next one ma
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import asyncio
+from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
-
-import uvloop
+from typing import Any, TypeVar
 
 from fastkv.cli.clients import credentials, encryption
 from fastkv.cli.endpoints import ask_status_of
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.backup import Download
+from fastkv.client.loops import new_event_loop
 from fastkv.client.settings import Settings
 from fastkv.errors import FastKVError, NotDone, Timeout, Unavailable, WrongCluster
 from fastkv.offline import backup_files
+
+T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 3.0
 
@@ -39,9 +41,9 @@ def fetch(
     settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=encryption())
     settings = replace(settings, credentials=credentials())
     failures: dict[str, FastKVError] = {}
-    for address in uvloop.run(_in_order(parse_endpoints(endpoints))):
+    for address in _run(_in_order(parse_endpoints(endpoints))):
         try:
-            download = uvloop.run(Download.open(address, settings, stale=stale, timeout_s=timeout_s))
+            download = _run(Download.open(address, settings, stale=stale, timeout_s=timeout_s))
         except (NotDone, WrongCluster) as error:
             failures[str(address)] = error
             continue
@@ -56,6 +58,11 @@ def fetch(
     else:
         kind = Unavailable
     raise kind("no backup could be taken: " + "; ".join(f"{address}: {error}" for address, error in failures.items()))
+
+
+def _run(coroutine: Coroutine[Any, Any, T]) -> T:
+    with asyncio.Runner(loop_factory=new_event_loop) as runner:
+        return runner.run(coroutine)
 
 
 async def _in_order(addresses: list[Address]) -> list[Address]:

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import NumberRange, consistency_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, fail, reported, say_json
 from fastkv.cli.progress import progress
@@ -71,6 +72,7 @@ def bench(
       fastkv bench --workload reads --fill --count 1000000 --json
       fastkv bench --redis --workload mixed --fill
     """
+    require_server()
     from fastkv._core.load.as_redis import RedisWorkload
     from fastkv._core.load.workload import Workload
     from fastkv.cli import litter

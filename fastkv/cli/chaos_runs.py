@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import GivenPath, NumberRange, json_option
 from fastkv.cli.output import Exit, fail, reported, say_json
 
@@ -54,6 +55,7 @@ COMMANDS = [_command(mode, text) for mode, text in MODES.items()]
 def _run(
     mode: str, seconds: float, seed: int | None, nodes: int, network: str, output: Path | None, as_json: bool
 ) -> None:
+    require_server()
     from fastkv.chaos import namespaces
     from fastkv.chaos.network import MissingError
     from fastkv.chaos.run import Plan

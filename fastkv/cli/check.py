@@ -11,6 +11,7 @@ from typing import Any
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import GivenPath, check_endpoints, config_option, json_option, timeout_option
 from fastkv.cli.output import Exit, fail, reported, say_json
 from fastkv.config import load_config
@@ -38,6 +39,7 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
     Example:
       fastkv check data/cluster/node-2
     """
+    require_server()
     from fastkv.offline.described import examine
 
     with reported(as_json=as_json), _usable(as_json):
@@ -93,6 +95,7 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
       fastkv repair data/cluster/node-2
       fastkv repair data/cluster/node-2 --yes --endpoints localhost:9001,localhost:9003
     """
+    require_server()
     from fastkv.offline.described import repair as set_damage_aside
 
     def decide(described: dict[str, Any]) -> bool:

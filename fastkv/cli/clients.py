@@ -66,7 +66,7 @@ def _read_secret(file: Path) -> str:
 
     One that everybody may read is not refused, because that is how containers get their secrets by default.
     """
-    if file.stat().st_mode & stat.S_IROTH:
+    if os.name == "posix" and file.stat().st_mode & stat.S_IROTH:  # Windows reports this bit for every file
         click.echo(f"warning: everybody on this machine may read {file}: chmod 600 it", err=True)
     return file.read_text(encoding="utf-8").rstrip("\r\n")
 

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.local import detached
 from fastkv.cli.local.plan import DEFAULT_CLUSTER, Plan, check_members, check_ports, clean, make_plan
 from fastkv.cli.local.running import running_nodes
@@ -88,6 +89,7 @@ def up(
       fastkv cluster up --config config/multi-node-cluster.yaml
       fastkv cluster up --nodes 5 --base-http-port 8181 --base-raft-port 9101 --data-dir /tmp/five --detach
     """
+    require_server()
     if as_json and not detach:
         raise click.UsageError("--json needs --detach: in the foreground there are the nodes' logs")
     levels = (("--log-level", log_level), ("--log-format", log_format))
@@ -151,6 +153,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
     Example:
       fastkv cluster stop --data-dir ./data/cluster
     """
+    require_server()
     with reported(as_json=as_json):
         directory = _data_dir(data_dir)
         try:

@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import json_option, node_options
 from fastkv.cli.output import Exit, fail, reported, say_json
 from fastkv.config import NodeConfig, Origins, load_with_origins
@@ -39,6 +40,7 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
       fastkv config check --config cluster.yaml --node-id node-1
       fastkv config check --data-dir /srv/fastkv --json
     """
+    require_server()
     from fastkv.offline.first_start import look_for_data
 
     with reported(as_json=as_json):

@@ -26,7 +26,9 @@ GRACE_S = 10.0
 LOOKS = 30
 """How often in a ttl we look whether it is still held."""
 LOOK_S = 1.0
-PASSED_ON = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+PASSED_ON = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
+_GROUP_IS_GONE = (ProcessLookupError, PermissionError) if sys.platform == "darwin" else (ProcessLookupError,)
+"""macOS reports EPERM for a process group that contains only zombies."""
 
 
 class Held(Protocol):
@@ -59,12 +61,17 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], told: Varia
                 try:
                     status = child.wait(min(look_s, left_s) or None)
                 except subprocess.TimeoutExpired:
-                    if os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WNOHANG):
+                    if _may_be_stopped(child.pid):
                         group.tell(signal.SIGCONT)      # after Ctrl-Z, which would leave the lock to a sleeper
                 else:
                     if asked_to_end:
                         group.tell(signal.SIGKILL)      # what it has started may have heard, and gone on
                     return status if status >= 0 else 128 - status, asked_to_end or not left_s
+
+
+def _may_be_stopped(pid: int) -> bool:
+    """Return whether a child is stopped; always True without `os.waitid`, as on macOS before Python 3.13."""
+    return not hasattr(os, "waitid") or os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG) is not None
 
 
 def wait_while_held(held: Held, ttl_s: float) -> None:
@@ -89,7 +96,7 @@ class _Group:
         if not self._id:
             self._early.append(number)
             return
-        with contextlib.suppress(ProcessLookupError):
+        with contextlib.suppress(*_GROUP_IS_GONE):
             os.killpg(self._id, number)
 
 

@@ -7,8 +7,8 @@ import sys
 import time
 
 import click
-import orjson
 
+from fastkv.cli.json_codec import dumps
 from fastkv.cli.output import as_fields, on_terminal, shown
 from fastkv.client import Client, Item, SyncScan
 
@@ -52,7 +52,7 @@ def say_items(scan: SyncScan, deadlines: Deadlines | None, *, as_json: bool) -> 
     """
     if as_json:
         while page := scan.next_page():
-            click.echo(b"\n".join(orjson.dumps(item_fields(item, deadlines)) for item in page))
+            click.echo(b"\n".join(dumps(item_fields(item, deadlines)) for item in page))
     elif on_terminal():
         while page := scan.next_page():
             click.echo("\n".join(_line(item) + _time_left(item, deadlines) for item in page))

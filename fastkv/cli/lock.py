@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from typing import Protocol
 
@@ -136,6 +137,12 @@ def _say_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
 def _hold(held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool) -> int:
     """Take what can be held, run the command or wait, and give it back. Returns the exit status."""
     name = shown(who["name"])
+    if command and not hasattr(os, "killpg"):
+        message = (
+            f"cannot run {command[0]} under {name}: this system has no process groups, so the command could outlive "
+            "the lock. Run this on Linux (WSL included) or macOS, or use `Client.lock` from Python"
+        )
+        fail(message, "FAILED", Exit.FAILED, as_json=as_json)
     if not held.acquire():
         fail(f"others hold {name}", "FAILED", Exit.FAILED, as_json=as_json)
     status, lost = int(Exit.DONE), False

@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from typing import Any, NoReturn
 
 import click
-import orjson
 
-from fastkv._core.client.text import escape
-from fastkv._core.client.text import shown as shown
 from fastkv.cli.advice import advice
+from fastkv.cli.json_codec import dumps
+from fastkv.codec import escape
+from fastkv.codec import shown as shown
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
 
 
@@ -43,7 +43,7 @@ def exit_for(error: FastKVError) -> Exit:
 
 def say_json(value: Any) -> None:
     """Print one JSON document on a line of its own, in UTF-8 whatever the terminal's encoding is."""
-    click.echo(orjson.dumps(value))
+    click.echo(dumps(value))
 
 
 def fail(message: str, code: str, status: Exit, *, as_json: bool = False, **more: Any) -> NoReturn:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import node_options
 from fastkv.cli.output import reported
 from fastkv.config import load_config
@@ -27,6 +28,7 @@ def serve(config: Path | None, **flags: object) -> None:
       fastkv serve --config config/multi-node-cluster.yaml --node-id node-2
       fastkv serve --node-id node-4 --raft-port 9004 --join     # and then: fastkv member add node-4 localhost:9004
     """
+    require_server()
     with reported():
         settings = load_config(config, os.environ, flags)
         # Here and not above: every other command does without the server's half of the program.

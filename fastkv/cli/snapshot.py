@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import GivenPath, NumberRange, config_option, data_dir_option, endpoints_option, json_option
 from fastkv.cli.output import Exit, fail, reported, say_json
 from fastkv.cli.progress import progress
+from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
 
 if TYPE_CHECKING:
@@ -23,6 +25,10 @@ if TYPE_CHECKING:
 
 file_argument = click.argument("file", type=GivenPath(dir_okay=False))
 NICE = 10
+UNVERIFIED = (
+    "warning: without the extension modules, the records of the backup were verified only by the node that sent "
+    "them; to verify the file, run `fastkv snapshot status {file}` where the server is installed"
+)
 
 
 @click.group()
@@ -96,6 +102,8 @@ def save(
         raise click.UsageError("give FILE, or --directory")
     if (keep and not directory) or (archive and not keep):
         raise click.UsageError("--keep goes with --directory, and --archive with --keep")
+    if archive is not None:
+        require_server("--archive")
     place = directory if directory is not None else file.parent if file is not None else Path()
     with _reported(as_json), progress("save", quiet=as_json) as on_progress:
         if file is not None and file.exists():
@@ -112,6 +120,8 @@ def save(
             if archive is not None:
                 removed += backup_files.prune_archive(directory, archive, saved["cluster"])
             saved["removed"] = [str(path) for path in removed]
+    if not COMPILED:
+        click.echo(UNVERIFIED.format(file=saved["file"]), err=True)
     if as_json:
         say_json(saved)
         return
@@ -130,6 +140,7 @@ def status(file: Path, as_json: bool) -> None:
     Example:
       fastkv snapshot status cluster.fkvbackup
     """
+    require_server()
     from fastkv.offline import backup_files
 
     with _reported(as_json), progress("verify", quiet=as_json) as on_progress:
@@ -215,6 +226,7 @@ def restore(
       fastkv snapshot restore cluster.fkvbackup --node-id node-1 --archive /archive --to-time 2026-11-27T19:30:00Z
       fastkv snapshot restore data/cluster/node-1 --config new-cluster.yaml --node-id node-1
     """
+    require_server()
     from fastkv.config import load_config
     from fastkv.offline.restore import Plan, Target, restore
 
@@ -263,7 +275,8 @@ def _confirm(remains: Remains, *, yes: bool, as_json: bool) -> None:
 
 def _give_way() -> None:
     """Let the nodes and clients that share this machine go first."""
-    os.setpriority(os.PRIO_PROCESS, 0, max(NICE, os.getpriority(os.PRIO_PROCESS, 0)))
+    if hasattr(os, "setpriority"):  # not on Windows
+        os.setpriority(os.PRIO_PROCESS, 0, max(NICE, os.getpriority(os.PRIO_PROCESS, 0)))
 
 
 def _summary(saved: dict[str, Any]) -> str:

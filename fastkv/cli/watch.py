@@ -10,12 +10,12 @@ import threading
 from collections.abc import Callable
 
 import click
-import orjson
 
 from fastkv.cli.children import run, until_stopped, variables
 from fastkv.cli.clients import connect
 from fastkv.cli.ending import abandon_output
 from fastkv.cli.items import item_fields
+from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import argument_bytes, as_fields, reported, say_error, shown
 from fastkv.cli.texts import RunningCommand
@@ -85,6 +85,8 @@ def watch(
 
 def call_when_nobody_reads(end: Callable[[], None]) -> None:
     """Call `end`, on another thread, once the reader of our output is gone: there may be nothing to write for hours."""
+    if not hasattr(select, "poll"):
+        return      # Windows: the next write fails instead
     try:
         descriptor = sys.stdout.fileno()
     except io.UnsupportedOperation:
@@ -93,7 +95,9 @@ def call_when_nobody_reads(end: Callable[[], None]) -> None:
     reader.register(descriptor, 0)      # a closed pipe is told in any case
 
     def wait() -> None:
-        reader.poll()
+        ((_, events),) = reader.poll()
+        if events & select.POLLNVAL:
+            return      # macOS cannot poll a terminal
         with contextlib.suppress(ClientClosed):
             end()
 
@@ -103,7 +107,7 @@ def call_when_nobody_reads(end: Callable[[], None]) -> None:
 def _document(change: Change, *, former: bool) -> bytes:
     item = item_fields(change.item) if change.item.exists else as_fields("key", change.key)
     prev = {"prev": item_fields(change.former) if change.former else None} if former else {}
-    return orjson.dumps({"kind": change.kind, **item, "revision": change.revision, **prev})
+    return dumps({"kind": change.kind, **item, "revision": change.revision, **prev})
 
 
 def _line(change: Change, *, former: bool) -> str:

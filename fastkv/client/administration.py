@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from fastkv._core.codes import Opcode, Status
 from fastkv.client.cluster import Cluster
 from fastkv.client.requests import answer_error
+from fastkv.codec import Opcode, Status
 from fastkv.errors import ProtocolError, error_for
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
 

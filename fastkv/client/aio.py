@@ -8,8 +8,6 @@ from dataclasses import replace
 from types import TracebackType
 from typing import Any, Self, SupportsIndex
 
-from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode, Status
-from fastkv._core.log.command import encode_command
 from fastkv.client.addresses import DEFAULT_ENDPOINT, parse_endpoints
 from fastkv.client.administration import Administration
 from fastkv.client.cluster import Cluster
@@ -41,6 +39,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.together import READ_TOGETHER, delete_together, read_together
 from fastkv.client.transaction import AsyncTransaction, Transaction, addend, lease_field, range_of
 from fastkv.client.watch import Watch, watch_request
+from fastkv.codec import Consistency, FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, PreconditionFailed, Unsupported
 from fastkv.wire.client import decode_told, encode_addition, encode_get, encode_get_as_of
 

@@ -12,15 +12,15 @@ import contextlib
 import socket
 import ssl
 import struct
+import sys
 from collections.abc import Callable, Iterator
 
-from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
-from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv.client.addresses import Address
 from fastkv.client.connection import Connection
 from fastkv.client.dialling import Dialler
 from fastkv.client.faults import ClientClosed, ConnectionLostError
 from fastkv.client.settings import Settings
+from fastkv.codec import FRAME_HEADER_BYTES, FrameReader, FrameTooLarge, Opcode, Status, encode_frame
 from fastkv.errors import ProtocolError, Timeout, Unavailable, error_for
 from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_offer, encode_backup_ask
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
@@ -123,7 +123,7 @@ class Download:
         return body
 
     def _wait_at_most(self, timeout_s: float) -> None:
-        if isinstance(self._socket, ssl.SSLSocket):
+        if isinstance(self._socket, ssl.SSLSocket) or sys.platform != "linux":  # SO_RCVTIMEO's format varies
             self._socket.settimeout(timeout_s)
         else:       # so that MSG_WAITALL fills the room
             patience = struct.pack("@ll", int(timeout_s), int(timeout_s % 1 * 1e6))
@@ -146,7 +146,7 @@ class Download:
     def _receive(self, room: memoryview) -> int:
         """Fill `room`, or as much of it as comes in time, and return how much that is. Timeout if nothing comes."""
         try:
-            whole = 0 if isinstance(self._socket, ssl.SSLSocket) else socket.MSG_WAITALL
+            whole = socket.MSG_WAITALL if self._socket.gettimeout() is None else 0
             got = self._socket.recv_into(room, 0, whole)
         except (BlockingIOError, TimeoutError):
             raise Timeout(f"{self._address} has sent nothing more in time") from None

@@ -23,8 +23,6 @@ import contextlib
 import random
 from collections.abc import Sequence
 
-from fastkv._core.client.batch import Batch
-from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.client.addresses import Address
 from fastkv.client.backoff import Backoff
 from fastkv.client.connection import Connection, Reply
@@ -34,6 +32,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.status import parse_status
 from fastkv.client.tries import TRY_AGAIN, Tried, Tries
 from fastkv.client.turns import Turn, Turns
+from fastkv.codec import Batch, FrameFlag, Opcode, Status
 from fastkv.errors import (
     FastKVError,
     Timeout,

@@ -11,15 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import socket
 import ssl
 from collections.abc import Callable
 from typing import NamedTuple, cast
 
-from fastkv._core.client.batch import Batch, sorted_out
-from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv.client.addresses import Address
 from fastkv.client.alarm import Alarm
 from fastkv.client.encryption import why_not_encrypted
@@ -29,6 +25,7 @@ from fastkv.client.pending import Pending
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
 from fastkv.client.watchdog import Watchdog
+from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, encode_frame, sorted_out
 from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
@@ -321,7 +318,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._transport is None or self._reason is not None:
             raise ConnectionLostError(self._reason or ClientClosed(), sent=False)
         # A duplicate: the loop closes its own.
-        taken = socket.socket(fileno=os.dup(self._transport.get_extra_info("socket").fileno()))
+        taken = socket.socket(fileno=socket.dup(self._transport.get_extra_info("socket").fileno()))
         self.lose(ClientClosed("its socket was handed over"))
         taken.setblocking(True)
         return taken

@@ -12,14 +12,13 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 
-from fastkv._core.codes import Opcode, Status
-from fastkv._core.state.history import Cause
 from fastkv.client.backoff import Backoff
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
 from fastkv.client.faults import ConnectionLostError
 from fastkv.client.requests import answer_error, item_of, revision_of
 from fastkv.client.results import Change, ChangeKind, Item
+from fastkv.codec import Cause, Opcode, Status
 from fastkv.errors import FastKVError, NotDone, ProtocolError, Timeout
 from fastkv.wire.client import decode_told, encode_get
 from fastkv.wire.watches import WatchRequest, decode_events, encode_cancel, encode_watch

@@ -8,8 +8,6 @@ from collections.abc import Coroutine
 from types import TracebackType
 from typing import Any, Protocol, Self, SupportsIndex
 
-from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
-from fastkv._core.log.command import encode_command
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
 from fastkv.client.recipes.lease import KeptLease
@@ -17,6 +15,7 @@ from fastkv.client.recipes.store import Store
 from fastkv.client.requests import answer_error
 from fastkv.client.transaction import lease_id, milliseconds
 from fastkv.client.tries import Tries
+from fastkv.codec import Kind, LeaseDeed, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
 from fastkv.wire.client import decode_told
 from fastkv.wire.transactions import lease_term

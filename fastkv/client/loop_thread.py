@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-import uvloop
-
 from fastkv.client.faults import ClientClosed
+from fastkv.client.loops import new_event_loop
 
 T = TypeVar("T")
+
+_WAIT_S = 0.2 if sys.platform == "win32" else -1.0
+"""On Windows, Ctrl-C does not interrupt a wait for a lock, so callers wait in slices. -1 means no limit."""
 
 
 class _Handed(Generic[T]):
@@ -54,7 +57,8 @@ class _Handed(Generic[T]):
 
     def wait(self) -> T:
         """Its result, or its error."""
-        self._pending.acquire()
+        while not self._pending.acquire(True, _WAIT_S):
+            pass
         if self._error is None:
             return self._result[0]
         try:
@@ -100,7 +104,7 @@ class LoopThread:
             started.release()
             await self._stop.wait()
 
-        with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        with asyncio.Runner(loop_factory=new_event_loop) as runner:
             runner.run(until_stopped())
 
     def call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:

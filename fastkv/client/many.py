@@ -9,14 +9,12 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from fastkv._core.client.pairs import as_bytes
-from fastkv._core.codes import FrameFlag, Status
-from fastkv._core.log.command import prefix_end
 from fastkv.client.connection import Reply
 from fastkv.client.requests import key_bytes, revision_of, text_bytes
 from fastkv.client.results import Item, Pairs
 from fastkv.client.scan import PAGE_ITEMS
 from fastkv.client.sender import TOGETHER, Reader, Sender
+from fastkv.codec import FrameFlag, Status, as_bytes, prefix_end
 from fastkv.errors import FastKVError, NotDone, OutcomeUnknown, PartlyDone
 
 if TYPE_CHECKING:

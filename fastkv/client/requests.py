@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from fastkv._core.client.items import ItemMaker
-from fastkv._core.codes import MAX_KEY_BYTES, Consistency, FrameFlag, Status
 from fastkv.client.connection import Reply
 from fastkv.client.results import ConsistencyName, Item, Number, Text
+from fastkv.codec import MAX_KEY_BYTES, Consistency, FrameFlag, ItemMaker, Status
 from fastkv.errors import (
     AnswerLost,
     Compacted,

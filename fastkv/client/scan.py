@@ -15,13 +15,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import TypeVar
 
-from fastkv._core.client.text import lines
-from fastkv._core.codes import Consistency, Opcode, Status
-from fastkv._core.log.command import prefix_end
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
 from fastkv.client.requests import ITEMS, answer_error, key_bytes
 from fastkv.client.results import Item, Text
+from fastkv.codec import Consistency, Opcode, Status, lines, prefix_end
 from fastkv.errors import ProtocolError, Unavailable
 from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_request
 

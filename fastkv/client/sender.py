@@ -12,15 +12,13 @@ from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
-from fastkv._core.client.batch import Batch, reads, writes
-from fastkv._core.codes import Opcode, Status
-from fastkv._core.log.command import encode_command
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
 from fastkv.client.requests import ITEMS, answer_error, item_read
 from fastkv.client.results import Item
 from fastkv.client.session import Session, Sessions
 from fastkv.client.tries import Tried, Tries
+from fastkv.codec import Batch, Opcode, Status, encode_command, reads, writes
 from fastkv.errors import FastKVError
 from fastkv.wire.client import encode_get
 

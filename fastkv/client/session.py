@@ -15,13 +15,12 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Awaitable
 
-from fastkv._core.codes import OPEN_SESSION, SESSION_ENTRY_BYTES, SESSION_WINDOW, Opcode, Status
-from fastkv._core.log.command import encode_command
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
 from fastkv.client.faults import ClientClosed
 from fastkv.client.requests import answer_error, revision_of
 from fastkv.client.tries import Tried, Tries
+from fastkv.codec import OPEN_SESSION, SESSION_ENTRY_BYTES, SESSION_WINDOW, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, OutcomeUnknown, Timeout
 
 _OPEN = bytes([OPEN_SESSION]).ljust(SESSION_ENTRY_BYTES, b"\0")

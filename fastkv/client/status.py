@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import json
 
-from fastkv._core.codes import Status
 from fastkv.client.addresses import Address
 from fastkv.client.connection import Reply
+from fastkv.codec import Status
 from fastkv.errors import ProtocolError, error_for
 
 

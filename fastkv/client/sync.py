@@ -258,7 +258,8 @@ def _begin_in_child() -> None:
         client._begin_anew()
 
 
-os.register_at_fork(after_in_child=_begin_in_child)
+if hasattr(os, "register_at_fork"):  # Windows does not fork
+    os.register_at_fork(after_in_child=_begin_in_child)
 
 
 @taking_those_of(Client)

@@ -6,11 +6,10 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 from typing import TYPE_CHECKING
 
-from fastkv._core.codes import KEYS_AT_ONCE, Kind, Opcode, Status
-from fastkv._core.log.command import encode_command
 from fastkv.client.cluster import Cluster
 from fastkv.client.requests import ITEMS, answer_error, number_of
 from fastkv.client.results import Item, Number
+from fastkv.codec import KEYS_AT_ONCE, Kind, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, PartlyDone, ProtocolError, TooLarge, Unsupported
 from fastkv.wire.client import decode_told
 from fastkv.wire.transactions import decode_outcome, encode_reads

@@ -7,10 +7,9 @@ from operator import index
 from types import TracebackType
 from typing import Any, Generic, Literal, NoReturn, Self, SupportsIndex, TypeVar
 
-from fastkv._core.codes import Compared, Opcode, Relation, Status
-from fastkv._core.log.command import prefix_end
 from fastkv.client.requests import item_of, key_bytes, text_bytes
 from fastkv.client.results import Item, Text
+from fastkv.codec import Compared, Opcode, Relation, Status, prefix_end
 from fastkv.errors import ProtocolError, WrittenTwice
 from fastkv.wire.client import ScanRequest, decode_record, decode_scan_page, encode_addition
 from fastkv.wire.counter import HIGH, LOW, decode_number, encode_number

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from fastkv._core.codes import Status
 from fastkv.client.connection import Reply
 from fastkv.client.faults import ConnectionLostError, DeadlinePassedError
+from fastkv.codec import Status
 from fastkv.errors import FastKVError, OutcomeUnknown
 
 Tried = Reply | ConnectionLostError | DeadlinePassedError | None

@@ -8,10 +8,10 @@ import weakref
 from types import TracebackType
 from typing import Self
 
-from fastkv._core.log.command import prefix_end
 from fastkv.client.feed import Feed
 from fastkv.client.requests import key_bytes, past_revision
 from fastkv.client.results import Change, Text
+from fastkv.codec import prefix_end
 from fastkv.wire.watches import WatchRequest
 
 

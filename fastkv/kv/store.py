@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from fastkv._core.state.finder import Span
+if TYPE_CHECKING:  # a client-only installation imports this module to save backups
+    from fastkv._core.state.finder import Span
 
 
 @dataclass(frozen=True, slots=True)

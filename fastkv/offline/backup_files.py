@@ -1,4 +1,7 @@
-"""Backup files: receive one, verify one, and keep only the newest ones of a directory."""
+"""Backup files: receive one, verify one, and keep only the newest ones of a directory.
+
+Receiving and retention work in a client-only installation. `status` and `prune_archive` need the server.
+"""
 
 from __future__ import annotations
 
@@ -8,20 +11,17 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from fastkv.codec import COMPILED
 from fastkv.errors import BadBackup
-from fastkv.storage.archive_read import prune
-from fastkv.storage.backup_file import (
-    Backup,
-    BackupWriter,
-    Progress,
-    no_progress,
-    read_backup,
-    verify_backup,
-)
-from fastkv.storage.lmdb.stream import StreamInfo
+from fastkv.storage.backup_format import Backup, Progress, StreamInfo, no_progress, read_backup
 from fastkv.wire.backup import BackupOffer
+
+if TYPE_CHECKING or COMPILED:
+    from fastkv.storage.backup_file import BackupWriter
+else:
+    from fastkv.storage.portable_backup import PortableBackupWriter as BackupWriter
 
 SUFFIX = ".fkvbackup"
 Room = Callable[[], memoryview]
@@ -36,6 +36,8 @@ def describe(path: Path, backup: Backup) -> dict[str, Any]:
 
 def status(path: Path, progress: Progress = no_progress) -> dict[str, Any]:
     """Verify a file down to the last byte, and describe it. BadBackup, OSError."""
+    from fastkv.storage.backup_file import verify_backup
+
     return describe(path, verify_backup(path, progress))
 
 
@@ -87,6 +89,8 @@ def retain(directory: Path, keep: int, newest: Path) -> list[Path]:
 
 def prune_archive(directory: Path, archive: Path, cluster: str) -> list[Path]:
     """Remove the archived log that no backup of the cluster in `directory` needs any more. What was removed."""
+    from fastkv.storage.archive_read import prune
+
     indexes = [backup.index for backup in _backups_of(cluster, directory).values()]
     return prune(archive, min(indexes)) if indexes else []
 

@@ -10,101 +10,45 @@ A file takes its name only once all of it is here, verified and synced, and neve
 from __future__ import annotations
 
 import contextlib
-import errno
 import fcntl
-import json
 import mmap
 import os
 import secrets
-import struct
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from xxhash import xxh3_64, xxh3_64_intdigest
+from xxhash import xxh3_64
 
-from fastkv.errors import BackupExists, BadBackup, NoSpace, StorageError
+from fastkv.errors import BadBackup, NoSpace, StorageError
 from fastkv.kv.store import StoreMeta
+from fastkv.storage.backup_format import (
+    MAGIC,
+    TRAILER_BYTES,
+    VERSION,
+    Backup,
+    Progress,
+    StreamInfo,
+    check_kind,
+    describe_state,
+    encode_trailer,
+    give_name,
+    no_progress,
+    read_backup,
+)
 from fastkv.storage.lmdb.pages import EVERYTHING, verify
-from fastkv.storage.lmdb.snapshot import KIND
-from fastkv.storage.lmdb.stream import StreamInfo
 from fastkv.storage.past_cache import PIECE_BYTES, PieceWriter, open_for_reading
 from fastkv.storage.sync import lacks_space, sync_directory, sync_file
 
-MAGIC = b"fkvback1"
-VERSION = 1
-TRAILER_BYTES = 4096
+__all__ = [
+    "MAGIC", "PART_SUFFIX", "TRAILER_BYTES", "VERSION", "WRITEBACK_BYTES", "Backup", "BackupWriter", "Progress",
+    "copy_state", "encode_trailer", "give_name", "no_progress", "read_backup", "remove_leftovers", "verify_backup",
+    "verify_state", "write_all",
+]  # fmt: skip
+
 WRITEBACK_BYTES = 2 << 20
 """A copy is synced every so often: one that has to be written all at once would delay the log's syncs."""
 PART_SUFFIX = ".fkvpart"
 """Of a backup that is not finished."""
-_HEAD = struct.Struct("<8sII")
-_CHECKSUM_BYTES = 8
-
-Progress = Callable[[int, int], None]
-"""Told bytes that are done, and bytes in all."""
-
-
-def no_progress(done: int, total: int) -> None:
-    """Report no progress."""
-
-
-@dataclass(frozen=True, slots=True)
-class Backup:
-    """The description of a backup, which is at the end of its file."""
-
-    cluster: str
-    node: str
-    """Which node it was taken from."""
-    index: int
-    """The last entry of the log that is in it."""
-    term: int
-    """That entry's."""
-    revision: int
-    keys: int
-    state_hash: str
-    """Equal to that of every node that had applied as much."""
-    image_bytes: int
-    image_checksum: str
-    """xxh3_64 of all of them."""
-    kind: str
-    made_at: str
-    """UTC, by the clock of whoever asked for it."""
-
-    @property
-    def file_bytes(self) -> int:
-        """The length of the whole file."""
-        return self.image_bytes + TRAILER_BYTES
-
-
-def encode_trailer(backup: Backup) -> bytes:
-    """The page behind the state."""
-    said = json.dumps(asdict(backup), sort_keys=True).encode()
-    body = _HEAD.pack(MAGIC, VERSION, len(said)) + said
-    body += bytes(TRAILER_BYTES - _CHECKSUM_BYTES - len(body))
-    return body + xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
-
-
-def read_backup(path: Path) -> Backup:
-    """What the file says of itself; only its end is read. BadBackup, OSError."""
-    with path.open("rb") as file:
-        nbytes = file.seek(0, os.SEEK_END)
-        file.seek(max(0, nbytes - TRAILER_BYTES))
-        page = file.read(TRAILER_BYTES)
-    if len(page) < TRAILER_BYTES or page[:8] != MAGIC:
-        raise BadBackup(f"{path} is no backup of fastkv, or its end is missing: it has {nbytes} bytes")
-    if xxh3_64_intdigest(page[:-_CHECKSUM_BYTES]).to_bytes(_CHECKSUM_BYTES, "little") != page[-_CHECKSUM_BYTES:]:
-        raise BadBackup(f"{path} was altered: its description has a wrong checksum")
-    _, version, length = _HEAD.unpack_from(page)
-    if version != VERSION:
-        raise BadBackup(f"{path} has format {version}; this fastkv reads format {VERSION}")
-    try:
-        backup = Backup(**json.loads(page[_HEAD.size : _HEAD.size + length]))
-    except (TypeError, ValueError) as error:
-        raise BadBackup(f"{path} says of itself what no fastkv has written: {error}") from None
-    if nbytes != backup.file_bytes:
-        raise BadBackup(f"{path} has {nbytes} bytes, and {backup.file_bytes} when it was made")
-    return backup
 
 
 def verify_backup(path: Path, progress: Progress = no_progress) -> Backup:
@@ -168,20 +112,6 @@ def write_all(fd: int, data: bytes | memoryview) -> None:
             done += os.write(fd, left[done:])
 
 
-def give_name(unfinished: Path, final: Path) -> None:
-    """Give a file its name, where no other file has it. BackupExists."""
-    try:
-        os.link(unfinished, final)      # unlike a rename, it takes no other file's place
-    except FileExistsError:
-        raise BackupExists(f"{final} is there already, and is left as it is") from None
-    except OSError as error:
-        if error.errno not in (errno.EPERM, errno.EOPNOTSUPP, errno.ENOSYS):
-            raise
-        if final.exists():              # a file system without links
-            raise BackupExists(f"{final} is there already, and is left as it is") from None
-        unfinished.rename(final)
-
-
 def remove_leftovers(directory: Path) -> None:
     """Remove what backups that were killed have left: nobody holds a lock on it any more."""
     for path in directory.glob(f".*{PART_SUFFIX}"):
@@ -197,10 +127,8 @@ class BackupWriter:
     """
 
     def __init__(self, directory: Path, info: StreamInfo) -> None:
-        if info.kind != KIND:
-            raise BadBackup(f"the node makes snapshots of kind {info.kind!r}; this fastkv knows {KIND!r}")
+        check_kind(info)
         self._info = info
-        self._announced = (info.applied_index, info.applied_term, info.state_hash)
         self._directory = directory
         remove_leftovers(directory)
         self._unfinished = directory / f".{secrets.token_hex(8)}{PART_SUFFIX}"
@@ -235,12 +163,7 @@ class BackupWriter:
             if self.nbytes != info.nbytes:
                 raise BadBackup(f"{self.nbytes} bytes were received, and {info.nbytes} announced")
             meta, cluster, node = _look_into(path)
-            if (meta.applied_index, meta.applied_term, meta.state_hash) != self._announced:
-                raise BadBackup("what was received is not the snapshot that was announced")
-            backup = Backup(
-                cluster, node, meta.applied_index, meta.applied_term, meta.revision, meta.key_count,
-                f"{meta.state_hash:016x}", info.nbytes, f"{self._checksum.intdigest():016x}", info.kind, made_at,
-            )  # fmt: skip
+            backup = describe_state(info, meta, cluster, node, self._checksum.intdigest(), made_at)
             self._pieces.write(encode_trailer(backup))
             self._pieces.flush()
             sync_file(self._fd)

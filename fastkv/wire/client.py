@@ -12,7 +12,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass, replace
 
-from fastkv._core.codes import Consistency, ScanFlag
+from fastkv.codec import Consistency, ScanFlag
 from fastkv.version import OLDEST_PROTOCOL_VERSION as OLDEST_PROTOCOL_VERSION
 from fastkv.version import PROTOCOL_VERSION as PROTOCOL_VERSION
 

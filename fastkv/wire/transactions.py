@@ -9,9 +9,7 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fastkv._core.codes import RESULT_BYTES, Compared, Opcode, Relation, Status
-from fastkv._core.log.command import encode_command
-from fastkv._core.operations import OPERATIONS
+from fastkv.codec import OPERATIONS, RESULT_BYTES, Compared, Opcode, Relation, Status, encode_command
 from fastkv.wire.client import ScanRequest, encode_get, encode_scan_request
 
 OWN_TIME = 1 << 63

@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from fastkv._core.state.history import Cause
+from fastkv.codec import Cause
 from fastkv.wire.client import Record, decode_record
 
 FROM_REVISION, ONE_KEY, WITH_FORMER, CANCEL = 1, 2, 4, 8

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from fastkv.cli.installation import require_server
 from fastkv.cli.options import GivenPath, json_option
 from fastkv.cli.output import Exit, fail, say_json
 
@@ -30,6 +31,7 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
     Example:
       fastkv inspect disk /var/lib/fastkv
     """
+    require_server()
     from fastkv.offline.disk_trial import try_disk
 
     try:

@@ -11,8 +11,7 @@ import re
 from collections.abc import Iterator
 from typing import Any, TextIO
 
-import orjson
-
+from fastkv.cli.json_codec import loads
 from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, UnreadableError, from_base64, plain
 
 NAMES = "expected an object with key (or key_base64) and value (or value_base64)"
@@ -34,7 +33,7 @@ def read_json(text: TextIO) -> Iterator[Entry | Refused]:
 
 
 def _loaded(text: str) -> Any:
-    return orjson.loads(text) if text.isascii() else json.loads(text)    # orjson knows no lone surrogates
+    return loads(text) if text.isascii() else json.loads(text)    # orjson knows no lone surrogates
 
 
 def _lines(text: TextIO) -> Iterator[Entry | Refused]:

@@ -9,9 +9,9 @@ from pathlib import Path
 from typing import BinaryIO
 
 import click
-import orjson
 
 from fastkv.cli.clients import connect
+from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import GivenPath, cluster_options, consistency_option
 from fastkv.cli.output import argument_bytes, as_fields, reported, say_json, shown
 from fastkv.cli.progress import progress
@@ -22,7 +22,7 @@ REPORT_EVERY = 1000
 
 
 def _json_line(key: bytes, value: bytes) -> bytes:
-    return orjson.dumps({**as_fields("key", key), **as_fields("value", value)}, option=orjson.OPT_APPEND_NEWLINE)
+    return dumps({**as_fields("key", key), **as_fields("value", value)}) + b"\n"
 
 
 def _table_row(key: bytes, value: bytes) -> bytes:

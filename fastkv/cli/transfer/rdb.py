@@ -114,7 +114,13 @@ NOTES: dict[int, Shape] = {
 def is_rdb(file: BinaryIO) -> bool:
     """Whether a file begins as one of these."""
     file.flush()
-    return HEADER.fullmatch(os.pread(file.fileno(), HEADER_BYTES, 0)) is not None
+    # Bypasses the file's buffer, because `open_text` shares the descriptor. Windows has no `os.pread`.
+    descriptor = file.fileno()
+    position = os.lseek(descriptor, 0, os.SEEK_CUR)
+    os.lseek(descriptor, 0, os.SEEK_SET)
+    header = os.read(descriptor, HEADER_BYTES)
+    os.lseek(descriptor, position, os.SEEK_SET)
+    return HEADER.fullmatch(header) is not None
 
 
 def read_rdb(file: BinaryIO, *, verify: bool) -> Iterator[Entry | Refused]:

@@ -10,7 +10,6 @@ import contextlib
 import csv
 import io
 import re
-import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import TextIO
@@ -65,7 +64,7 @@ def _quoted(cell: str) -> str:
 
 def read_table(text: TextIO, head: str) -> Iterator[Entry | Refused]:
     """The entries of a table that begins with `head`."""
-    csv.field_size_limit(sys.maxsize)
+    csv.field_size_limit((1 << 31) - 1)  # a C long, which has 32 bits on Windows
     layout = _layout_of(head)
     for line, cells in _rows(text, layout.delimiter, spaced=layout.spaced):
         if line >= layout.begins and any(cells) and not (len(cells) == 1 and cells[0].isspace()):

@@ -21,12 +21,13 @@ from fastkv.errors import FastKVError, LeaseNotFound, NotDone, OutcomeUnknown
 RELIABLE = 0.9
 """The part of its ttl for which a lease is relied on. The rest is to stop in, as clocks differ."""
 
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+"""The clock that runs during suspend: CLOCK_BOOTTIME on Linux, CLOCK_MONOTONIC on macOS. Windows has neither."""
 
 
 def steady_s() -> float:
     """Seconds by a clock that never jumps, and goes on while the process or the machine sleeps."""
-    return time.clock_gettime(_CLOCK)
+    return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 class KeptLease:

@@ -12,12 +12,12 @@ The keys of a lock called NAME:
 
 from __future__ import annotations
 
-from fastkv._core.codes import Compared, Relation
 from fastkv.client.recipes.held import Held, Taken, is_gone, this_process, until
 from fastkv.client.recipes.lease import KeptLease
 from fastkv.client.recipes.store import Store
 from fastkv.client.results import Item, Text
 from fastkv.client.transaction import Transaction
+from fastkv.codec import Compared, Relation
 from fastkv.wire.transactions import Compare
 
 

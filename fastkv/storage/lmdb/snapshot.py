@@ -45,12 +45,12 @@ from fastkv.storage.lmdb.format import (
     encode_meta,
     identity_of,
 )
+from fastkv.storage.lmdb.format import KIND as KIND
 from fastkv.storage.lmdb.pages import EVERYTHING, verify
 from fastkv.storage.lmdb.start import make_durable
 from fastkv.storage.sync import SyncFailed, sync_directory, sync_file
 from fastkv.storage.write_back import Pace, write_back, yield_disk
 
-KIND = "lmdb-0.9"
 INFO_FILE = "info.json"
 READERS = 128
 LOCK_HEAD_BYTES = 4096

@@ -17,15 +17,14 @@ import queue
 import socket
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 import lmdb
 from fastkv.errors import StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.lmdb.format import DATA_FILE
+from fastkv.storage.backup_format import StreamInfo as StreamInfo
+from fastkv.storage.lmdb.format import DATA_FILE, KIND
 from fastkv.storage.lmdb.pages import EVERYTHING, verify
-from fastkv.storage.lmdb.snapshot import KIND
 
 IDLE_S = 60.0
 """A stream that nobody takes within so long is given up."""
@@ -34,19 +33,6 @@ TOO_SLOW = "the store needs the room that it holds open: a faster disk or networ
 CLOSING = "the store is closed"
 
 StreamDone = Callable[["LmdbStream | None", BaseException | None], None]
-
-
-@dataclass(frozen=True, slots=True)
-class StreamInfo:
-    """What a stream will bring: a copy of the store as of a checkpoint."""
-
-    applied_index: int
-    applied_term: int
-    nbytes: int
-    state_hash: int
-    """Of what is in it: the checksum of its bytes is known only once they are sent."""
-    kind: str
-    """How it is laid out."""
 
 
 class StreamEnded(StorageError):

@@ -1,0 +1,41 @@
+"""Rejects commands that need the server in an installation that has only the client."""
+
+from __future__ import annotations
+
+from importlib.util import find_spec
+
+import click
+
+from fastkv import extensions
+from fastkv.cli.output import Exit, fail
+
+SERVER_PACKAGES = {
+    "argon2": "argon2-cffi",
+    "httptools": "httptools",
+    "lmdb": "lmdb",
+    "orjson": "orjson",
+    "prometheus_client": "prometheus-client",
+    "uvloop": "uvloop",
+    "xxhash": "xxhash",
+}
+"""The distribution of each module that a node cannot start without."""
+REMEDY = (
+    "The server runs on Linux only. There, install a C compiler and Python's headers (Debian: apt install gcc "
+    "python3-dev), then reinstall from the fastkv checkout with `pip install .`; or install a server wheel of "
+    "fastkv-raft; or use Docker (docs/deployment.md). The client commands work without the server."
+)
+
+
+def missing_server_parts() -> list[str]:
+    """List what the server needs and this installation lacks."""
+    missing = [package for module, package in SERVER_PACKAGES.items() if find_spec(module) is None]
+    return missing if extensions.INSTALLED else ["the compiled extension modules", *missing]
+
+
+def require_server(option: str = "") -> None:
+    """Exit with an error unless the server is installed. Pass `option` if only that option of the command needs it."""
+    if missing := missing_server_parts():
+        context = click.get_current_context()
+        command = f"{context.command_path} {option}".strip()
+        message = f"`{command}` needs the fastkv server, which is not installed (missing: {', '.join(missing)})."
+        fail(f"{message} {REMEDY}", "FAILED", Exit.FAILED, as_json=bool(context.params.get("as_json")))

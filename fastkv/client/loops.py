@@ -1,0 +1,16 @@
+"""The event loop for code that runs the client on a loop of its own: uvloop if it is installed."""
+
+from __future__ import annotations
+
+import asyncio
+from importlib.util import find_spec
+
+
+def new_event_loop() -> asyncio.AbstractEventLoop:
+    """Create an event loop."""
+    if find_spec("uvloop") is None:
+        # Not the default of Windows, the proactor loop: `Connection.detach` cannot take a socket from it.
+        return asyncio.SelectorEventLoop()
+    import uvloop
+
+    return uvloop.new_event_loop()

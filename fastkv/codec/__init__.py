@@ -1,0 +1,76 @@
+"""Encoding and decoding for the client: compiled if the extension modules are installed, pure Python otherwise.
+
+The choice is made once, at import. The names below are the implementation's own objects, so they add no cost to a
+call. `FASTKV_NO_EXTENSIONS=1` selects the pure form. An extension that is installed but fails to load raises
+ImportError. The modules of this package are the pure form; `tests/client/test_codec.py` compares the two forms.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING
+
+from fastkv.extensions import DISABLING_VARIABLE, INSTALLED
+
+COMPILED = INSTALLED and os.environ.get(DISABLING_VARIABLE) != "1"
+"""Whether this process uses the compiled codec."""
+
+if TYPE_CHECKING or COMPILED:
+    from fastkv._core.client.batch import Batch, reads, sorted_out, writes
+    from fastkv._core.client.items import ItemMaker
+    from fastkv._core.client.pairs import as_bytes
+    from fastkv._core.client.text import escape, lines, shown
+    from fastkv._core.codes import (
+        FRAME_HEADER_BYTES,
+        KEYS_AT_ONCE,
+        MAX_KEY_BYTES,
+        OPEN_SESSION,
+        RESULT_BYTES,
+        SESSION_ENTRY_BYTES,
+        SESSION_WINDOW,
+        Compared,
+        Consistency,
+        FrameFlag,
+        Kind,
+        LeaseDeed,
+        Opcode,
+        Relation,
+        ScanFlag,
+        Status,
+    )  # fmt: skip
+    from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
+    from fastkv._core.log.command import encode_command, prefix_end
+    from fastkv._core.operations import OPERATIONS
+    from fastkv._core.state.history import Cause
+else:
+    from fastkv.codec.batch import Batch, reads, sorted_out, writes
+    from fastkv.codec.codes import (
+        FRAME_HEADER_BYTES,
+        KEYS_AT_ONCE,
+        MAX_KEY_BYTES,
+        OPEN_SESSION,
+        RESULT_BYTES,
+        SESSION_ENTRY_BYTES,
+        SESSION_WINDOW,
+        Cause,
+        Compared,
+        Consistency,
+        FrameFlag,
+        Kind,
+        LeaseDeed,
+        Opcode,
+        Relation,
+        ScanFlag,
+        Status,
+    )  # fmt: skip
+    from fastkv.codec.commands import OPERATIONS, as_bytes, encode_command, prefix_end
+    from fastkv.codec.frames import FrameReader, FrameTooLarge, encode_frame
+    from fastkv.codec.items import ItemMaker
+    from fastkv.codec.text import escape, lines, shown
+
+__all__ = [
+    "COMPILED", "FRAME_HEADER_BYTES", "KEYS_AT_ONCE", "MAX_KEY_BYTES", "OPEN_SESSION", "OPERATIONS", "RESULT_BYTES",
+    "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "Batch", "Cause", "Compared", "Consistency", "FrameFlag", "FrameReader",
+    "FrameTooLarge", "ItemMaker", "Kind", "LeaseDeed", "Opcode", "Relation", "ScanFlag", "Status", "as_bytes",
+    "encode_command", "encode_frame", "escape", "lines", "prefix_end", "reads", "shown", "sorted_out", "writes",
+]  # fmt: skip

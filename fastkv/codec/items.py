@@ -1,0 +1,72 @@
+"""Items decoded from responses: the pure form of `_core/client/items.pyx`."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from typing import Generic, TypeVar
+
+_Item = TypeVar("_Item")
+
+RECORD = struct.Struct("<QQQQ")
+"""Revision, create revision, version, lease. The value follows."""
+PAGE = struct.Struct("<QIHxx")
+"""Revision, number of items, cursor length. The cursor and the items follow."""
+ROW = struct.Struct("<HxxI")
+"""Key length, value length. A record's numbers, the key and the value follow."""
+_OWN_TIME = 1 << 63
+"""Set in a lease field that contains the key's deadline instead of a lease id."""
+
+
+def page_header(page: bytes) -> tuple[int, int, int]:
+    """Return the revision, item count and offset of the first item of a SCAN response. Raises ValueError."""
+    if len(page) >= PAGE.size:
+        revision, count, cursor_bytes = PAGE.unpack_from(page)
+        if PAGE.size + cursor_bytes <= len(page):
+            return revision, count, PAGE.size + cursor_bytes
+    raise ValueError(f"the page of {len(page)} bytes ends too soon")
+
+
+def row_offsets(page: bytes, start: int) -> tuple[int, int, int] | None:
+    """Return the offsets of the key, value and end of the item at `start`; None if the item is truncated."""
+    key_at = start + ROW.size + RECORD.size
+    if key_at > len(page):
+        return None
+    key_bytes, value_bytes = ROW.unpack_from(page, start)
+    end = key_at + key_bytes + value_bytes
+    return (key_at, key_at + key_bytes, end) if end <= len(page) else None
+
+
+class ItemMaker(Generic[_Item]):
+    """Creates items of one class, which has the constructor of `Item`."""
+
+    def __init__(self, item_class: Callable[..., _Item]) -> None:
+        self._item_class = item_class
+
+    def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> _Item:
+        """Create an item from the numbers of a record."""
+        lease_id, deadline_ms = (0, lease ^ _OWN_TIME) if lease & _OWN_TIME else (lease, 0)
+        return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms)
+
+    def of_record(self, key: bytes, record: bytes) -> _Item:
+        """Decode the record of a key. Raises ValueError if the record is too short."""
+        if len(record) < RECORD.size:
+            raise ValueError(f"a record has at least {RECORD.size} bytes, not {len(record)}")
+        return self.make(key, record[RECORD.size :], *RECORD.unpack_from(record))
+
+    def of_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[_Item]]:
+        """Decode a SCAN response into its revision, cursor and items. Raises ValueError if it is invalid."""
+        revision, count, start = page_header(body)
+        cursor = body[PAGE.size : start]
+        items: list[_Item] = []
+        for number in range(1, count + 1):
+            offsets = row_offsets(body, start)
+            if offsets is None:
+                place = "before" if start + ROW.size > len(body) else "in"
+                raise ValueError(f"the page ends {place} its item {number} of {count}")
+            key_at, value_at, start = offsets
+            value = None if keys_only else body[value_at:start]
+            items.append(self.make(body[key_at:value_at], value, *RECORD.unpack_from(body, key_at - RECORD.size)))
+        if start < len(body):
+            raise ValueError(f"{len(body) - start} bytes too many")
+        return revision, cursor, items

@@ -1,0 +1,133 @@
+"""The trailer and naming of backup files: the part of `backup_file` that needs neither Linux nor the extensions."""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import struct
+from collections.abc import Callable
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from fastkv.errors import BackupExists, BadBackup
+from fastkv.kv.store import StoreMeta
+from fastkv.storage.checksum import xxh3_64_intdigest
+from fastkv.storage.lmdb.format import KIND
+
+MAGIC = b"fkvback1"
+VERSION = 1
+TRAILER_BYTES = 4096
+_HEAD = struct.Struct("<8sII")
+_CHECKSUM_BYTES = 8
+_NO_LINKS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL)
+"""What Linux, macOS and Windows report for a file system without hard links."""
+
+Progress = Callable[[int, int], None]
+"""Told bytes that are done, and bytes in all."""
+
+
+def no_progress(done: int, total: int) -> None:
+    """Report no progress."""
+
+
+@dataclass(frozen=True, slots=True)
+class Backup:
+    """The description of a backup, which is at the end of its file."""
+
+    cluster: str
+    node: str
+    """Which node it was taken from."""
+    index: int
+    """The last entry of the log that is in it."""
+    term: int
+    """That entry's."""
+    revision: int
+    keys: int
+    state_hash: str
+    """Equal to that of every node that had applied as much."""
+    image_bytes: int
+    image_checksum: str
+    """xxh3_64 of all of them."""
+    kind: str
+    made_at: str
+    """UTC, by the clock of whoever asked for it."""
+
+    @property
+    def file_bytes(self) -> int:
+        """The length of the whole file."""
+        return self.image_bytes + TRAILER_BYTES
+
+
+def encode_trailer(backup: Backup) -> bytes:
+    """The page behind the state."""
+    said = json.dumps(asdict(backup), sort_keys=True).encode()
+    body = _HEAD.pack(MAGIC, VERSION, len(said)) + said
+    body += bytes(TRAILER_BYTES - _CHECKSUM_BYTES - len(body))
+    return body + xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
+
+
+def read_backup(path: Path) -> Backup:
+    """What the file says of itself; only its end is read. BadBackup, OSError."""
+    with path.open("rb") as file:
+        nbytes = file.seek(0, os.SEEK_END)
+        file.seek(max(0, nbytes - TRAILER_BYTES))
+        page = file.read(TRAILER_BYTES)
+    if len(page) < TRAILER_BYTES or page[:8] != MAGIC:
+        raise BadBackup(f"{path} is no backup of fastkv, or its end is missing: it has {nbytes} bytes")
+    if xxh3_64_intdigest(page[:-_CHECKSUM_BYTES]).to_bytes(_CHECKSUM_BYTES, "little") != page[-_CHECKSUM_BYTES:]:
+        raise BadBackup(f"{path} was altered: its description has a wrong checksum")
+    _, version, length = _HEAD.unpack_from(page)
+    if version != VERSION:
+        raise BadBackup(f"{path} has format {version}; this fastkv reads format {VERSION}")
+    try:
+        backup = Backup(**json.loads(page[_HEAD.size : _HEAD.size + length]))
+    except (TypeError, ValueError) as error:
+        raise BadBackup(f"{path} says of itself what no fastkv has written: {error}") from None
+    if nbytes != backup.file_bytes:
+        raise BadBackup(f"{path} has {nbytes} bytes, and {backup.file_bytes} when it was made")
+    return backup
+
+
+@dataclass(frozen=True, slots=True)
+class StreamInfo:
+    """What a stream will bring: a copy of the store as of a checkpoint."""
+
+    applied_index: int
+    applied_term: int
+    nbytes: int
+    state_hash: int
+    """Of what is in it: the checksum of its bytes is known only once they are sent."""
+    kind: str
+    """How it is laid out."""
+
+
+def check_kind(info: StreamInfo) -> None:
+    """Raise BadBackup unless this release knows the layout of the stream."""
+    if info.kind != KIND:
+        raise BadBackup(f"the node makes snapshots of kind {info.kind!r}; this fastkv knows {KIND!r}")
+
+
+def describe_state(info: StreamInfo, meta: StoreMeta, cluster: str, node: str, checksum: int, made_at: str) -> Backup:
+    """Describe a received state. Raises BadBackup if it is not the announced one."""
+    announced = (info.applied_index, info.applied_term, info.state_hash)
+    if (meta.applied_index, meta.applied_term, meta.state_hash) != announced:
+        raise BadBackup("what was received is not the snapshot that was announced")
+    return Backup(
+        cluster, node, meta.applied_index, meta.applied_term, meta.revision, meta.key_count,
+        f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at,
+    )  # fmt: skip
+
+
+def give_name(unfinished: Path, final: Path) -> None:
+    """Give a file its name, where no other file has it. BackupExists."""
+    try:
+        os.link(unfinished, final)      # unlike a rename, it takes no other file's place
+    except FileExistsError:
+        raise BackupExists(f"{final} is there already, and is left as it is") from None
+    except OSError as error:
+        if error.errno not in _NO_LINKS:
+            raise
+        if final.exists():              # a file system without links
+            raise BackupExists(f"{final} is there already, and is left as it is") from None
+        unfinished.rename(final)

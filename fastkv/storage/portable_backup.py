@@ -1,0 +1,142 @@
+"""Writes a backup file without the extension modules, on any platform.
+
+The file is identical to the one that `backup_file.BackupWriter` writes, but is checked less: its length, and that its
+meta record is intact and is the announced one. Recomputing the state hash from the records needs the server's code.
+The node does that before it sends the backup, and `fastkv snapshot status` and `restore` do it again.
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import BinaryIO
+
+from fastkv.errors import BadBackup, NoSpace, StorageError
+from fastkv.kv.store import StoreMeta
+from fastkv.storage.backup_format import Backup, StreamInfo, check_kind, describe_state, encode_trailer, give_name
+from fastkv.storage.checksum import xxh3_64
+from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
+from fastkv.storage.sync import lacks_space, sync_directory, sync_file
+
+PART_SUFFIX = ".fkvtmp"
+"""Differs from `BackupWriter`'s suffix, because that class removes unfinished files that are not locked."""
+PIECE_BYTES = 1 << 18
+
+# LMDB 0.9's layout; `lmdb/pages.py` has the complete reader.
+_PAGE_HEADER_BYTES = 16
+_META_PAGE = struct.Struct("<16xI20xI44x48s8xQ")
+"""Magic, page size, main tree, transaction."""
+_TREE = struct.Struct("<6xH32xQ")
+"""Depth, root page."""
+_NODE = struct.Struct("<IHH")
+"""Value length (in a branch: child page), flags (in a branch: its upper bits), key length."""
+_MAGIC = 0xBEEF_C0DE
+_OVERFLOW_FLAG = 0x01
+
+
+class PortableBackupWriter:
+    """Has the interface and the errors of `BackupWriter`."""
+
+    def __init__(self, directory: Path, info: StreamInfo) -> None:
+        check_kind(info)
+        self.nbytes = 0
+        self._info = info
+        self._directory = directory
+        self._checksum = xxh3_64()
+        self._piece = memoryview(bytearray(PIECE_BYTES))
+        descriptor, name = tempfile.mkstemp(PART_SUFFIX, ".", directory)
+        self._unfinished = Path(name)
+        self._file = open(descriptor, "r+b", buffering=0)  # noqa: SIM115 -- closed by `abort`
+
+    def room(self) -> memoryview:
+        """Return memory for the next bytes."""
+        return self._piece
+
+    def filled(self, nbytes: int) -> None:
+        """Append the first `nbytes` of that memory."""
+        self._checksum.update(self._piece[:nbytes])
+        self.nbytes += nbytes
+        try:
+            self._write(self._piece[:nbytes])
+        except OSError as error:
+            self._raise_if_full(error)
+            raise
+
+    def finish(self, made_at: str, name: Callable[[Backup], Path]) -> tuple[Path, Backup]:
+        """Check the received state, append the trailer and name the file. Raises BadBackup and BackupExists."""
+        try:
+            if self.nbytes != self._info.nbytes:
+                raise BadBackup(f"{self.nbytes} bytes were received, and {self._info.nbytes} announced")
+            meta, cluster, node = _read_meta(self._file, self._unfinished)
+            backup = describe_state(self._info, meta, cluster, node, self._checksum.intdigest(), made_at)
+            self._file.seek(0, os.SEEK_END)
+            self._write(memoryview(encode_trailer(backup)))
+            sync_file(self._file.fileno())
+            self._file.close()  # Windows cannot rename an open file
+            final = name(backup)
+            give_name(self._unfinished, final)
+            if hasattr(os, "O_DIRECTORY"):  # Windows cannot sync a directory
+                sync_directory(self._directory)
+        except OSError as error:
+            self._raise_if_full(error)
+            raise
+        finally:
+            self.abort()
+        return final, backup
+
+    def abort(self) -> None:
+        """Remove the unfinished file. Idempotent."""
+        self._file.close()
+        self._unfinished.unlink(missing_ok=True)
+
+    def _write(self, data: memoryview) -> None:
+        while data:
+            data = data[self._file.write(data) :]
+
+    def _raise_if_full(self, error: OSError) -> None:
+        if lacks_space(error):
+            self.abort()
+            raise NoSpace(f"there is no room for the backup in {self._directory}: nothing was kept") from error
+
+
+def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, str, str]:
+    """Read the meta record, cluster name and node id from a compacted copy of a store. Raises BadBackup."""
+    try:
+        magic, page_bytes, _, _ = _META_PAGE.unpack(_read(file, 0, _META_PAGE.size))
+        if magic != _MAGIC:
+            raise ValueError("it is not an LMDB file")
+        pages = [_META_PAGE.unpack(_read(file, offset, _META_PAGE.size)) for offset in (0, page_bytes)]
+        _, _, main, _ = max(pages, key=lambda page: page[3])
+        trees = dict(_entries(file, page_bytes, *_TREE.unpack(main)))
+        records = dict(_entries(file, page_bytes, *_TREE.unpack(trees[b"meta"])))
+        cluster, _, node = records[IDENTITY_KEY].decode(errors="replace").partition("\0")
+        return decode_meta(records[META_KEY], path), cluster, node
+    except (KeyError, ValueError, struct.error, StorageError) as error:
+        raise BadBackup(f"the received snapshot is corrupt: cannot read its meta record: {error}") from error
+
+
+def _entries(file: BinaryIO, page_bytes: int, depth: int, root: int) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the keys and values of a B+tree."""
+    page = _read(file, root * page_bytes, page_bytes)
+    (offsets_end,) = struct.unpack_from("<H", page, 12)
+    for (offset,) in struct.iter_unpack("<H", page[_PAGE_HEADER_BYTES:offsets_end]):
+        size, flags, key_bytes = _NODE.unpack_from(page, offset)
+        value_at = offset + _NODE.size + key_bytes
+        key = page[offset + _NODE.size : value_at]
+        if depth > 1:
+            yield from _entries(file, page_bytes, depth - 1, size | flags << 32)
+        elif flags & _OVERFLOW_FLAG:
+            (first_page,) = struct.unpack_from("<Q", page, value_at)
+            yield key, _read(file, first_page * page_bytes + _PAGE_HEADER_BYTES, size)
+        else:
+            yield key, page[value_at : value_at + size]
+
+
+def _read(file: BinaryIO, offset: int, nbytes: int) -> bytes:
+    if offset + nbytes > file.seek(0, os.SEEK_END):
+        raise ValueError(f"it ends before byte {offset + nbytes}")
+    file.seek(offset)
+    return file.read(nbytes)

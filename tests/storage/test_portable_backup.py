@@ -1,0 +1,89 @@
+"""The backup writer and the checksum of a client-only installation produce what the server's produce."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import xxhash
+
+from fastkv.errors import BackupExists, BadBackup, NoSpace
+from fastkv.storage import pure_xxh3
+from fastkv.storage.backup_format import StreamInfo
+from fastkv.storage.portable_backup import PortableBackupWriter
+from tests.storage.stores import Opened
+from tests.storage.streams import begin, take_all
+from tests.storage.test_backup_file import KEYS, MADE_AT, META, files_no_longer_than, fill, names, save
+
+Sent = tuple[StreamInfo, bytes]
+
+
+def test_xxh3_of_every_size_class() -> None:
+    data = random.Random(1).randbytes(5000)
+    for size in (*range(330), *range(1020, 1100), 2047, 2048, 2049, 5000):
+        assert pure_xxh3.xxh3_64_intdigest(data[:size]) == xxhash.xxh3_64_intdigest(data[:size]), size
+
+
+def test_xxh3_in_pieces() -> None:
+    rng = random.Random(2)
+    pure, compiled = pure_xxh3.xxh3_64(), xxhash.xxh3_64()
+    for _ in range(200):
+        piece = memoryview(rng.randbytes(rng.choice([0, 1, 63, 64, 1024, rng.randrange(3000)])))
+        pure.update(piece)
+        compiled.update(piece)
+        assert pure.intdigest() == compiled.intdigest()
+
+
+@pytest.fixture(scope="module", params=[b"", b"m" * 9000], ids=["inline meta record", "meta record on overflow pages"])
+def sent(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Sent:
+    with Opened(tmp_path_factory.mktemp("node") / "store", cluster="shop", node_id="node-2") as node:
+        assert node.checkpoint(KEYS, replace(META, membership=request.param)) is None
+        stream = begin(node)
+        return stream.info, take_all(node, stream)
+
+
+def save_portably(directory: Path, info: StreamInfo, content: bytes) -> Path:
+    writer = PortableBackupWriter(directory, info)
+    fill(writer, content)
+    return writer.finish(MADE_AT, lambda backup: directory / "portable")[0]
+
+
+def test_both_writers_produce_the_same_file(tmp_path: Path, sent: Sent) -> None:
+    expected, _ = save(tmp_path, *sent, name="compiled")
+    path = save_portably(tmp_path, *sent)
+    assert path.read_bytes() == expected.read_bytes()
+    assert path.stat().st_mode == expected.stat().st_mode
+    assert names(tmp_path) == ["compiled", "portable"]
+
+
+def test_an_invalid_stream_leaves_no_file(tmp_path: Path, sent: Sent) -> None:
+    info, content = sent
+    counters = META.applied_index.to_bytes(8, "little") + META.applied_term.to_bytes(8, "little")
+    for announced, received, message in (
+        (info, content[:-1], "bytes were received"),
+        (info, bytes(len(content)), "not an LMDB file"),
+        (info, content[:8192].ljust(len(content), b"\0"), "cannot read its meta record"),
+        (info, content.replace(counters, bytes(16)), "wrong checksum"),
+        (replace(info, state_hash=1), content, "not the snapshot that was announced"),
+        (replace(info, kind="other"), content, "snapshots of kind 'other'"),
+    ):
+        with pytest.raises(BadBackup, match=message):
+            save_portably(tmp_path, announced, received)
+        assert names(tmp_path) == []
+
+
+def test_an_existing_file_is_kept(tmp_path: Path, sent: Sent) -> None:
+    (tmp_path / "portable").write_text("older")
+    with pytest.raises(BackupExists):
+        save_portably(tmp_path, *sent)
+    assert (tmp_path / "portable").read_text() == "older"
+    assert names(tmp_path) == ["portable"]
+
+
+@pytest.mark.parametrize("excess_bytes", [-5000, 100], ids=["in the state", "in the trailer"])
+def test_a_full_disk_leaves_no_file(tmp_path: Path, sent: Sent, excess_bytes: int) -> None:
+    with files_no_longer_than(len(sent[1]) + excess_bytes), pytest.raises(NoSpace):
+        save_portably(tmp_path, *sent)
+    assert names(tmp_path) == []
