@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any, cast
 
 import pytest
 import uvloop
 
+from fastkv.client.backoff import Backoff
+from tests.client.clock import Clock
 from tests.e2e.cluster import running_cluster
 
 TEST_TIMEOUT_S = 60.0
@@ -22,6 +26,24 @@ def address(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield cluster.endpoints
 
 
+@pytest.fixture
+def clock() -> None:
+    """Stops the time of a coroutine test's loop; the test receives the `Clock` that controls it."""
+
+
+@pytest.fixture
+def backed_off(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
+    """Set when a client pauses after a failed attempt. Each pause is an hour."""
+    event = asyncio.Event()
+
+    def next_s(backoff: Backoff) -> float:
+        event.set()
+        return 3600.0
+
+    monkeypatch.setattr(Backoff, "next_s", next_s)
+    return event
+
+
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
 
@@ -29,6 +51,22 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if inspect.iscoroutinefunction(metafunc.function):
         metafunc.fixturenames.append("loop_factory")
         metafunc.parametrize("loop_factory", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
+
+
+@contextmanager
+def cancelled_after(seconds: float) -> Iterator[None]:
+    """Cancel the current task if the block hangs. Uses a thread, because the loop's clock may be stopped."""
+    task = asyncio.current_task()
+    assert task is not None
+    timer = threading.Timer(seconds, task.get_loop().call_soon_threadsafe, (task.cancel,))
+    timer.start()
+    try:
+        yield
+    except asyncio.CancelledError as error:
+        raise AssertionError(f"the test was cancelled; its limit is {seconds:g} s") from error
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -43,7 +81,9 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
             complaints.append(f"{context['message']}: {context.get('exception')!r}")
 
         asyncio.get_running_loop().set_exception_handler(complain)
-        async with asyncio.timeout(TEST_TIMEOUT_S):
+        if "clock" in arguments:
+            arguments["clock"] = Clock(asyncio.get_running_loop())
+        with cancelled_after(TEST_TIMEOUT_S):
             await pyfuncitem.obj(**arguments)
         await asyncio.sleep(0)
         left = asyncio.all_tasks() - {asyncio.current_task()}

@@ -50,12 +50,12 @@ async def test_close_ends_an_attempt_to_connect() -> None:
             await put
 
 
-async def test_close_ends_the_pause_between_attempts() -> None:
+async def test_close_ends_the_pause_between_attempts(backed_off: asyncio.Event) -> None:
     async with FakeNode() as node:
         address = node.address
     kv = AsyncClient(address)
     put = asyncio.ensure_future(kv.put("k", "v"))
-    await asyncio.sleep(0.02)
+    await backed_off.wait()
     await kv.close()
     with pytest.raises(ClientClosed):
         await put

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,6 +19,8 @@ from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.settings import Settings
+from fastkv.net.names import Names
+from tests.client.clock import Clock, fast_forwarding_loop
 from tests.client.fake_node import FakeNode, Request
 from tests.net.silence import silent
 
@@ -50,31 +53,43 @@ def mute_name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     over.set()
 
 
+async def connect(endpoint: str, **options: Any) -> None:
+    async with AsyncClient(endpoint, **options):
+        pass
+
+
 async def test_a_silent_address_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
     async with FakeNode() as node:
         with silent("127.0.0.2", node.port), silent("127.0.0.3", node.port):
             leads_to("127.0.0.2", "127.0.0.3", "127.0.0.1")
             async with AsyncClient(f"{NAME}:{node.port}") as kv:
                 assert await kv.put("k", "v") == 1
-            leads_to("127.0.0.2", "127.0.0.3")
-            with pytest.raises(fastkv.Unavailable, match=r"127.0.0.2: did not answer within 0.3 s; 127.0.0.3: did not"):
-                async with AsyncClient(f"{NAME}:{node.port}", connect_timeout=0.3, timeout=2.0):
-                    pass
 
 
-async def test_a_node_has_time_to_check_a_password() -> None:
+async def test_each_silent_address_is_named(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def addresses(*_: object) -> list[str]:
+        return ["127.0.0.2", "127.0.0.3"]
+
+    monkeypatch.setattr(Names, "addresses", addresses)
+    both = r"127.0.0.2: did not answer within 0.3 s; 127.0.0.3: did not"
+    with silent("127.0.0.2") as port, silent("127.0.0.3", port), pytest.raises(fastkv.Unavailable, match=both):
+        await clock.run_out(connect(f"{NAME}:{port}", connect_timeout=0.3, timeout=2.0))
+
+
+async def test_a_node_has_time_to_check_a_password(clock: Clock) -> None:
     """It answers once the time for connecting is over. Everybody else has given it up by then."""
     async with FakeNode() as node:
-        def late(request: Request) -> None:
-            asyncio.get_running_loop().call_later(0.4, request.serve)
-
-        node.on[Opcode.HELLO] = late
-        async with AsyncClient(node.address, connect_timeout=0.2, user="alice", password="secret") as kv:
-            assert await kv.put("k", "v") == 1
-        node.on[Opcode.HELLO] = lambda _: None
+        hellos: list[Request] = []
+        node.on[Opcode.HELLO] = hellos.append
+        kv = AsyncClient(node.address, connect_timeout=0.2, user="alice", password="secret")
+        put = asyncio.ensure_future(kv.put("k", "v"))
+        await node.state.until(lambda: hellos)
+        await clock.advance(0.4)
+        hellos.pop().serve()
+        assert await put == 1
+        await kv.close()
         with pytest.raises(fastkv.Unavailable, match=r"did not answer within 0\.2 s"):
-            async with AsyncClient(node.address, connect_timeout=0.2, timeout=1.0):
-                pass
+            await clock.run_out(connect(node.address, connect_timeout=0.2), after=node.state.until(lambda: hellos))
 
 
 async def test_an_address_that_is_somebody_else_s_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
@@ -114,17 +129,16 @@ async def test_a_backup_finds_the_address_that_answers(leads_to: Callable[..., N
 
 
 @pytest.mark.usefixtures("mute_name_server")
-async def test_a_name_server_that_does_not_answer_costs_the_caller_s_timeout() -> None:
+async def test_a_name_server_that_does_not_answer_costs_the_caller_s_timeout(clock: Clock) -> None:
     with pytest.raises(fastkv.Unavailable, match=MUTE):
-        async with AsyncClient(NAME, timeout=0.05):
-            pass
+        await clock.run_out(connect(NAME, timeout=0.05))
     with pytest.raises(fastkv.Unavailable, match=r"kv.test:9001: kv.test cannot be resolved: no answer within 0.05 s"):
-        async with AsyncClient(NAME, timeout=1.0, connect_timeout=0.05):
-            pass
+        await clock.run_out(connect(NAME, timeout=1.0, connect_timeout=0.05))
 
 
 @pytest.mark.usefixtures("mute_name_server")
-def test_so_it_does_with_the_synchronous_client() -> None:
+def test_so_it_does_with_the_synchronous_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.loop_thread.new_event_loop", fast_forwarding_loop)
     with pytest.raises(fastkv.Unavailable, match=MUTE):
         fastkv.connect(NAME, timeout=0.05)
 
@@ -133,11 +147,15 @@ PROGRAM = """
 import socket, sys, threading
 socket.getaddrinfo = lambda *_, **__: threading.Event().wait()
 from fastkv.cli import cli
+from fastkv.client import loop_thread
+from tests.client.clock import fast_forwarding_loop
+loop_thread.new_event_loop = fast_forwarding_loop
 cli(["get", "key", "--endpoints", "kv.test:9001", "--timeout", "0.2"])
 """
 
 
 def test_a_process_ends_while_the_name_server_is_silent() -> None:
-    ended = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, timeout=60, check=False)
+    command, root = [sys.executable, "-c", PROGRAM], Path(__file__).parents[2]
+    ended = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=60, check=False)
     assert "the name server has not answered for kv.test" in ended.stderr
     assert ended.returncode == 4

@@ -14,13 +14,16 @@ def test_every_write_can_give_a_key_a_time_to_live(address: str) -> None:
         kv.put_many({"ttl/many": "v"}, ttl=0.05)
         kv.incr("ttl/incr", ttl=0.05)
         kv.append("ttl/append", "v", ttl=0.05)
-        kv.append("ttl/append", "v", ttl=500)               # it still ends when it would have
         kv.get_and_set("ttl/swap", "v", ttl=0.05)
         with kv.txn() as t:
             t.put("ttl/txn", "v", ttl=0.05)
             t.get_and_set("ttl/swap2", "v", ttl=0.05)
-        kv.put("ttl/stays", "v", ttl=0.05)
+        kv.append("ttl/stays", "v", ttl=500)
+        deadline_ms = kv.get("ttl/stays").deadline_ms
+        kv.append("ttl/stays", "v", ttl=5000)               # it still ends when it would have
+        assert kv.get("ttl/stays").deadline_ms == deadline_ms != 0
         kv.put("ttl/stays", "v")                            # a plain put ends its deadline
+        assert kv.get("ttl/stays").deadline_ms == 0
         ended = set()
         while len(ended) < 7:
             ended |= {change.key for change in changes.next_page() if change.kind == "expire"}
@@ -70,7 +73,7 @@ def test_the_keys_of_a_lease_end_with_its_block(address: str) -> None:
 
 
 def test_a_lease_is_kept_alive(address: str) -> None:
-    with fastkv.connect(address) as kv, kv.lease(2) as lease:
+    with fastkv.connect(address) as kv, kv.lease(6) as lease:
         lowest = lease.left
 
         def begins_anew() -> bool:
@@ -83,7 +86,7 @@ def test_a_lease_is_kept_alive(address: str) -> None:
 
 async def test_a_lost_lease_is_noticed_and_ends_the_block_with_an_error(address: str) -> None:
     async def hold(kv: fastkv.AsyncClient) -> None:
-        async with kv.lease(2) as lease, kv.watch("lease/3") as changes:
+        async with kv.lease(6) as lease, kv.watch("lease/3") as changes:
             await kv.put("lease/3", "v", lease=lease)
             assert (await anext(changes)).kind == "put"
             await kv.revoke(lease)

@@ -11,6 +11,7 @@ from fastkv._core.codes import SESSION_WINDOW, FrameFlag, Opcode, Status
 from fastkv._core.door.frames import encode_frame
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
+from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request, State, threaded
 
 
@@ -94,13 +95,13 @@ async def test_a_session_that_is_gone_leaves_a_lost_write_unknown() -> None:
 
 
 async def test_a_deadline_leaves_what_was_sent_unknown_and_says_so_of_nothing_else(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, clock: Clock,
 ) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put("k", "v")
         node.on[Opcode.PUT] = lambda request: None
         with pytest.raises(fastkv.OutcomeUnknown):
-            await kv.put("k", "w", timeout=0.5)
+            await clock.run_out(kv.put("k", "w", timeout=0.5), after=node.until_asked(Opcode.PUT, 2))
         node.on[Opcode.PUT] = lambda request: request.reply(Status.NO_LEADER)
         monkeypatch.setattr(Backoff, "next_s", lambda self: 60)         # the deadline comes between two tries
         with pytest.raises(fastkv.Unavailable):

@@ -13,6 +13,8 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.door.frames import encode_frame
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
+from fastkv.net.race import STAGGER_S
+from tests.client.clock import Clock, until
 from tests.client.fake_node import FakeNode, Request, State
 
 
@@ -159,25 +161,28 @@ async def test_every_request_in_flight_learns_of_the_cut_at_once() -> None:
         assert {type(outcome) for outcome in await puts} == {fastkv.OutcomeUnknown}
 
 
-async def test_nobody_listening_is_unavailable_and_names_the_endpoints() -> None:
+async def test_nobody_listening_is_unavailable_and_names_the_endpoints(clock: Clock, backed_off: asyncio.Event) -> None:
     async with FakeNode() as node:
         address = node.address
     async with FakeNode() as node:
         silent = node.address
+    kv = AsyncClient([address, silent])
     with pytest.raises(fastkv.Unavailable, match=address):
-        async with AsyncClient([address, silent], timeout=0.2):
-            pass
+        await clock.run_out(kv.connect(), after=backed_off.wait())
+    await kv.close()
 
 
-async def test_a_write_waits_for_a_node_to_come_up() -> None:
+async def test_a_write_waits_for_a_node_to_come_up(clock: Clock, backed_off: asyncio.Event) -> None:
     node = FakeNode()
     await node.start()
     await node.stop()
     kv = AsyncClient(node.address)
-    put = asyncio.ensure_future(kv.put("k", "v"))
-    await asyncio.sleep(0.05)
+    put = asyncio.ensure_future(kv.put("k", "v", timeout=7200))
+    await backed_off.wait()
+    await clock.advance(3599)
     assert not put.done()
     await node.start()
+    clock.stall(2)
     assert await put == 1
     await kv.close()
     await node.stop()
@@ -193,13 +198,13 @@ async def test_a_read_without_an_answer_times_out() -> None:
             await kv.get("k", timeout=0.05)
 
 
-async def test_a_sent_write_without_an_answer_is_unknown_at_the_deadline() -> None:
+async def test_a_sent_write_without_an_answer_is_unknown_at_the_deadline(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put("k", "u")      # connected, and with a session
         node.requests.clear()
         node.on[Opcode.PUT] = ignore
         with pytest.raises(fastkv.OutcomeUnknown):
-            await kv.put("k", "v", timeout=0.5)
+            await clock.run_out(kv.put("k", "v", timeout=0.5), after=node.until_asked(Opcode.PUT))
         assert len(node.asked(Opcode.PUT)) == 1
 
 
@@ -215,27 +220,29 @@ async def test_a_write_that_never_got_its_turn_is_not_done() -> None:
         await asyncio.wait([read])
 
 
-async def test_a_write_held_back_by_a_full_connection_is_not_done() -> None:
+async def test_a_write_held_back_by_a_full_connection_is_not_done(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
-        link = node.links[0]
+        await kv.put("k", "v")      # opens the session
+        link, connection = node.links[0], kv._cluster._current
+        assert connection is not None
         link.transport.pause_reading()
         value = bytes(60_000)
         # These fill the kernel's buffers and the transport's; what comes after is held back by the client itself.
         held = [asyncio.ensure_future(kv.put(f"k{i}", value, timeout=60)) for i in range(200)]
-        await asyncio.sleep(0.05)
+        await until(lambda: connection._writing_paused)
         with pytest.raises(fastkv.Timeout):
-            await kv.put("last", "v", timeout=0.05)
+            await clock.run_out(kv.put("last", "v", timeout=0.05))
         link.transport.resume_reading()
         await asyncio.gather(*held)
         assert b"last" not in node.state.records
 
 
-async def test_a_late_answer_is_ignored() -> None:
+async def test_a_late_answer_is_ignored(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         late: list[Request] = []
         node.on[Opcode.GET] = late.append
         with pytest.raises(fastkv.Timeout):
-            await kv.get("a", timeout=0.5)
+            await clock.run_out(kv.get("a", timeout=0.5), after=node.until_asked(Opcode.GET))
         del node.on[Opcode.GET]
         late[0].serve()
         await kv.put("b", "w")
@@ -310,14 +317,18 @@ async def test_one_node_that_refuses_us_does_not_hide_one_that_does_not() -> Non
                 assert await kv.put("k", "v")
 
 
-async def test_a_node_that_accepts_and_says_nothing_is_passed_over() -> None:
+async def test_a_node_that_accepts_and_says_nothing_is_passed_over(clock: Clock) -> None:
     async with FakeNode("node-1") as mute, FakeNode("node-2") as node:
         mute.on[Opcode.HELLO] = ignore
-        async with AsyncClient([mute.address, node.address], connect_timeout=0.5) as kv:
-            assert await kv.put("k", "v") == 1
+        kv = AsyncClient([mute.address, node.address])
+        put = asyncio.ensure_future(kv.put("k", "v"))
+        await clock.advance(STAGGER_S + 0.01)       # both nodes are dialled, in either order
+        assert await put == 1
+        await kv.close()
+        kv = AsyncClient(mute.address)
         with pytest.raises(fastkv.Unavailable, match=r"did not answer|TimeoutError"):
-            async with AsyncClient(mute.address, connect_timeout=0.05, timeout=1.0):
-                pass
+            await clock.run_out(kv.connect())
+        await kv.close()
 
 
 # -- bytes that are not of the protocol --------------------------------------------------------------------------------

@@ -9,6 +9,8 @@ import pytest
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.client import AsyncClient
+from fastkv.client.backoff import Backoff
+from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request, State
 
 
@@ -132,7 +134,10 @@ async def test_a_status_that_cannot_be_read_changes_nothing() -> None:
 
 @pytest.mark.parametrize("exactly_once", [True, False])
 @pytest.mark.parametrize("missing", ["from the start", "while connected"])
-async def test_a_write_is_kept_back_while_there_is_no_leader(missing: str, exactly_once: bool) -> None:
+async def test_a_write_is_kept_back_while_there_is_no_leader(
+    missing: str, exactly_once: bool, clock: Clock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Backoff, "next_s", lambda self: 0)
     async with FakeNode() as node:
 
         def ignore(request: Request) -> None:
@@ -150,7 +155,7 @@ async def test_a_write_is_kept_back_while_there_is_no_leader(missing: str, exact
             node.on[Opcode.PUT] = lose_leader
         async with AsyncClient(node.address, exactly_once=exactly_once) as kv:
             with pytest.raises(fastkv.Unavailable, match="no leader"):
-                await kv.put("k", "v", timeout=0.3)
+                await clock.run_out(kv.put("k", "v", timeout=0.3), after=node.until_asked(Opcode.GET))
             assert len(node.asked(Opcode.PUT)) == (missing == "while connected")
             node.on.clear()
             assert await kv.put("k", "v") == 1

@@ -27,7 +27,7 @@ def test_a_forked_child_has_no_lock_of_its_parent_s(address: str) -> None:
 
 async def lose(kv: fastkv.AsyncClient, error: Exception | None) -> None:
     """Lose a lock within its block, and then raise an error, or wait for ever."""
-    async with kv.lock("revoked", ttl=2) as lock:
+    async with kv.lock("revoked", ttl=6) as lock:
         await kv.revoke((await kv.get(lock.key)).lease)
         if error is not None:
             raise error

@@ -8,12 +8,13 @@ from contextlib import asynccontextmanager
 import pytest
 
 import fastkv
-from fastkv._core.client.batch import writes
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.client import AsyncClient, Written
 from fastkv.client.joined import SMALL_BYTES, WORKERS
 from fastkv.client.many import Tally, Writes
 from fastkv.client.sender import TOGETHER, Room
+from fastkv.codec import writes
+from tests.client.clock import Clock
 from tests.client.fake_node import FRAME_LIMIT_BYTES, VALUE_LIMIT_BYTES, FakeNode, Request
 
 
@@ -147,12 +148,21 @@ async def test_a_batch_whose_session_is_gone_is_written_in_another_one() -> None
         assert node.state.revision == 6
 
 
-async def test_writes_without_an_answer_in_time_are_unknown_and_those_behind_them_not_done() -> None:
+async def test_writes_without_an_answer_in_time_are_unknown_and_those_behind_them_not_done(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await kv.put("first", "v")
         node.on[Opcode.PUT] = lambda request: None if request.key == b"k7" else request.serve()
+
+        async def the_others_are_answered() -> None:
+            await node.until_asked(Opcode.PUT, 9)
+            seen = 0
+            while seen < len(node.asked(Opcode.PUT)):
+                seen = len(node.asked(Opcode.PUT))
+                await kv.status()       # a barrier: its response follows all earlier responses
+
+        writing = kv.put_many({f"k{n}": "v" for n in range(500)}, timeout=1)
         with pytest.raises(fastkv.PartlyDone) as some:
-            await kv.put_many({f"k{n}": "v" for n in range(500)}, timeout=1)
+            await clock.run_out(writing, after=the_others_are_answered())
         assert some.value.unknown.keys() == {b"k7"}
         assert some.value.done + len(some.value.not_done) == 499
 
@@ -206,6 +216,7 @@ async def test_a_key_that_is_made_while_its_prefix_is_deleted_stays(monkeypatch:
         assert [item.key async for item in kv.scan()] == [b"k7"]
 
 
+@pytest.mark.usefixtures("backed_off")       # the first pause would pass the deadline
 async def test_a_prefix_that_is_deleted_in_part_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fastkv.client.many.PAGE_ITEMS", 2)
     async with FakeNode() as node, AsyncClient(node.address) as kv:
@@ -217,7 +228,7 @@ async def test_a_prefix_that_is_deleted_in_part_says_so(monkeypatch: pytest.Monk
 
         node.on[Opcode.DELETE] = answer
         with pytest.raises(fastkv.PartlyDone) as some:
-            await kv.delete_prefix("k", timeout=2)
+            await kv.delete_prefix("k", timeout=60)
         assert some.value.done == 2
         assert node.state.records.keys() == {b"k2", b"k3"}
 

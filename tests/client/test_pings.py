@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
 from fastkv.client.addresses import parse_endpoints
+from fastkv.client.backoff import Backoff
 from fastkv.client.cluster import Cluster
+from fastkv.client.connection import Reply
 from fastkv.client.settings import Settings
 from fastkv.wire.client import encode_get
-from tests.client.fake_node import FakeNode, Request, threaded
+from tests.client.clock import Clock, until
+from tests.client.fake_node import FakeNode, Request
 
 
 def ignore(request: Request) -> None:
@@ -24,60 +26,70 @@ def impatient(node: FakeNode) -> Cluster:
     return Cluster(parse_endpoints(node.address), Settings(ping_after_s=0.05, silence_limit_s=0.15))
 
 
-async def test_a_node_that_answers_pings_may_take_its_time() -> None:
+def read_of(cluster: Cluster) -> asyncio.Future[Reply]:
+    return asyncio.ensure_future(cluster.request(Opcode.GET, encode_get(b"k"), writes=False))
+
+
+async def test_a_node_that_answers_pings_may_take_its_time(clock: Clock) -> None:
     async with FakeNode() as node:
         cluster = impatient(node)
-        held: list[Request] = []
-        node.on[Opcode.GET] = held.append
-        read = asyncio.ensure_future(cluster.request(Opcode.GET, encode_get(b"k"), writes=False))
-        await node.until_asked(Opcode.PING, 4)  # longer than the silence limit
-        held[0].serve()
+        node.on[Opcode.GET] = ignore
+        read = read_of(cluster)
+        (held,) = await node.until_asked(Opcode.GET)
+        assert cluster._current is not None
+        watchdog = cluster._current._watchdog
+        for count in range(1, 5):  # longer than the silence limit
+            await clock.advance(0.11)
+            await node.until_asked(Opcode.PING, count)
+            await until(lambda: not watchdog._pinged)
+        held.serve()
         assert (await read).status == Status.KEY_NOT_FOUND
         assert len(node.asked(Opcode.GET)) == 1
         await cluster.close()
 
 
-async def test_a_node_that_does_not_even_answer_a_ping_is_gone() -> None:
+async def test_a_node_that_does_not_even_answer_a_ping_is_gone(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Backoff, "next_s", lambda self: 0)
     async with FakeNode() as node:
         cluster = impatient(node)
-        node.on[Opcode.PING] = ignore
-
-        def ignore_once(request: Request) -> None:
-            del node.on[Opcode.GET]
-
-        node.on[Opcode.GET] = ignore_once
-        reply = await cluster.request(Opcode.GET, encode_get(b"k"), writes=False)
-        assert reply.status == Status.KEY_NOT_FOUND
+        node.on[Opcode.PING] = node.on[Opcode.GET] = ignore
+        read = read_of(cluster)
+        await node.until_asked(Opcode.GET)
+        del node.on[Opcode.GET]
+        await clock.advance(0.16)
+        assert (await read).status == Status.KEY_NOT_FOUND
         assert len(node.asked(Opcode.GET)) == 2
         node.on[Opcode.PUT] = ignore
+        write = cluster.request(Opcode.PUT, b"\1\0\0\0k", writes=True)
         with pytest.raises(fastkv.OutcomeUnknown, match="PING"):
-            await cluster.request(Opcode.PUT, b"\1\0\0\0k", writes=True)
+            await clock.run_out(write, after=node.until_asked(Opcode.PUT))
         await cluster.close()
 
 
-@pytest.mark.parametrize("answer_after_s", [0.1, 0.4])
-async def test_a_client_whose_own_loop_stood_still_does_not_blame_the_node(answer_after_s: float) -> None:
-    with threaded(FakeNode()) as node:
+@pytest.mark.parametrize("answer", ["during the stall", "after the stall"])
+async def test_a_client_whose_own_loop_stood_still_does_not_blame_the_node(answer: str, clock: Clock) -> None:
+    async with FakeNode() as node:
         cluster = impatient(node)
-        await cluster.connect()
-
-        def answer_later(request: Request) -> None:
-            asyncio.get_running_loop().call_later(answer_after_s, request.serve)
-
-        node.on[Opcode.GET] = answer_later
-        read = asyncio.ensure_future(cluster.request(Opcode.GET, encode_get(b"k"), writes=False))
-        await asyncio.sleep(0.02)
-        time.sleep(0.3)  # noqa: ASYNC251 (what a garbage collection does: longer than the silence limit)
+        node.on[Opcode.GET] = ignore
+        read = read_of(cluster)
+        (held,) = await node.until_asked(Opcode.GET)
+        clock.stall(0.3)  # as a garbage collection does, for longer than the silence limit
+        if answer == "after the stall":
+            await node.until_asked(Opcode.PING)
+        held.serve()
         assert (await read).status == Status.KEY_NOT_FOUND
         assert len(node.asked(Opcode.GET)) == 1
         await cluster.close()
 
 
-async def test_an_idle_connection_is_left_alone() -> None:
+async def test_an_idle_connection_is_left_alone(clock: Clock) -> None:
     async with FakeNode() as node:
         cluster = impatient(node)
-        await cluster.request(Opcode.GET, encode_get(b"k"), writes=False)
-        await asyncio.sleep(0.3)
+        await read_of(cluster)
+        await read_of(cluster)  # a barrier: the STATUS request of a new connection is answered
+        (link,) = node.links
+        await clock.advance(60)
+        await read_of(cluster)  # a barrier: a PING would have arrived before it
         assert not node.asked(Opcode.PING)
-        assert len(node.links) == 1
+        assert node.links == [link]
         await cluster.close()

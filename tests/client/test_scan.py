@@ -12,6 +12,7 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.client import AsyncClient, Item, Scan
 from fastkv.client import scan as scan_module
+from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, State
 
 
@@ -158,14 +159,14 @@ async def test_a_wait_for_a_page_that_is_cancelled_at_any_turn_loses_no_item() -
         assert [item.key for item in seen] == keys
 
 
-async def test_a_page_without_an_answer_times_out() -> None:
+async def test_a_page_without_an_answer_times_out(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         await filled(kv)
         scan = kv.scan(prefix="user:", timeout=0.05)
         await scan.next_page()
         node.on[Opcode.SCAN] = lambda request: None
         with pytest.raises(fastkv.Timeout):
-            await scan.next_page()
+            await clock.run_out(scan.next_page(), after=node.until_asked(Opcode.SCAN, 2))
 
 
 async def test_an_empty_page_that_is_not_the_last_is_refused_instead_of_asked_for_ever() -> None:

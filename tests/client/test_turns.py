@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 
 import pytest
 
@@ -11,24 +10,27 @@ import fastkv
 from fastkv._core.codes import Opcode, Status
 from fastkv.client import AsyncClient, ClientClosed, Item
 from fastkv.client.turns import Turns
+from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request
 
 
-async def test_a_line_that_moves_may_take_longer_than_a_call() -> None:
+async def test_a_line_that_moves_may_take_longer_than_a_call(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.5) as kv:
-        loop = asyncio.get_running_loop()
+        node.on[Opcode.PUT] = lambda request: None
+        puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(20)))
+        for count in range(1, 21):
+            asked = await node.until_asked(Opcode.PUT, count)
+            await clock.advance(0.05)
+            asked[-1].serve()
+        assert len(await puts) == 20
 
-        def later(request: Request) -> None:
-            loop.call_later(0.05, request.serve)
 
-        node.on[Opcode.PUT] = later
-        assert len(await asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(20)))) == 20
-
-
-async def test_a_line_that_stands_still_ends_for_all_who_wait_and_they_have_done_nothing() -> None:
+async def test_a_line_that_stands_still_ends_for_all_who_wait_and_they_have_done_nothing(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.3) as kv:
         node.on[Opcode.PUT] = lambda request: None
-        results = await asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(50)), return_exceptions=True)
+        puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(50)), return_exceptions=True)
+        results = await clock.run_out(puts, after=node.until_asked(Opcode.PUT))
+        await kv.status()       # a barrier: the node has received all that was sent
         unknown = [result for result in results if isinstance(result, fastkv.OutcomeUnknown)]
         assert len(unknown) == len(node.asked(Opcode.PUT)) < 4
         assert all(isinstance(result, fastkv.Timeout) for result in results if result not in unknown)
@@ -88,23 +90,16 @@ async def test_a_turn_has_the_deadline_that_its_request_asked_for() -> None:
     assert await own == now + 5
 
 
-async def test_the_time_in_which_the_process_itself_stood_still_is_not_the_node_s() -> None:
+async def test_the_time_in_which_the_process_itself_stood_still_is_not_the_node_s(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, timeout=0.2, max_in_flight=2) as kv:
         await kv.put("k", "v")
 
         async def put(number: int) -> int:
             if number == 5:
-                stand_still(0.5)
+                clock.stall(0.5)
             return await kv.put(f"k{number}", "v")
 
         assert len(await asyncio.gather(*(put(number) for number in range(10)))) == 10
-
-
-def stand_still(seconds: float) -> None:
-    """Keep the loop from everything, as a long computation does."""
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        pass
 
 
 async def test_puts_that_wait_are_cancelled_without_being_sent_and_the_others_go_on() -> None:

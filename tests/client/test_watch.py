@@ -10,6 +10,7 @@ import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.client import feed
 from fastkv.wire.client import ANSWER_LIMIT_BYTES
+from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request, State
 from tests.client.fake_watches import FakeWatches
 
@@ -147,15 +148,18 @@ async def test_changes_that_are_too_long_for_an_answer_end_the_watch_and_not_the
         assert await kv.put("k", "v")
 
 
-async def test_a_watch_that_no_node_begins_says_so_in_the_client_s_time() -> None:
+async def test_a_watch_that_no_node_begins_says_so_in_the_client_s_time(
+    clock: Clock, backed_off: asyncio.Event,
+) -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address, timeout=0.2) as kv:
         node.on[Opcode.WATCH] = lambda request: None
         with pytest.raises(fastkv.Timeout, match="begun"):
-            await kv.watch().__aenter__()
+            await clock.run_out(kv.watch().__aenter__(), after=node.until_asked(Opcode.WATCH))
         node.on[Opcode.HELLO] = lambda request: request.link.cut()
+        backed_off.clear()
         other = fastkv.AsyncClient(node.address, timeout=0.2)
         with pytest.raises(fastkv.Unavailable, match=node.address):
-            await anext(other.watch())
+            await clock.run_out(anext(other.watch()), after=backed_off.wait())
         await other.close()
 
 
