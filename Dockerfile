@@ -9,7 +9,7 @@
 FROM debian:bookworm-slim AS build
 
 ARG SOURCE_DATE_EPOCH=1767225600
-ENV PYTHONDONTWRITEBYTECODE=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
+ENV PYTHONDONTWRITEBYTECODE=1 PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 FASTKV_CLIENT_ONLY=0
 
 RUN apt-get update \
     && apt-get install -y --no-install-recommends gcc libc6-dev python3-dev python3-venv \
@@ -23,7 +23,7 @@ RUN python3 -m venv /build && /build/bin/pip install --require-hashes -r deploy/
 COPY pyproject.toml setup.py LICENSE ./
 COPY fastkv/version.py fastkv/
 COPY fastkv/_core fastkv/_core
-RUN touch README.md && CFLAGS=-g0 FASTKV_ONLY=core /build/bin/python setup.py --quiet build_ext --inplace
+RUN touch README.md && FASTKV_ONLY=core /build/bin/python setup.py --quiet build_ext --inplace
 
 # /build has the tools, /usr/local/lib/fastkv what is delivered: no pip, no setuptools, no compiler.
 ARG WITH
@@ -42,6 +42,7 @@ RUN /build/bin/pip wheel --no-index --no-deps --no-build-isolation --wheel-dir /
     && find . \( -name '*.pyx' -o -name '*.pxd' -o -name '*.c' -o -name '*.h' -o -name '*.pyi' \) -delete \
     && find . -type d \( -name tests -o -name testing -o -name include \) -prune -exec rm -rf {} + \
     && find . -path '*/pygments/lexers/*.py' ! -name '_*' ! -name python.py ! -name special.py -delete \
+    && find . -path '*/lupa/lua*.so' ! -name 'lua51.*' -delete \
     && rm -f bin/activate* bin/Activate* lib/python3*/site-packages/*.dist-info/direct_url.json \
     && cd lib/python3.11/site-packages \
     && python3 -m compileall -q --invalidation-mode unchecked-hash fastkv \

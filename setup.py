@@ -1,59 +1,108 @@
-"""Builds what is compiled of fastkv. Cython makes an extension module of every `.pyx` below `fastkv/_core/`, and mypyc
-one library of the Python modules of a node's turn, which `fastkv/compiled.py` lists.
+"""Build fastkv's extension modules, or a pure-Python package on a machine that cannot build the server.
 
-The directives of all modules stand here and nowhere else, so that one place decides what is checked. Two builds:
+Cython compiles every `.pyx` below `fastkv/_core/`. mypyc compiles the Python modules that `fastkv/compiled.py` lists
+into one library. All directives and compiler flags are in this file; docs/adr/0045 explains the choices.
 
-* the release build (default): no bounds checks, C division, assertions off, no debugging information;
-* the debug build (`FASTKV_DEBUG=1`): bounds, None and overflow checks, assertions and line tracing on, not optimised.
-  It leaves the turn to the interpreter.
+Environment variables:
 
-`FASTKV_ONLY=entry,buffer` builds just those modules, for quick work on one of them; `turn` names the library, `core`
-all the others. An `-O` in `CFLAGS` takes the place of this file's.
+    FASTKV_CLIENT_ONLY=1  build no extension modules: the client and its commands, without the server
+    FASTKV_CLIENT_ONLY=0  require the server: fail if this machine cannot build it
+    FASTKV_DEBUG=1        enable bounds checks, assertions and the undefined-behaviour sanitizer; skip mypyc
+    FASTKV_ONLY=a,b       with `build_ext --inplace`, build only these modules; `core` means all Cython modules, and
+                          `turn` the mypyc library
+    CFLAGS                an `-O` flag overrides the optimisation level
 
-The Cython sources are translated when modules are built, and not before: so a source distribution has the sources
-themselves, and whoever builds from it builds all of them, or is told what is missing.
+Sources are translated to C only when modules are built, so a source distribution contains no generated code.
 """
 
+import gc
+import itertools
 import os
 import runpy
+import shlex
+import shutil
 import sys
+import sysconfig
+from collections.abc import Iterable
 from pathlib import Path
 
-from Cython.Build import cythonize
-from mypyc.build import mypycify
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
+from setuptools.errors import CCompilerError
 
 CORE = Path("fastkv/_core")
+SHARED_MODULE = "fastkv._core._shared"
+"""Cython's utility code, such as memoryviews, which would otherwise be compiled into each module that uses it."""
 DEBUG = os.environ.get("FASTKV_DEBUG") == "1"
+MODE = "debug" if DEBUG else "release"
 ONLY = [name for name in os.environ.get("FASTKV_ONLY", "").split(",") if name]
-PROCESSORS = os.cpu_count() or 1
+CPUS = len(os.sched_getaffinity(0)) if sys.platform == "linux" else 1
 
-OWN_LEVEL = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
-RELEASE_ARGS = [*([] if OWN_LEVEL else ["-O3"]), "-g0", "-fno-strict-aliasing"]
+LEVEL_IN_CFLAGS = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS", "").split())
+COLD = 'CYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))'      # module initialisation runs once
+# Warnings about generated code help no user, and some of them take longer than the compilation.
+RELEASE_FLAGS = ["-g0", "-w", "-Wno-misleading-indentation"]
+CYTHON_FLAGS = [*([] if LEVEL_IN_CFLAGS else ["-O1"]), *RELEASE_FLAGS, "-fno-strict-aliasing", f"-D{COLD}"]
+MYPYC_FLAGS = [*([] if LEVEL_IN_CFLAGS else ["-Og"]), *RELEASE_FLAGS, "-fvisibility=hidden"]
 SANITIZER = ["-fsanitize=undefined"]
-DEBUG_ARGS = ["-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow"]
+DEBUG_FLAGS = [
+    "-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow",
+    "-Wno-misleading-indentation", "-Wno-unused-function",
+]  # fmt: skip
 
 DIRECTIVES: dict[str, object] = {
     "language_level": "3",
     "embedsignature": True,
+    "embedsignature.format": "clinic",
+    "binding": False,
+    "auto_pickle": False,
     "freethreading_compatible": False,
     "boundscheck": DEBUG,
     "wraparound": False,
     "initializedcheck": DEBUG,
-    # Not in the debug build either: None checks forbid attributes of `self` without the GIL, and overflow checks would
-    # refuse the wraparound that hashes are made of. Overflow of signed numbers is the sanitizer's.
+    # Off in the debug build too: None checks forbid attributes of `self` without the GIL, and overflow checks reject
+    # the wraparound that hashes rely on. The sanitizer catches signed overflow.
     "nonecheck": False,
     "overflowcheck": False,
     "cdivision": not DEBUG,
-    "linetrace": DEBUG,
-    "profile": DEBUG,
 }
 
 
-def sources() -> list[Path]:
-    """The modules to build. Ends the build where the source of one is missing: without it nothing would start."""
-    found = sorted(CORE.rglob("*.pyx"))
+def find_compiler() -> str | None:
+    """Return the C compiler's command: CC if set, else the one that built Python, else any installed one."""
+    if os.environ.get("CC"):
+        return os.environ["CC"]      # an explicit choice that does not work is an error, not a reason to fall back
+    candidates = [sysconfig.get_config_var("CC") or "cc", "cc", "gcc", "clang"]
+    return next((command for command in candidates if shutil.which(shlex.split(command)[0])), None)
+
+
+def missing_prerequisite() -> str | None:
+    """Return what this machine lacks to build the server, or None. A compiler that fails does not count as missing."""
+    if sys.platform != "linux" or sys.implementation.name != "cpython":
+        return "CPython on Linux"
+    if find_compiler() is None:
+        return "a C compiler"
+    if not Path(sysconfig.get_path("include"), "Python.h").exists():
+        return "Python's headers (Python.h)"
+    return None
+
+
+def builds_server() -> bool:
+    """Decide between the complete package and the client alone."""
+    client_only = os.environ.get("FASTKV_CLIENT_ONLY")
+    if client_only == "1":
+        return False
+    missing = missing_prerequisite()
+    if missing and client_only == "0":
+        sys.exit(f"cannot build the fastkv server: it requires {missing}")
+    if missing:
+        print(f"warning: building only the fastkv client: the server requires {missing}", file=sys.stderr)
+    return missing is None
+
+
+def core_sources() -> list[Path]:
+    """Return the Cython sources to build, largest first. Exit if one is missing."""
+    found = sorted(CORE.rglob("*.pyx"), key=lambda path: (-path.stat().st_size, path))
     missing = {stub.with_suffix(".pyx") for stub in CORE.rglob("*.pyi")} - set(found)
     if missing or not found:
         lacking = ", ".join(sorted(str(path.relative_to(CORE)) for path in missing))
@@ -64,20 +113,24 @@ def sources() -> list[Path]:
     return [path for path in found if not ONLY or "core" in ONLY or path.stem in ONLY]
 
 
-def extension(source: Path) -> Extension:
-    macros = [("CYTHON_TRACE_NOGIL", "1")] if DEBUG else [("CYTHON_WITHOUT_ASSERTIONS", "1")]
-    return Extension(
-        ".".join(source.with_suffix("").parts),
-        [str(source)],
-        define_macros=macros,
-        extra_compile_args=DEBUG_ARGS if DEBUG else RELEASE_ARGS,
-        extra_link_args=SANITIZER if DEBUG else [],
-        libraries=["pthread"],
-    )
+def cython_extensions() -> list[Extension]:
+    """Return one extension for each Cython source, and the shared utility module."""
+    modules = {".".join(path.with_suffix("").parts): [str(path)] for path in core_sources()}
+    return [
+        Extension(
+            name,
+            sources,
+            define_macros=[] if DEBUG else [("CYTHON_WITHOUT_ASSERTIONS", "1")],
+            extra_compile_args=DEBUG_FLAGS if DEBUG else CYTHON_FLAGS,
+            extra_link_args=SANITIZER if DEBUG else [],
+            libraries=["pthread"],
+        )
+        for name, sources in {SHARED_MODULE: [], **modules}.items()
+    ]
 
 
-def turn() -> list[Extension]:
-    """The library, and for each of its modules a small one that stands beside the source and loads it."""
+def mypyc_extensions() -> list[Extension]:
+    """Return the mypyc library, followed by the small loader that is placed beside each of its sources."""
     if DEBUG or (ONLY and "turn" not in ONLY):
         return []
     listed = runpy.run_path("fastkv/compiled.py")
@@ -86,60 +139,92 @@ def turn() -> list[Extension]:
     return [library, *(Extension(path.removesuffix(".py").replace("/", "."), [path]) for path in paths)]
 
 
-CORE_MODULES = [extension(source) for source in sources()]
-TURN = turn()
+def is_newer_than(target: Path, sources: Iterable[Path]) -> bool:
+    """Return whether `target` exists and none of `sources` has changed since it was written."""
+    return target.exists() and all(source.stat().st_mtime <= target.stat().st_mtime for source in sources)
 
 
-def translate_core() -> None:
+def translate_with_cython(modules: list[Extension]) -> None:
+    """Translate the changed Cython sources to C, and point `modules` to the C files."""
+    from Cython.Build import cythonize
+
+    directory = Path(f"build/cython-{MODE}")
+    if not is_newer_than(directory, [Path("setup.py")]) and directory.exists():
+        shutil.rmtree(directory)        # Cython does not notice changed directives
     translated = cythonize(
-        CORE_MODULES,
+        modules,
         compiler_directives=DIRECTIVES,
-        build_dir=f"build/cython-{'debug' if DEBUG else 'release'}",
-        force=DEBUG,
-        nthreads=PROCESSORS,
+        shared_utility_qualified_name=SHARED_MODULE,
+        build_dir=str(directory),
+        nthreads=CPUS,
     )
-    for module, in_c in zip(CORE_MODULES, translated, strict=True):
-        module.sources = in_c.sources
+    by_name = {result.name: result for result in translated}
+    for module in modules:
+        module.sources = by_name[module.name].sources
 
 
-def translate_turn() -> None:
-    # Without other packages' types, which an isolated build does not have: so every build makes the same code.
+def translate_with_mypyc(modules: list[Extension]) -> None:
+    """Translate the listed Python modules to C, and point `modules` to the C files."""
+    from mypyc.build import mypycify
+
+    library = modules[0]
+    print(f"[1/1] Translating {len(library.sources)} Python modules with mypyc", flush=True)
+    # Ignore other packages' types, which an isolated build does not have, so that every build generates the same code.
     options = ["--config-file=", "--no-site-packages", "--ignore-missing-imports", "--follow-imports=silent"]
     translated = mypycify(
-        [*options, "--cache-dir=build/mypyc/cache", *TURN[0].sources],
-        group_name=TURN[0].name.removesuffix("__mypyc"),
+        [*options, "--cache-dir=build/mypyc/cache", *library.sources],
+        group_name=library.name.removesuffix("__mypyc"),
         target_dir="build/mypyc",
     )
-    by_name = {in_c.name: in_c for in_c in translated}
-    for module in TURN:
-        in_c = by_name[module.name]
-        module.sources, module.depends, module.include_dirs = in_c.sources, in_c.depends, in_c.include_dirs
-        kept = [flag for flag in in_c.extra_compile_args if not flag.startswith(("-O", "-g", "-Werror"))]
-        module.extra_compile_args = [*kept, *([] if OWN_LEVEL else ["-O2"]), "-g0", "-fvisibility=hidden"]
+    by_name = {result.name: result for result in translated}
+    for module in modules:
+        result = by_name[module.name]
+        module.sources, module.include_dirs = result.sources, result.include_dirs
+        module.depends = [*result.depends, "setup.py"]
+        kept = [flag for flag in result.extra_compile_args if not flag.startswith(("-O", "-g", "-Werror"))]
+        module.extra_compile_args = [*kept, *MYPYC_FLAGS]
 
 
-class BuildCore(build_ext):
-    """Translates the sources of all modules to C, and compiles them."""
+class BuildExtensions(build_ext):
+    """Translates the sources to C and compiles them on all CPUs, reporting progress."""
 
     def finalize_options(self) -> None:
+        self.build_temp = self.build_temp or f"build/temp-{MODE}"
         super().finalize_options()
-        self.parallel = self.parallel or PROCESSORS     # here, as an editable installation drops what `setup` is told
+        self.parallel = self.parallel or CPUS     # set here because an editable install drops the options of `setup`
 
     def run(self) -> None:
         if ONLY and not self.inplace:
             sys.exit("FASTKV_ONLY builds a part of the core, for `build_ext --inplace`; a package needs all of it")
-        translate_core()
-        if TURN:
-            translate_turn()
-        super().run()
-        if TURN:
-            os.utime(self.get_ext_fullpath(TURN[0].name))       # it is current, also if a source has changed no code
+        os.environ["CC"] = find_compiler() or "cc"
+        gc.set_threshold(100_000, 50, 100)      # both translators build large trees and little garbage
+        core = [module for module in self.extensions if module.name.startswith("fastkv._core.")]
+        python = [module for module in self.extensions if module not in core]
+        library = Path(self.get_ext_fullpath(python[0].name)) if python else None
+        if library and self._is_current(library):
+            self.extensions, library = core, None
+        elif python:
+            translate_with_mypyc(python)
+        translate_with_cython(core)
+        self._finished = itertools.count(1)
+        try:
+            super().run()
+        except CCompilerError as error:
+            sys.exit(f"compiling fastkv failed: {error}\nTo install only the client, set FASTKV_CLIENT_ONLY=1.")
+        if library:
+            library.touch()     # it is current even if a changed source generated the same C code
+
+    def build_extension(self, module: Extension) -> None:
+        super().build_extension(module)
+        print(f"[{next(self._finished)}/{len(self.extensions)}] Compiled {module.name}\n", end="", flush=True)
+
+    def _is_current(self, library: Path) -> bool:
+        """Return whether mypyc can be skipped. Its output depends on the types of every module, not only its own."""
+        inputs = [Path("setup.py"), *Path("fastkv").rglob("*.py"), *Path("fastkv").rglob("*.pyi")]
+        return bool(self.inplace) and not (self.force or self.editable_mode) and is_newer_than(library, inputs)
 
 
 if __name__ == "__main__":      # the processes that translate may import this file
-    temporary = f"build/temp-{'debug' if DEBUG else 'release'}"
-    setup(
-        ext_modules=TURN + CORE_MODULES,      # the longest first
-        cmdclass={"build_ext": BuildCore},
-        options={"build_ext": {"build_temp": temporary}},
-    )
+    # The mypyc library takes longest, so it starts first. Its small loaders fill the gaps at the end.
+    python, core = (mypyc_extensions(), cython_extensions()) if builds_server() else ([], [])
+    setup(ext_modules=[*python[:1], *core, *python[1:]], cmdclass={"build_ext": BuildExtensions})

@@ -6,7 +6,6 @@ ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 VENV="$ROOT/.venv"
 STAMP="$VENV/fastkv-stamp"
 MINIMUM_PYTHON="3.11"
-DISTRIBUTION="fastkv-raft" # as pyproject.toml calls it
 
 say() { printf '%s\n' "$*" >&2; }
 
@@ -30,16 +29,22 @@ need() {
     fi
 }
 
-# Install what `need` found missing, where that is possible; otherwise say in one line what it is, and end.
+# Exit with one line that names everything `need` found missing.
+require() {
+    [[ ${#_missing_packages[@]} -gt 0 ]] || return 0
+    local names
+    names=$(printf '%s, ' "${_missing_names[@]}")
+    die "missing: ${names%, }. On Debian or Ubuntu: sudo apt-get install ${_missing_packages[*]}"
+}
+
+# Install what `need` found missing if this is root on a system with apt; otherwise behave as `require`.
 provide() {
     [[ ${#_missing_packages[@]} -gt 0 ]] || return 0
+    if [[ $EUID -ne 0 ]] || ! command -v apt-get >/dev/null; then require; fi
     local names packages=("${_missing_packages[@]}")
     names=$(printf '%s, ' "${_missing_names[@]}")
     _missing_packages=()
     _missing_names=()
-    if [[ $EUID -ne 0 ]] || ! command -v apt-get >/dev/null; then
-        die "missing: ${names%, }. On Debian or Ubuntu: sudo apt-get install ${packages[*]}"
-    fi
     say "installing ${names%, }"
     export DEBIAN_FRONTEND=noninteractive
     # The lists may be missing or old; an update that fails for one source of several may still be enough.
@@ -66,65 +71,114 @@ _is_good_python() {
     "$1" -c "import sys, ensurepip, venv; sys.exit(sys.version_info < (${MINIMUM_PYTHON/./, }))" >/dev/null 2>&1
 }
 
-_has_compiler() { command -v "${CC:-cc}" || command -v gcc || command -v clang; }
+_find_compiler() {
+    if [[ -n ${CC:-} ]]; then
+        command -v "${CC%% *}" >/dev/null && echo "$CC"
+    else
+        command -v cc || command -v gcc || command -v clang
+    fi
+}
 
 _headers_package() { "$PYTHON" -c 'import sys; print("python%d.%d-dev" % sys.version_info[:2])'; }
 
 _has_headers() { "$PYTHON" -c 'import os, sysconfig as s; open(os.path.join(s.get_path("include"), "Python.h"))'; }
 
+# Check, before anything is downloaded or compiled, that this machine can build the server.
+check_prerequisites() {
+    [[ $OSTYPE == linux* ]] ||
+        die "the fastkv server runs only on Linux. Use Docker (docs/deployment.md), or 'pip install .' for the client"
+    find_python || need "python3 python3-venv python3-dev" "Python $MINIMUM_PYTHON or newer, with pip and venv" false
+    need "gcc libc6-dev" "a C compiler" _find_compiler
+    require
+    need "$(_headers_package)" "Python's headers (Python.h)" _has_headers
+    require
+    echo '#include <stdio.h>
+int main(void) { return 0; }' | $(_find_compiler) -x c -o /dev/null - ||
+        die "the C compiler '$(_find_compiler)' cannot build a program. On Debian or Ubuntu: sudo apt-get install gcc libc6-dev"
+}
+
 # -- .venv ---------------------------------------------------------------------------------------------------------------
 
-# A digest of everything that the compiled core and the list of dependencies come from. Python sources are not in it: the
-# installation refers to them where they are, and `_is_built` asks after those that are compiled.
-_build_digest() {
-    (
-        cd "$ROOT" || exit
-        "$VENV/bin/python" -VV
-        shopt -s globstar
-        cat pyproject.toml setup.py fastkv/version.py fastkv/_core/**/*.p[yx][xd]
-    ) | sha256sum | cut -d' ' -f1
-}
+# Print a digest of the given files and of the Python version.
+_digest() { { "$VENV/bin/python" -VV && cat "$@"; } | sha256sum | cut -d' ' -f1; }
 
 _is_built() { "$VENV/bin/python" -c 'import fastkv._core; assert fastkv.compiled.is_current()' 2>/dev/null; }
 
-# install_fastkv [dev|chaos|docs]: make .venv and install fastkv into it, where that has not been done for these sources.
-install_fastkv() {
-    local extra=${1:-} wanted digest='' extras=''
-    find_python || need "python3 python3-venv python3-dev" "Python $MINIMUM_PYTHON or newer, with pip and venv" false
-    need "gcc libc6-dev" "a C compiler" _has_compiler
-    provide
-    find_python || die "missing: Python $MINIMUM_PYTHON or newer with pip and venv; set PYTHON to one that is not in PATH"
-    need "$(_headers_package)" "Python's headers (Python.h)" _has_headers
-    provide
-    "$VENV/bin/python" -c '' 2>/dev/null || {
-        say "making $VENV"
-        "$PYTHON" -m venv --clear "$VENV"
-    }
-    wanted=$(_build_digest)
-    # The stamp has the digest of the sources that were built, and the extras that were installed with them.
-    if [[ -r $STAMP ]]; then
-        read -r digest extras <"$STAMP" || true
-    fi
-    if [[ $digest != "$wanted" ]] || ! _is_built; then
-        say "building and installing fastkv into .venv; the first time this takes a few minutes"
-        rm -f "$STAMP"
-        extras=''
-        _remove_other_name
-        _pip --editable "$ROOT${extra:+[$extra]}" || die "building fastkv failed; what went wrong is above"
-    elif [[ -z $extra || " $extras " == *" $extra "* || " $extras " == *" dev "* ]]; then # dev has all of the others
-        return 0
-    else
-        say "installing what only '$extra' needs into .venv"
-        _pip "${DISTRIBUTION}[$extra]" || die "installing it failed; what went wrong is above"
-    fi
-    printf '%s %s\n' "$wanted" "${extras:+$extras }$extra" >"$STAMP"
+_pip() { "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile "$@" >&2; }
+
+_install_build_tools() {
+    local tools
+    mapfile -t tools < <("$VENV/bin/python" -c 'import sys, tomllib
+print(*tomllib.load(sys.stdin.buffer)["build-system"]["requires"], sep="\n")' <"$ROOT/pyproject.toml")
+    _pip "${tools[@]}"
 }
 
-_pip() { "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check "$@" >&2; }
-
-# Two installed distributions would own the same files: 0.1 and 0.2.0 were called as the package that is imported.
-_remove_other_name() {
+# Install the dependencies, the `fastkv` command and a link to the sources. `build_extensions` does the compiling.
+_install_package() {
+    # 0.1 and 0.2.0 were installed under the name of the import package; two distributions would own the same files.
     if compgen -G "$VENV/lib/python3*/site-packages/fastkv-*.dist-info" >/dev/null; then
         "$VENV/bin/python" -m pip uninstall --quiet --yes fastkv >&2
     fi
+    FASTKV_CLIENT_ONLY=1 _pip --no-build-isolation --editable "$ROOT${1:+[$1]}"
+}
+
+# Copy a build's output to the file $1, and show its "[n/total] step" lines: all on a terminal, else every tenth.
+_show_progress() {
+    local line
+    while IFS= read -r line; do
+        printf '%s\n' "$line" >&3
+        [[ $line =~ ^\[\ *([0-9]+)/([0-9]+)\] ]] || continue
+        if [[ -t 2 ]]; then
+            printf '\r\e[K  %.76s' "$line" >&2
+        elif ((BASH_REMATCH[1] % 10 == 0 || BASH_REMATCH[1] == BASH_REMATCH[2])); then
+            say "  $line"
+        fi
+    done 3>"$1"
+    [[ ! -t 2 ]] || printf '\r\e[K' >&2
+}
+
+# build_extensions DIRECTORY: compile what has changed in that copy of the project, in place.
+build_extensions() {
+    (cd "$1" && FASTKV_CLIENT_ONLY=0 "$VENV/bin/python" -u setup.py --quiet build_ext --inplace 2>&1) |
+        _show_progress "$VENV/build.log" && return
+    tail -n 40 "$VENV/build.log" >&2
+    say "the complete output is in $VENV/build.log"
+    return 1
+}
+
+# install_fastkv [dev|chaos|docs|postgres]: create .venv, and bring its packages and the compiled modules up to date.
+install_fastkv() {
+    local extra=${1:-} packages sources installed='' built='' extras='' installer='' status=0
+    # Without bytecode, every process would first compile the sources of everything that it imports.
+    unset PYTHONDONTWRITEBYTECODE
+    "$VENV/bin/python" -c '' 2>/dev/null || {
+        check_prerequisites
+        say "creating $VENV"
+        "$PYTHON" -m venv --clear "$VENV"
+    }
+    packages=$(_digest "$ROOT/pyproject.toml" "$ROOT/fastkv/version.py")
+    sources=$(shopt -s globstar && _digest "$ROOT/setup.py" "$ROOT"/fastkv/_core/**/*.p[yx][xd])
+    # The stamp holds both digests as of the last success, and the extras that are installed.
+    [[ ! -r $STAMP ]] || read -r installed built extras <"$STAMP" || true
+    [[ $installed == "$packages" ]] && _is_built || built=''
+    [[ $built == "$sources" ]] || check_prerequisites
+    if [[ $installed != "$packages" ]]; then
+        extras=''
+        say "installing the build tools"
+        _install_build_tools || die "installing the build tools failed; see pip's output above"
+    fi
+    # The extra dev includes all others.
+    if [[ $installed != "$packages" || (-n $extra && " $extras " != *" $extra "* && " $extras " != *" dev "*) ]]; then
+        say "installing fastkv's dependencies${extra:+, and those of [$extra]}"
+        extras="$extras $extra"
+        _install_package "$extra" &
+        installer=$!
+    fi
+    if [[ $built != "$sources" ]]; then
+        say "compiling fastkv; the first build takes one or two minutes"
+        build_extensions "$ROOT" || status=1
+    fi
+    [[ -z $installer ]] || wait "$installer" || die "installing the dependencies failed; see pip's output above"
+    [[ $status -eq 0 ]] || die "building fastkv failed; see the output above"
+    printf '%s %s %s\n' "$packages" "$sources" "$extras" >"$STAMP"
 }

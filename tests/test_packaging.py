@@ -1,54 +1,97 @@
-"""What packages are called, and what they need; tests/e2e/test_packages.py builds, installs and runs them."""
-
-from __future__ import annotations
+"""What setup.py decides to build. tests/e2e/test_packages.py builds, installs and runs the packages."""
 
 import os
-import re
 import runpy
 import shutil
 import subprocess
 import sys
+import sysconfig
+import tomllib
+import zipfile
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
 from setuptools import Distribution
 
-from tests.test_tidy import FILES, short
-
 ROOT = Path(__file__).parent.parent
-SOMEBODY_ELSE_S = re.compile(r"pip3? (install|download)[^`\n]*[ '\"]fastkv(?![\w./-])|(?<![\w./-])fastkv\[[a-z]+[,\]]")
-"""Who types this gets another project's package, or one that lacks what is meant."""
 
 
-@pytest.mark.parametrize("line", ["pip install fastkv", "pip install -U 'fastkv[otel]'", "needs fastkv[chaos]"])
-def test_the_search_for_the_wrong_name_finds_it(line: str) -> None:
-    assert SOMEBODY_ELSE_S.search(line)
-    assert not SOMEBODY_ELSE_S.search(line.replace("fastkv", "fastkv-raft"))
+@pytest.fixture
+def source(tmp_path):
+    """A copy of what a build needs, without anything that was built."""
+    shutil.copytree(ROOT / "fastkv", tmp_path / "fastkv", ignore=shutil.ignore_patterns("*.so", "__pycache__"))
+    for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE"):
+        shutil.copy(ROOT / name, tmp_path / name)
+    return tmp_path
 
 
-def test_nobody_is_sent_to_the_index_for_another_project_s_package() -> None:
-    searched = [path for path in FILES if path != Path(__file__) and path.name != "CHANGELOG.md"]
-    assert [short(path) for path in searched if SOMEBODY_ELSE_S.search(path.read_text())] == []
+@pytest.fixture
+def setup(monkeypatch):
+    """The names that setup.py defines."""
+    monkeypatch.chdir(ROOT)
+    monkeypatch.delenv("FASTKV_CLIENT_ONLY", raising=False)
+    return runpy.run_path("setup.py")
+
+
+def run_setup(source, *arguments, **environ):
+    inherited = {name: value for name, value in os.environ.items() if name not in ("CC", "FASTKV_CLIENT_ONLY")}
+    command = [sys.executable, "setup.py", "--quiet", *arguments]
+    return subprocess.run(command, cwd=source, env=inherited | environ, capture_output=True, text=True)
 
 
 @pytest.mark.parametrize(
-    ("lost", "named"), [("entry.pyx", "lacks sources of the compiled core: log/entry.pyx"), ("*", "all of them")]
+    ("lost", "named"), [("entry.pyx", "lacks sources of the compiled core: log/entry.pyx"), ("*.py[xi]", "all of them")]
 )
-def test_a_build_without_all_sources_fails(tmp_path: Path, lost: str, named: str) -> None:
-    core = tmp_path / "fastkv" / "_core"
-    shutil.copytree(ROOT / "fastkv" / "_core", core, ignore=shutil.ignore_patterns("*.so", "__pycache__", lost))
-    for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE", "fastkv/version.py"):
-        shutil.copy(ROOT / name, tmp_path / name)
-    done = subprocess.run(
-        [sys.executable, "setup.py", "bdist_wheel"], cwd=tmp_path, capture_output=True, text=True, check=False
-    )
+def test_a_build_without_all_sources_fails(source, lost, named):
+    for path in list(source.rglob(lost)):
+        path.unlink()
+    done = run_setup(source, "bdist_wheel")
     assert done.returncode != 0
     assert named in done.stderr
 
 
-def test_a_build_that_is_given_no_options_uses_all_processors(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That of an editable installation is given none."""
-    monkeypatch.chdir(ROOT)
-    build = runpy.run_path("setup.py")["BuildCore"](Distribution())
+def test_a_build_that_is_given_no_options_uses_all_cpus(setup):
+    """An editable installation passes no options."""
+    build = setup["BuildExtensions"](Distribution())
     build.ensure_finalized()
-    assert build.parallel == os.cpu_count()
+    assert build.parallel == len(os.sched_getaffinity(0))
+
+
+def test_without_a_compiler_the_wheel_is_pure_python(source):
+    done = run_setup(source, "bdist_wheel", PATH=str(source))
+    assert done.returncode == 0, done.stderr
+    assert "building only the fastkv client: the server requires a C compiler" in done.stderr
+    (wheel,) = (source / "dist").glob("*-py3-none-any.whl")
+    names = zipfile.ZipFile(wheel).namelist()
+    assert "fastkv/client/aio.py" in names
+    assert not [name for name in names if name.endswith(".so")]
+
+
+def test_a_build_that_requires_the_server_fails_without_a_compiler(source):
+    done = run_setup(source, "bdist_wheel", PATH=str(source), FASTKV_CLIENT_ONLY="0")
+    assert done.returncode != 0
+    assert "cannot build the fastkv server: it requires a C compiler" in done.stderr
+
+
+@pytest.mark.parametrize("compiler", ["false", "no-such-compiler"])
+def test_a_failing_compiler_is_an_error(source, compiler):
+    done = run_setup(source, "build_ext", "--inplace", CC=compiler, FASTKV_ONLY="bursts")
+    assert done.returncode != 0
+    assert "compiling fastkv failed" in done.stderr
+
+
+@pytest.mark.parametrize("platform", ["darwin", "win32"])
+def test_other_systems_get_the_client_and_none_of_the_server_s_dependencies(setup, monkeypatch, platform):
+    assert setup["builds_server"]()
+    monkeypatch.setattr(sys, "platform", platform)
+    assert not setup["builds_server"]()
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    listed = map(Requirement, [*project["build-system"]["requires"], *project["project"]["dependencies"]])
+    needed = {each.name for each in listed if not each.marker or each.marker.evaluate({"sys_platform": platform})}
+    assert needed == {"setuptools", "click", "cryptography", "pyyaml", "rich", "xxhash"}
+
+
+def test_without_python_s_headers_only_the_client_is_built(setup, monkeypatch, tmp_path):
+    monkeypatch.setattr(sysconfig, "get_path", lambda name: str(tmp_path))
+    assert not setup["builds_server"]()

@@ -8,7 +8,6 @@ import shutil
 import socket
 import subprocess
 import sys
-import tomllib
 import urllib.request
 from pathlib import Path
 
@@ -21,7 +20,7 @@ SCRIPTS = sorted([*(ROOT / "scripts").glob("*.sh"), ROOT / ".ci/run"])
 VENV = ROOT / ".venv"
 LIMIT_S = 60
 
-BASICS = ("bash", "basename", "cat", "cut", "dirname", "env", "id", "rm", "sed", "sha256sum")
+BASICS = ("bash", "basename", "cat", "cut", "dirname", "env", "id", "rm", "sed", "sha256sum", "tail")
 """What a script may use before it has looked for anything: bash and the coreutils."""
 
 
@@ -125,63 +124,95 @@ def test_root_installs_what_is_missing(bare: Path) -> None:
     assert "installing jq itself" in result.stderr
 
 
+def test_a_compiler_that_does_not_work_is_reported_before_anything_is_installed(bare: Path) -> None:
+    add(bare, "cc", "echo 'stdio.h: No such file' >&2; exit 1")
+    add(bare, "python3", GOOD_PYTHON)
+    result = bash("install_fastkv", bare)
+    assert result.returncode == 1
+    assert "stdio.h: No such file" in result.stderr
+    assert "cannot build a program" in result.stderr
+    assert "creating" not in result.stderr
+
+
+def test_another_system_is_pointed_to_docker_and_the_client(bare: Path) -> None:
+    result = bash("OSTYPE=darwin24; install_fastkv", bare)
+    assert result.returncode == 1
+    assert "the fastkv server runs only on Linux" in result.stderr
+
+
+def test_the_first_start_installs_no_system_package(bare: Path) -> None:
+    add(bare, "apt-get", f"echo called > {bare}/asked")
+    assert bash("install_fastkv", bare).returncode == 1
+    assert not (bare / "asked").exists()
+
+
 FAKE_VENV_PYTHON = """
+record() { echo "$1" >> "$(dirname "$0")/calls"; }
 case "$*" in
     -VV) echo 'Python 3.99' ;;
-    '-m pip install'*) echo "$*" >> "$(dirname "$0")/installs" ;;
+    *tomllib*) echo cython ;;
+    '-m pip install'*) record "pip ${*: -1}"; exit "${PIP_STATUS:-0}" ;;
+    *build_ext*) record build; printf '%s\\n' '[ 9/20] a' '[10/20] b' 'a detail'; exit "${BUILD_STATUS:-0}" ;;
 esac
 """
 
 
-def test_an_installation_is_made_once_for_each_state_of_the_sources(bare: Path) -> None:
-    add(bare, "cc", "exit 0")
+@pytest.fixture
+def project(bare: Path) -> Path:
+    """A copy of the project on a machine with all prerequisites, whose .venv records what it is asked to do."""
+    add(bare, "cc", "cat >/dev/null")
     add(bare, "python3", GOOD_PYTHON)
-    bash("true", bare)  # lays out the copy of the project
+    bash("true", bare)  # creates the copy
     project = bare.parent / "project"
     (project / ".venv/bin").mkdir(parents=True)
     add(project / ".venv/bin", "python", FAKE_VENV_PYTHON)
+    return project
 
-    def installs(script: str) -> list[str]:
+
+def test_only_what_has_changed_is_installed_or_built(bare: Path, project: Path) -> None:
+    def calls(script: str) -> set[str]:
         result = bash(script, bare)
         assert result.returncode == 0, result.stderr
-        record = project / ".venv/bin/installs"
+        record = project / ".venv/bin/calls"
         lines = record.read_text().splitlines() if record.exists() else []
         record.unlink(missing_ok=True)
-        return [line.partition("--disable-pip-version-check ")[2] for line in lines]
+        return {line.replace(str(project), ".") for line in lines}
 
-    build = f"--editable {project}"
-    assert installs("install_fastkv") == [build]
-    assert installs("install_fastkv") == []
-    assert installs("install_fastkv chaos") == ["fastkv-raft[chaos]"], "what it lacks, and no second build"
-    assert installs("install_fastkv docs") == ["fastkv-raft[docs]"]
-    assert installs("install_fastkv; install_fastkv chaos; install_fastkv docs") == [], "one does not undo another"
-    assert installs("install_fastkv dev") == ["fastkv-raft[dev]"]
-    (project / "fastkv/config.py").touch()
-    assert installs("install_fastkv dev") == [], "Python sources are used where they are"
-    with (project / "fastkv/_core/codes.pyx").open("a") as source:
-        source.write("\n# changed\n")
-    assert installs("install_fastkv dev") == [f"{build}[dev]"]
-    assert installs("install_fastkv chaos") == [], "the one for tests has all of the others"
-    (project / ".venv/fastkv-stamp").unlink()
-    assert installs("install_fastkv") == [build]
+    def change(name: str) -> None:
+        with (project / name).open("a") as source:
+            source.write("\n# changed\n")
 
-
-def test_the_scripts_know_the_name_under_which_they_install(bare: Path) -> None:
-    name = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["name"]
-    assert bash('echo "$DISTRIBUTION"', bare).stdout == f"{name}\n"
+    assert calls("install_fastkv") == {"pip cython", "pip .", "build"}
+    assert calls("install_fastkv") == set()
+    assert calls("install_fastkv chaos") == {"pip .[chaos]"}
+    assert calls("install_fastkv docs") == {"pip .[docs]"}
+    assert calls("install_fastkv; install_fastkv chaos; install_fastkv docs") == set(), "one does not undo another"
+    assert calls("install_fastkv dev") == {"pip .[dev]"}
+    assert calls("install_fastkv postgres") == set(), "dev includes all others"
+    change("fastkv/config.py")
+    assert calls("install_fastkv dev") == set(), "Python sources are used in place"
+    change("fastkv/_core/codes.pyx")
+    assert calls("install_fastkv dev") == {"build"}
+    change("pyproject.toml")
+    assert calls("install_fastkv dev") == {"pip cython", "pip .[dev]", "build"}
 
 
-def test_a_failed_installation_is_not_remembered(bare: Path) -> None:
-    add(bare, "cc", "exit 0")
-    add(bare, "python3", GOOD_PYTHON)
-    bash("true", bare)
-    venv = bare.parent / "project/.venv"
-    (venv / "bin").mkdir(parents=True)
-    add(venv / "bin", "python", FAKE_VENV_PYTHON.replace("echo \"$*\" >>", "exit 1 #"))
-    result = bash("install_fastkv", bare)
+def test_a_build_shows_its_progress(bare: Path, project: Path) -> None:
+    shown = bash("install_fastkv", bare).stderr
+    assert "[10/20] b" in shown
+    assert "a detail" not in shown
+    assert "a detail" in (project / ".venv/build.log").read_text()
+
+
+@pytest.mark.parametrize(
+    ("failing", "reported"),
+    [("BUILD_STATUS", ["a detail", "building fastkv failed"]), ("PIP_STATUS", ["installing the build tools failed"])],
+)
+def test_a_failed_installation_is_not_remembered(bare: Path, project: Path, failing: str, reported: list[str]) -> None:
+    result = bash("install_fastkv", bare, **{failing: "1"})
     assert result.returncode == 1
-    assert "building fastkv failed" in result.stderr
-    assert not (venv / "fastkv-stamp").exists()
+    assert [text for text in reported if text not in result.stderr] == []
+    assert not (project / ".venv/fastkv-stamp").exists()
 
 
 def test_stop_without_an_installation_has_nothing_to_stop(bare: Path) -> None:
@@ -192,13 +223,7 @@ def test_stop_without_an_installation_has_nothing_to_stop(bare: Path) -> None:
     assert "nothing to stop" in result.stderr
 
 
-def test_start_hands_its_options_and_the_project_s_own_defaults_on(bare: Path, tmp_path: Path) -> None:
-    add(bare, "cc", "exit 0")
-    add(bare, "python3", GOOD_PYTHON)
-    bash("true", bare)
-    project = bare.parent / "project"
-    (project / ".venv/bin").mkdir(parents=True)
-    add(project / ".venv/bin", "python", FAKE_VENV_PYTHON)
+def test_start_hands_its_options_and_the_project_s_own_defaults_on(bare: Path, project: Path, tmp_path: Path) -> None:
     add(project / ".venv/bin", "fastkv", 'printf "%s\\n" "$@"')
 
     def given(*arguments: str, **environ: str) -> list[str]:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import redis
 
 import fastkv
 from fastkv.version import __version__
@@ -18,7 +19,7 @@ from tests.e2e.test_readme import walk_through
 from tests.fixtures.release import content, keys_of, unpack
 
 # The image is made in the first test's setup: with debootstrap and a compiler, on a machine that may be busy.
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 
 IMAGE_LIMIT_BYTES = 140_000_000
 
@@ -78,6 +79,14 @@ def test_the_walk_of_the_readme(cluster: Composed) -> None:
     with fastkv.connect(endpoints, timeout=60, tls=cluster.authority, user="admin", password=PASSWORD) as kv:
         kv.put("from/outside", b"the leader's own name leads nowhere here")
         assert kv.get("from/outside").value == b"the leader's own name leads nowhere here"
+
+
+def test_lua_scripts_run(cluster: Composed) -> None:
+    cluster.leader()
+    node = cluster.nodes["node-1"]
+    tls = {"ssl": True, "ssl_ca_certs": str(cluster.authority)}
+    with redis.Redis("127.0.0.1", node.raft_port, username="admin", password=PASSWORD, **tls) as client:
+        assert client.eval("return {ARGV[1], 6 * 7}", 0, "answer") == [b"answer", 42]
 
 
 def test_commands_within_a_container(engine: Engine, cluster: Composed) -> None:

@@ -10,6 +10,8 @@ from collections.abc import Callable, Sequence
 from importlib import resources
 from typing import Any
 
+from lupa import lua51
+
 from fastkv.faces.redis.answers import Answer, Refused, Status
 
 log = logging.getLogger(__name__)
@@ -19,20 +21,15 @@ LONGEST_S = 0.05
 MEMORY_BYTES = 16 << 20
 REDIS_VERSION = "7.0.15"
 LEVELS: dict[float, int] = {0: logging.DEBUG, 1: logging.DEBUG, 2: logging.INFO, 3: logging.WARNING}
-MISSING = "scripts need lupa, which is not installed here: pip install 'fastkv-raft[redis]'"
 
 Call = Callable[[Sequence[bytes]], Answer]
 """Does a command for a script. Refused is what the script can catch; any other exception ends it."""
 
 
 class Interpreter:
-    """Runs one script at a time. Refused if lupa is not installed."""
+    """Runs one script at a time."""
 
     def __init__(self) -> None:
-        try:
-            from lupa import lua51
-        except ImportError:
-            raise Refused(f"ERR {MISSING}") from None
         self._lua = lua51.LuaRuntime(
             encoding=None,
             register_eval=False,

@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import sys
-
 import pytest
 
 from fastkv.faces.redis.answers import Refused, encode
-from fastkv.faces.redis.lua import Interpreter
 from tests.faces.redis.conftest import Client
 from tests.faces.redis.real import RealRedis, installed
 
@@ -225,9 +222,3 @@ def test_a_script_is_one_transaction(say: Client) -> None:
     say("EVAL", "return redis.call('incr', KEYS[1])", 1, "k")
     say("INCR k")
     assert say("EXEC") == [2, 3]
-
-
-def test_without_lupa_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "lupa", None)
-    with pytest.raises(Refused, match=r"pip install 'fastkv-raft\[redis\]'"):
-        Interpreter()
