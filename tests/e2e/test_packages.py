@@ -1,7 +1,7 @@
-"""Packages as people make and install them: built, installed and run outside the checkout, on every Python there is.
+"""Packages are built, installed and run outside the checkout, as users do it.
 
-The compiler takes most of the time, so it runs once for each Python, without optimising: for `python -m build` with the
-Python that runs the tests, and with the others for the repository and the source distribution, in turn.
+Compiling takes most of the time, so it is done twice and without optimisation: a wheel from the source distribution
+with the Python that runs the tests, and an installation from the repository with the newest Python on the machine.
 """
 
 from __future__ import annotations
@@ -10,16 +10,13 @@ import os
 import shutil
 import subprocess
 import sys
-from concurrent.futures import ThreadPoolExecutor
-from itertools import cycle
 from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.ports import free_ports
-from tests.e2e.cluster import eventually
+from tests.e2e.cluster import Cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1200), pytest.mark.xdist_group("packages")]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(1200), pytest.mark.xdist_group("packages")]
 
 ROOT = Path(__file__).parents[2]
 QUICK = {**os.environ, "CFLAGS": "-O0", "PIP_DISABLE_PIP_VERSION_CHECK": "1"}
@@ -71,58 +68,49 @@ def built(source: Path) -> dict[str, Path]:
     return {"wheel": wheel, "sdist": sdist}
 
 
-def installed(python: str, package: str | Path, directory: Path) -> Path:
-    """The commands' directory of a fresh environment with this package and what it asks for."""
+def installed(python: str, package: str | Path, directory: Path, *, compiler: bool = True) -> Path:
+    """Install the package into a new environment, and return the directory of its commands."""
     directory.mkdir(exist_ok=True)
     run(python, "-m", "venv", directory / "environment", cwd=directory)
     commands = directory / "environment" / "bin"
-    run(commands / "python", "-m", "pip", "install", package, cwd=directory)
+    path = os.environ["PATH"] if compiler else str(commands)
+    run(commands / "python", "-m", "pip", "install", "--no-compile", package, cwd=directory, PATH=path)
     return commands
 
 
-def check_that_it_works(commands: Path, source: Path) -> None:
-    """A node that starts, a write and a read, in a directory where the checkout lies as `fastkv`."""
-    fastkv, beside = commands / "fastkv", source.parent
-    found = run(commands / "python", "-c", "import fastkv; print(fastkv.__file__, fastkv.connect)", cwd=beside)
-    assert "site-packages" in found
-    found = run(commands / "python", "-c", "import fastkv.raft.leader as it; print(it.__file__)", cwd=beside)
-    assert found.endswith(".so\n")
-    http, raft = free_ports(2)
-    endpoint = {"FASTKV_ENDPOINTS": f"127.0.0.1:{raft}"}
-    serve = [fastkv, "serve", "--data-dir", commands.parent / "data"]
-    environ = {**QUICK, "KV_HTTP_PORT": str(http), "KV_RAFT_PORT": str(raft)}
-    with subprocess.Popen(serve, cwd=beside, env=environ, stdout=subprocess.DEVNULL) as node:
-        try:
-            asked = [fastkv, "cluster", "status"]
-
-            def leads() -> bool:
-                done = subprocess.run(asked, env={**QUICK, **endpoint}, capture_output=True, check=False)
-                return done.returncode == 0
-
-            eventually(leads, within_s=60, what="the installed node leads")
-            run(fastkv, "put", "greeting", "hello", cwd=beside, **endpoint)
-            assert run(fastkv, "get", "greeting", cwd=beside, **endpoint).strip() == "hello"
-        finally:
-            node.terminate()
-        assert node.wait(timeout=60) == 0
+def check_that_it_serves(commands: Path, source: Path) -> None:
+    """Run the installation with no other program on the path, in a directory that has the checkout as `fastkv`."""
+    beside, path = source.parent, str(commands)
+    assert "site-packages" in run(commands / "python", "-c", "import fastkv; print(fastkv.__file__)", cwd=beside)
+    assert run(commands / "fastkv", "version", cwd=beside, PATH=path).startswith("fastkv ")
+    assert "site-packages" in run(commands / "python", source / "scripts/check_installation.py", cwd=beside, PATH=path)
 
 
-def test_the_wheel_of_a_build_works(source: Path, built: dict[str, Path], tmp_path: Path) -> None:
-    check_that_it_works(installed(sys.executable, built["wheel"], tmp_path), source)
-
-
-def test_the_repository_and_the_source_distribution_can_be_installed(
+def test_the_wheel_passes_auditwheel_and_serves_without_a_compiler(
     source: Path, built: dict[str, Path], tmp_path: Path
 ) -> None:
-    packages = (f"git+file://{source}", built["sdist"])
-    pythons = other_pythons() or [sys.executable]
-    if not os.environ.get("FASTKV_TEST_ALL"):       # each is a build; the wheel was made from the source distribution
-        pythons = pythons[-1:]
-    directories = [tmp_path / str(number) for number in range(len(pythons))]
-    with ThreadPoolExecutor() as pool:          # a compiler on each processor
-        environments = list(pool.map(installed, pythons, cycle(packages), directories))
-    for commands in environments:
-        check_that_it_works(commands, source)
+    tools = f"{Path(sys.executable).parent}:{os.environ['PATH']}"       # for patchelf
+    run(sys.executable, "-m", "auditwheel", "repair", "--wheel-dir", tmp_path, built["wheel"], cwd=source, PATH=tools)
+    (wheel,) = tmp_path.glob("*manylinux*.whl")
+    check_that_it_serves(installed(sys.executable, wheel, tmp_path, compiler=False), source)
+
+
+def test_the_repository_can_be_installed_on_the_newest_python(source: Path, tmp_path: Path) -> None:
+    python = [sys.executable, *other_pythons()][-1]
+    check_that_it_serves(installed(python, f"git+file://{source}", tmp_path), source)
+
+
+def test_without_a_compiler_the_client_is_installed_and_works(
+    built: dict[str, Path], cluster: Cluster, tmp_path: Path
+) -> None:
+    commands = installed(sys.executable, built["sdist"], tmp_path, compiler=False)
+    assert not list(commands.parent.glob("lib/*/site-packages/fastkv/**/*.so"))
+    run(commands / "fastkv", "put", "greeting", "hello", cwd=tmp_path, FASTKV_ENDPOINTS=cluster.endpoints)
+    script = "import fastkv, sys; print(fastkv.connect(sys.argv[1]).get('greeting').value)"
+    assert run(commands / "python", "-c", script, cluster.endpoints, cwd=tmp_path) == "b'hello'\n"
+    refused = subprocess.run([commands / "fastkv", "serve"], cwd=tmp_path, env=QUICK, capture_output=True, text=True)
+    assert refused.returncode == 1
+    assert "needs the fastkv server, which is not installed" in refused.stderr
 
 
 def test_an_editable_installation_is_found_before_a_directory_of_its_name(source: Path, tmp_path: Path) -> None:

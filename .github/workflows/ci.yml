@@ -1,0 +1,89 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  short:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.13"]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - run: ./scripts/test.sh
+
+  # In Debian, whose packages the script installs. Privileged for strace, FUSE, network namespaces and Docker.
+  integration:
+    name: ${{ github.event_name == 'pull_request' && 'integration' || 'all' }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: python:3.11-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+      - if: github.event_name == 'pull_request'
+        run: ./scripts/test.sh --integration-only
+      - if: github.event_name != 'pull_request'
+        run: ./scripts/test.sh --all
+
+  server-wheels:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 60
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    steps:
+      - uses: actions/checkout@v5
+      - run: pipx run 'cibuildwheel>=3,<5' --output-dir wheelhouse
+      - uses: actions/upload-artifact@v4
+        with:
+          name: server-wheels-${{ matrix.runner }}
+          path: wheelhouse/*.whl
+
+  client-wheel:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      - run: pipx run build
+        env:
+          FASTKV_CLIENT_ONLY: "1"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: client-wheel-and-sources
+          path: dist/*
+
+  client-installs:
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 10
+    strategy:
+      matrix:
+        runner: [macos-latest, windows-latest]
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: python -m pip install .
+      - run: python -I -c "from fastkv import AsyncClient, connect; import fastkv.client.recipes"
+      - run: fastkv --help
