@@ -1,43 +1,66 @@
 #!/usr/bin/env bash
-# Run the whole test suite: the linters, the type checkers, the compiled core's tests on a debug build, the consensus
-# core's branch coverage, and all tests. What needs no quiet machine runs side by side.
-# The first run makes .venv and builds fastkv into it. Works from any directory.
+# Run fastkv's checks and tests. The first run creates .venv and builds fastkv. Works from any directory.
 #
-#   scripts/test.sh [--quick] [PYTEST ARGUMENT...]
+#   scripts/test.sh [TIER] [PYTEST OPTION...]
+#   scripts/test.sh PATH... [PYTEST OPTION...]    only the tests at these paths, whatever their tier
 #
-#   --quick  without nodes as processes, slow tests, type checks and the debug build: some four minutes, once
-#            everything is installed
+#   (default)           the short tier: linters, type checks, unit and property tests, a sample of simulations, and
+#                       three real nodes with a killed leader. Installs no system package and needs no root
+#   --quick             the short tier without type checks, coverage and real nodes
+#   --integration       adds the tests on real clusters and with other programs (Redis, PostgreSQL, Node.js, a browser),
+#                       the executed documentation, and a sample of crash points on the debug build. Installs missing
+#                       programs as root on Debian or Ubuntu, and otherwise names them
+#   --integration-only  only what --integration adds
+#   --all               everything, including packaging, Docker, the fault sweeps and the benchmarks' tests
 set -euo pipefail
 # shellcheck source=scripts/lib.sh
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
+tiers=()
 quick=false
-arguments=()
+paths=()
+options=()
 for argument in "$@"; do
     case $argument in
         -h | --help) sed -n '2,/^set /{/^#/s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" && exit ;;
-        --quick) quick=true ;;
-        *) arguments+=("$argument") ;;
+        --quick) tiers=(short) quick=true ;;
+        --integration) tiers=(short integration) ;;
+        --integration-only) tiers=(integration) ;;
+        --all) tiers=(short integration long) ;;
+        /* | tests | tests/* | ./tests/* | *.py | *.py::* | ../*)
+            # Relative to the caller's directory if it exists there, else to the project.
+            [[ $argument == /* || ! -e ${argument%%::*} ]] || argument=$PWD/$argument
+            paths+=("$argument")
+            ;;
+        *) options+=("$argument") ;;
     esac
 done
+[[ ${#tiers[@]} -gt 0 || ${#paths[@]} -gt 0 ]] || tiers=(short)
 
-need curl curl command -v curl
-need util-linux chrt command -v chrt
-need jq jq command -v jq
-need strace strace command -v strace
-need fuse3 "FUSE (fusermount3 and libfuse3)" command -v fusermount3
-need e2fsprogs mkfs.ext4 command -v mkfs.ext4
-need iproute2 "ip (iproute2)" command -v ip
-need nftables "nft (nftables)" command -v nft
-need procps "ps and pgrep" command -v pgrep
-need groff-base "groff (groff-base)" command -v groff
-need prometheus "Prometheus and promtool" command -v promtool
-need redis-server "Redis (redis-server)" command -v redis-server
-need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
-need "chromium fonts-dejavu-core" "Chromium and a font" command -v chromium
-need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
-if [[ $quick == false && $EUID -eq 0 ]]; then
-    # For tests/deploy/test_docker*.py, which only root can give an engine. Where there is none, it is skipped, loudly.
+selected() { [[ " ${tiers[*]} " == *" $1 "* ]]; }
+
+# -- prerequisites -------------------------------------------------------------------------------------------------------
+
+if selected integration; then
+    need curl curl command -v curl
+    need git git command -v git
+    need jq jq command -v jq
+    need strace strace command -v strace
+    need fuse3 "FUSE (fusermount3 and libfuse3)" command -v fusermount3
+    need e2fsprogs mkfs.ext4 test -x /sbin/mkfs.ext4
+    need iproute2 "ip (iproute2)" command -v ip
+    need nftables "nft (nftables)" test -x /usr/sbin/nft
+    need procps "ps and pgrep" command -v pgrep
+    need groff-base "groff (groff-base)" command -v groff
+    need prometheus "Prometheus and promtool" command -v promtool
+    need redis-server "Redis (redis-server)" command -v redis-server
+    need postgresql PostgreSQL compgen -G "/usr/lib/postgresql/*/bin/initdb"
+    need "nodejs npm" "Node.js and npm" command -v npm
+    need "chromium fonts-dejavu-core" "Chromium and a font" command -v chromium
+    need systemd systemd-analyze command -v systemd-analyze
+    need wamerican "a word list (/usr/share/dict/words)" test -r /usr/share/dict/words
+fi
+if selected long && [[ $EUID -eq 0 ]]; then # only root can start an engine; without one, the Docker tests skip loudly
     need docker.io "a Docker engine (dockerd)" command -v dockerd
     need docker-compose docker-compose command -v docker-compose
     need debootstrap debootstrap command -v debootstrap
@@ -48,126 +71,125 @@ install_fastkv dev
 
 cd "$ROOT"
 export PATH="$VENV/bin:$PATH"
-# The tests start thousands of processes. Without bytecode, each would first translate the sources.
-unset PYTHONDONTWRITEBYTECODE
-failed=()
+mkdir -p build
 
-# step NAME COMMAND...: run one part; go on where it fails, so that one run says all there is to say.
+# -- running steps -------------------------------------------------------------------------------------------------------
+
+failures=$(mktemp)
+background=''
+trap 'rm -f "$failures"; [[ -z $background ]] || kill -- "-$background" 2>/dev/null' EXIT
+
+# step NAME COMMAND...: run a command and continue if it fails, so that one run reports every failure.
 step() {
-    local name=$1
+    local name=$1 started=$SECONDS
     shift
-    say "== $name"
-    "$@" || failed+=("$name")
+    echo "== $name"
+    "$@" || echo "$name" >>"$failures"
+    echo "== $name: $((SECONDS - started)) s"
 }
 
-beside_names=()
-beside_groups=()
-
-# beside NAME COMMAND...: begin one part, which runs beside the next steps until `joined`.
-beside() {
-    local log=build/beside-${#beside_names[@]}.log
-    beside_names+=("$1")
-    shift
-    mkdir -p build
-    set -m # a process group of its own, so that all of it ends where this script is interrupted
-    "$@" >"$log" 2>&1 &
+# in_background COMMAND...: run steps while the next ones run, until `finish_background` prints their output.
+in_background() {
+    set -m # a process group of its own, so that an interrupt of this script can stop all of it
+    "$@" >build/background.log 2>&1 </dev/null &
     set +m
-    beside_groups+=($!)
-    trap 'kill -- "${beside_groups[@]/#/-}" 2>/dev/null' EXIT
+    background=$!
 }
 
-# Wait for those parts, and show what they have said.
-joined() {
-    local number
-    for number in "${!beside_names[@]}"; do
-        wait "${beside_groups[number]}" || failed+=("${beside_names[number]}")
-        say "== ${beside_names[number]}"
-        cat "build/beside-$number.log"
-    done
-    trap - EXIT
-    beside_names=()
-    beside_groups=()
+finish_background() {
+    wait "$background" || echo "the background steps" >>"$failures"
+    background=''
+    cat build/background.log
 }
 
-# What waits for no real clock takes only the processor time that the other tests leave.
-in_spare_time=(chrt --idle 0)
-patient_tests=(python -m pytest --timeout=1800 -p no:cacheprovider)
+ran_tests=$(mktemp -u)
 
-# The core again with bounds checks, overflow checks and assertions on, also under simulated faults. Built in a copy,
-# because an extension module of a debug build has the same file name as the one that the other tests use.
-debug_copy=build/debug
-debug_build_tests() {
-    rm -rf "$debug_copy" && mkdir -p "$debug_copy" &&
-        cp -R config docs fastkv scripts tests setup.py pyproject.toml README.md LICENSE "$debug_copy" &&
-        find "$debug_copy" -name '*.so' -delete || return
-    (
-        cd "$debug_copy" &&
-            FASTKV_DEBUG=1 "${in_spare_time[@]}" python setup.py --quiet build_ext --inplace &&
-            python -c 'import os, fastkv; assert fastkv.__file__.startswith(os.getcwd()), fastkv.__file__' &&
-            "${in_spare_time[@]}" "${patient_tests[@]}" -q tests/core &&
-            "${in_spare_time[@]}" python -m tests.sim --seed 900000 --count 10 --quiet
-    )
+# run_pytest ARGUMENT...: run the selected tiers. The options may deselect every test of one step, but not of all.
+run_pytest() {
+    local status=0
+    python -m pytest -q "${tiers[@]/#/--tier=}" "$@" "${options[@]}" || status=$?
+    [[ $status -eq 5 ]] || : >"$ran_tests"
+    [[ $status -eq 0 || $status -eq 5 ]]
 }
 
-# These need the disk, so they do not run beside nodes.
-debug_storage_tests() { (cd "$debug_copy" && "${patient_tests[@]}" -q -n "$(nproc)" tests/storage); }
+# -- the steps -----------------------------------------------------------------------------------------------------------
 
-# The tests of consensus once more, on its sources, so that their coverage can be measured. Without the random lives,
-# which take long when every line is counted.
-consensus_coverage() {
-    local data=build/coverage
-    local -x FASTKV_INTERPRETED=1
-    python -m coverage run --branch --source=fastkv/raft --data-file="$data" -m pytest -q -p no:cacheprovider tests/raft \
-        -k 'not random' &&
-        python -m coverage report --data-file="$data" --show-missing --skip-covered --fail-under=98
-}
+parallel=(-n "$(nproc)" --dist loadgroup)
+chosen="not interpreted"
+[[ $quick == false ]] || chosen="$chosen and not e2e"
 
-tests_in_spare_time() {
-    local status=0 tests=("${in_spare_time[@]}" "${patient_tests[@]}")
-    "${tests[@]}" -m "not interpreted${chosen:+ and $chosen}" "${virtual[@]}" || status=1
-    FASTKV_INTERPRETED=1 "${tests[@]}" -m "interpreted${chosen:+ and $chosen}" || status=1
-    return $status
-}
-
-step "ruff" ruff check .
-step "cython-lint" cython-lint fastkv
-if [[ $quick == false ]]; then
+lint() {
+    step "ruff" ruff check .
+    step "cython-lint" cython-lint fastkv
     step "shellcheck" shellcheck --external-sources .ci/run scripts/*.sh deploy/docker/fastkv deploy/docker/healthcheck
-    beside "mypy" mypy
-    beside "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
-        --ignore-unused-allowlist --allowlist .ci/stubtest-allowlist.txt
-    beside "branch coverage of the consensus core" consensus_coverage
-fi
+    step "tidy" python scripts/tidy.py
+}
 
-# What a busy machine cannot upset goes first, a test for each processor. The others have the machine for themselves.
-robust=(
-    tests/deploy/test_docker*.py tests/e2e/test_packages.py # compilers and downloads
-    tests/core tests/kv tests/offline tests/storage tests/wire
-    tests/faults/test_crash_then_power_loss.py tests/faults/test_damage_sweep.py tests/test_site.py
+# Tests that patch a module which mypyc compiles, and so need its source.
+interpreted_tests() {
+    local files
+    mapfile -t files < <(grep -rl --include='test_*.py' 'mark\.interpreted' "${@%%::*}")
+    [[ ${#files[@]} -gt 0 ]] || return 0
+    [[ ${#paths[@]} -eq 0 ]] || files=("$@")
+    FASTKV_INTERPRETED=1 run_pytest -p no:cacheprovider -m interpreted "${files[@]}"
+}
+
+pure_client_tests() { FASTKV_NO_EXTENSIONS=1 run_pytest -p no:cacheprovider -m "$chosen" tests/client; }
+
+# Without the randomised tests, which are slow when every line is counted.
+raft_coverage() {
+    local -x FASTKV_INTERPRETED=1 COVERAGE_FILE=build/coverage
+    python -m coverage run --branch --source=fastkv/raft -m pytest -q -p no:cacheprovider tests/raft -k 'not random' &&
+        python -m coverage report --show-missing --skip-covered --fail-under=98
+}
+
+# The debug build's modules have the same names as the release build's, so it lives in a copy of the project.
+debug_copy=$ROOT/build/debug
+
+build_for_debugging() {
+    mkdir -p "$debug_copy"
+    rm -rf "${debug_copy:?}"/{bench,config,docs,fastkv,scripts,tests} # its build directory stays, for the next run
+    tar -c --format=posix --exclude='*.so' --exclude=__pycache__ bench config docs fastkv scripts tests setup.py \
+        pyproject.toml README.md LICENSE | tar -x -C "$debug_copy" &&
+        FASTKV_DEBUG=1 build_extensions "$debug_copy"
+}
+
+on_debug_build() (
+    cd "$debug_copy" && export PYTHONPATH=$debug_copy &&
+        python -c 'import os, fastkv._core as core; assert core.__file__.startswith(os.getcwd()), core.__file__' && "$@"
 )
-virtual=(tests/node tests/raft tests/sim)
-fast="not slow and not e2e"
-chosen=""
-[[ $quick == false ]] || chosen=$fast
-side_by_side=(python -m pytest -n "$(nproc)" --dist loadgroup)
-if [[ ${#arguments[@]} -gt 0 ]]; then
-    [[ $quick == true ]] || beside "the core's tests on a debug build" debug_build_tests
-    joined
-    step "tests" python -m pytest -m "$chosen" "${arguments[@]}"
-else
-    others=("${robust[@]/#/--ignore=}" "${virtual[@]/#/--ignore=}")
-    step "tests side by side" "${side_by_side[@]}" -m "not interpreted${chosen:+ and $chosen}" "${robust[@]}"
-    joined # those checks have taken the time in which these wait for downloads
-    step "quick tests side by side" "${side_by_side[@]}" -m "not interpreted and $fast" "${others[@]}"
-    beside "tests on a virtual clock, and those that replace compiled code" tests_in_spare_time
-    if [[ $quick == false ]]; then
-        beside "the core's tests on a debug build" debug_build_tests
-        step "tests one after the other" python -m pytest -m "slow or e2e" "${others[@]}"
-    fi
-    joined
-fi
-[[ $quick == true ]] || step "the storage's tests on a debug build" debug_storage_tests
 
-if [[ ${#failed[@]} -gt 0 ]]; then
-    die "failed: $(printf '%s, ' "${failed[@]}" | sed 's/, $//')"
+background_steps() {
+    if selected short && [[ $quick == false ]]; then
+        step "mypy" mypy
+        step "stubtest" python -m mypy.stubtest fastkv._core --concise --ignore-disjoint-bases \
+            --ignore-unused-allowlist --allowlist .ci/stubtest-allowlist.txt
+        step "branch coverage of Raft" raft_coverage
+    fi
+    step "tests on interpreted sources" interpreted_tests tests
+    step "client tests without extension modules" pure_client_tests
+    if selected integration; then
+        step "debug build" build_for_debugging
+        step "simulations on the debug build" on_debug_build python -m tests.sim --seed 900000 --count 3 --quiet
+    fi
+}
+
+if [[ ${#paths[@]} -gt 0 ]]; then
+    step "tests" run_pytest -m "$chosen" "${paths[@]}"
+    step "tests on interpreted sources" interpreted_tests "${paths[@]}"
+else
+    ! selected short || lint
+    in_background background_steps
+    step "tests" run_pytest "${parallel[@]}" -m "$chosen"
+    finish_background
+    if selected long; then
+        step "core, storage and crash points on the debug build" \
+            on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage tests/faults/test_crash_points.py
+    elif selected integration; then
+        step "crash points on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/faults/test_crash_points.py
+    fi
 fi
+
+[[ ! -s $failures ]] || die "failed: $(paste -sd';' "$failures" | sed 's/;/; /g')"
+rm "$ran_tests" 2>/dev/null || die "no test matches: ${paths[*]} ${options[*]}"
+say "passed in $((SECONDS / 60)) min $((SECONDS % 60)) s"

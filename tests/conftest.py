@@ -1,9 +1,10 @@
-"""What tests of several packages share: a PostgreSQL server, the engines that a store can have, a small disk."""
+"""Shared test setup: the Hypothesis profile, tier selection, PostgreSQL, the storage engines and a small disk."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
@@ -16,6 +17,7 @@ from fastkv import compiled
 from fastkv.config import PostgresSettings
 from tests.postgres.engines import LMDB, Engine
 from tests.postgres.server import PASSWORD, Server
+from tests.tiers import TIERS, tier_of
 
 # The same examples in every run, and no limit that depends on the machine's speed.
 settings.register_profile(
@@ -24,9 +26,24 @@ settings.register_profile(
 settings.load_profile("fastkv")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", action="append", choices=TIERS, help="run only this tier; may be repeated")
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if tiers := config.getoption("tier"):
+        config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
+        items[:] = [item for item in items if tier_of(item) in tiers]
+
+
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if compiled.IN_USE and item.get_closest_marker("interpreted"):
         pytest.skip("it replaces a part of what is compiled: FASTKV_INTERPRETED=1")
+    for marker in item.iter_markers("needs"):
+        if shutil.which(marker.args[0]) is None:
+            # A tier must not pass without its tests.
+            report = pytest.fail if item.config.getoption("tier") else pytest.skip
+            report(f"{marker.args[0]} is not installed: scripts/test.sh --integration installs or names it")
 
 
 @pytest.fixture(scope="session")
@@ -37,7 +54,7 @@ def server() -> Iterator[Server]:
     made.remove()
 
 
-@pytest.fixture(params=["lmdb", "postgres"])
+@pytest.fixture(params=["lmdb", pytest.param("postgres", marks=pytest.mark.integration)])
 def engine(request: pytest.FixtureRequest) -> Engine:
     """Each engine in turn, with a schema that no other test has."""
     if request.param == "lmdb":

@@ -1,4 +1,4 @@
-"""Seeds to try a test with: the first ones in every run, the others where there is time for them."""
+"""Seeds for a randomised test: a sample runs in the short tier, and the rest in the long tier."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from _pytest.mark import ParameterSet
 
 
 def seeds(count: int, *, quick: int = 2) -> list[int | ParameterSet]:
-    """The seeds 0 to `count` - 1 for `parametrize`; those from `quick` on are marked slow."""
-    return [seed if seed < quick else pytest.param(seed, marks=pytest.mark.slow) for seed in range(count)]
+    """Return the seeds 0 to `count` - 1 for `parametrize`, marking all but the first `quick` as long."""
+    return [seed if seed < quick else pytest.param(seed, marks=pytest.mark.long) for seed in range(count)]

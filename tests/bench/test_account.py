@@ -7,6 +7,8 @@ import pytest
 from bench.account import perf, way
 from bench.account.perf import Call
 
+pytestmark = pytest.mark.long
+
 LEADER, FAST, SLOW, CLIENT = 1, 2, 3, 30
 
 

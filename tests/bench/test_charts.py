@@ -10,6 +10,8 @@ import pytest
 
 from bench import charts
 
+pytestmark = pytest.mark.long
+
 
 def row(load: str, rival: str, throughput: float, p999_us: float | None = 900.0) -> dict[str, Any]:
     return {

@@ -17,7 +17,7 @@ from bench.cluster.beside_writes import Round
 
 ROOT = Path(__file__).parents[2]
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def measured(program: str, directory: Path, *arguments: str) -> dict[str, Any]:

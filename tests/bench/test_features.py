@@ -11,6 +11,8 @@ from bench.cluster.nodes import running
 from bench.features.__main__ import FEATURES, Round, measure, started, table
 from bench.features.fastkv import FeaturedFastKV
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.e2e
 @pytest.mark.slow

@@ -8,6 +8,8 @@ from bench.processes import Servers
 from bench.rivals.floor import Floor, FloorResp
 from bench.rivals.loads import Data, Load
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.e2e
 def test_what_was_answered_is_in_two_logs(tmp_path):

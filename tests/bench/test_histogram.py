@@ -8,6 +8,8 @@ from hypothesis import strategies as st
 
 from fastkv._core.load.histogram import Histogram
 
+pytestmark = pytest.mark.long
+
 
 @given(
     st.lists(st.one_of(st.integers(0, 2**64 - 1), st.integers(0, 300), st.integers(1_000, 10_000_000)), min_size=1),

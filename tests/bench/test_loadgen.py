@@ -15,6 +15,8 @@ from fastkv._core.load.workload import Workload
 from fastkv.client import load
 from tests.client.fake_node import FakeNode, Request, threaded
 
+pytestmark = pytest.mark.long
+
 NEVER_S = 3600.0
 """Longer than pytest's timeout: a run that only ends by this limit fails its test."""
 

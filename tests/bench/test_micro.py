@@ -13,6 +13,8 @@ import pytest
 
 from bench.micro.measure import Row, table
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parents[2]
 CORE = ROOT / "fastkv" / "_core"
 MICRO = ROOT / "bench" / "micro"

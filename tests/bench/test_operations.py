@@ -19,6 +19,8 @@ from fastkv.chaos.ports import free_ports
 from fastkv.errors import Unavailable
 from tests.e2e.cluster import TOLERANT_ELECTION_MS
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parents[2]
 TOLERANT = {"raft": {"election_timeout_ms": TOLERANT_ELECTION_MS}}
 

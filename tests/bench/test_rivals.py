@@ -20,6 +20,8 @@ from bench.rivals.loads import Data, Load
 from bench.rivals.redis_benchmark import _set_batches
 from bench.rivals.rival import Measurement, RivalError
 
+pytestmark = pytest.mark.long
+
 ROOT = Path(__file__).parents[2]
 
 

@@ -9,6 +9,8 @@ import pytest
 
 from fastkv._core.load.schedule import Schedule
 
+pytestmark = pytest.mark.long
+
 
 def gaps_ns(rate: float, count: int, seed: int = 1) -> list[int]:
     moments = Schedule(rate, 1, 1, seed, 1_000_000).moments(count)

@@ -17,6 +17,8 @@ from fastkv.wire.client import decode_scan_request
 from fastkv.wire.transactions import encode_transaction, write_step
 from tests.client.fake_node import VALUE_LIMIT_BYTES
 
+pytestmark = pytest.mark.long
+
 
 def body_of(frame: bytes, opcode: int, request_id: int) -> bytes:
     ((found, flags, status, request, body),) = FrameReader(VALUE_LIMIT_BYTES).feed(frame)

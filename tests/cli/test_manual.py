@@ -39,6 +39,7 @@ def test_there_is_something_to_describe() -> None:
     assert {"fastkv", "fastkv get", "fastkv cluster up"} <= {command.name for command in EVERY}
 
 
+@pytest.mark.needs("groff")
 @pytest.mark.parametrize("command", EVERY[1:], ids=[command.name for command in EVERY[1:]])
 def test_the_man_page_has_every_command_with_its_options_and_example(command: Command, shown: str) -> None:
     assert f"{command.name} {command.usage}".replace("…", "...") in shown
@@ -49,6 +50,7 @@ def test_the_man_page_has_every_command_with_its_options_and_example(command: Co
         assert option.is_help or option.spelling.replace("…", "...") in shown
 
 
+@pytest.mark.needs("groff")
 def test_the_man_page_says_what_statuses_and_variables_mean(shown: str) -> None:
     assert all(variable in shown for variable in [*ENVIRONMENT.values(), "FASTKV_ENDPOINTS"])
     assert "5 unknown: the write may or may not have been done" in shown

@@ -247,7 +247,7 @@ with WalWriter() as writer:
 
 
 STRACE = shutil.which("strace")
-needs_strace = pytest.mark.skipif(STRACE is None, reason="strace is not installed: injected disk errors are NOT tested")
+needs_strace = pytest.mark.needs("strace")
 
 INJECTED = """
 import os, sys, time

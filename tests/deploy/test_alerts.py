@@ -18,11 +18,13 @@ EVERY_RULE = [rule for group in yaml.safe_load(ALERTS.read_text())["groups"] for
 RULES: dict[str, dict[str, Any]] = {rule["alert"]: rule for rule in EVERY_RULE if "alert" in rule}
 
 
+@pytest.mark.needs("promtool")
 def test_rules_and_example_are_valid() -> None:
     assert f"SUCCESS: {len(EVERY_RULE)} rules found" in promtool("check", "rules", ALERTS)
     promtool("check", "config", DEPLOY / "prometheus" / "prometheus.yml")
 
 
+@pytest.mark.needs("promtool")
 def test_the_example_that_signs_in_is_valid(tmp_path: Path) -> None:
     page = (DEPLOY.parent / "docs" / "metrics.md").read_text()
     (tmp_path / "example.yml").write_text(page.split("```yaml\n")[1].split("```")[0])
@@ -66,6 +68,7 @@ def as_promtool_has_it(name: str, case: Fires | Quiet) -> dict[str, Any]:
     }
 
 
+@pytest.mark.needs("promtool")
 @pytest.mark.parametrize("name", RULES)
 def test_an_alert_fires_when_it_should_and_only_then(name: str, tmp_path: Path) -> None:
     tests = {
@@ -78,6 +81,7 @@ def test_an_alert_fires_when_it_should_and_only_then(name: str, tmp_path: Path) 
     assert "SUCCESS" in promtool("test", "rules", path)
 
 
+@pytest.mark.needs("promtool")
 def test_a_wrong_expectation_is_noticed(tmp_path: Path) -> None:
     wrong = as_promtool_has_it("FastkvStateDiffers", CASES["FastkvStateDiffers"][0])
     wrong["alert_rule_test"][0]["exp_alerts"] = []

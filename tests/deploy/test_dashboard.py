@@ -31,6 +31,7 @@ def asked_for(text: str) -> set[str]:
     return {re.sub(r"_(bucket|sum|count)$", "", name) for name in names}
 
 
+@pytest.mark.needs("promtool")
 def test_every_expression_parses(tmp_path: Path) -> None:
     assert len(EXPRESSIONS) > 25
     expressions = [as_prometheus_gets_it(expression) for expression in EXPRESSIONS]
@@ -38,6 +39,7 @@ def test_every_expression_parses(tmp_path: Path) -> None:
     parses(tmp_path, expressions)
 
 
+@pytest.mark.needs("promtool")
 def test_an_expression_that_does_not_parse_is_noticed(tmp_path: Path) -> None:
     with pytest.raises(pytest.fail.Exception, match="parse"):
         parses(tmp_path, ["sum(rate(fastkv_requests_total[5m])"])

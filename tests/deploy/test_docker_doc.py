@@ -20,7 +20,7 @@ from tests.deploy.engine import Engine
 from tests.deploy.three_machines import blocks
 from tests.e2e.cluster import eventually
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 
 SERVING = re.compile(r"sign in, as in: (.*)")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import shlex
 from collections.abc import Iterator
@@ -17,8 +16,8 @@ from tests.deploy.postgres_image import postgres_image
 from tests.e2e.cluster import eventually
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker"),
-    pytest.mark.skipif("FASTKV_TEST_ALL" not in os.environ, reason="two minutes for one more image: FASTKV_TEST_ALL=1"),
 ]  # fmt: skip
 
 OVER = ROOT / "docker-compose.postgres.yml"

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import tomllib
 from pathlib import Path
@@ -222,7 +221,7 @@ def test_probes_ask_what_they_are_for() -> None:
 # -- systemd -----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze: apt-get install systemd")
+@pytest.mark.needs("systemd-analyze")
 def test_systemd_has_nothing_to_say_about_the_units(tmp_path: Path) -> None:
     """With another program in the place of fastkv's, which every unit names where deployment.md installs it."""
     program = "/usr/local/lib/fastkv/bin/fastkv"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import struct
 import threading
@@ -21,7 +20,7 @@ from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [
     pytest.mark.e2e,
-    pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not installed: acks and syncs are NOT traced"),
+    pytest.mark.needs("strace"),
 ]
 
 WRITERS = 8

@@ -54,7 +54,7 @@ def fast_cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield started
 
 
-@pytest.mark.skipif(STRACE is None, reason="strace is not installed: a leader with a silent disk is NOT tested")
+@pytest.mark.needs("strace")
 def test_a_leader_whose_disk_is_silent_leads_no_more(fast_cluster: Cluster, tmp_path: Path) -> None:
     cluster = fast_cluster
     old = cluster.leader()

@@ -20,7 +20,7 @@ from pathlib import Path
 import pytest
 
 STRACE = shutil.which("strace")
-needs_strace = pytest.mark.skipif(STRACE is None, reason="strace is not installed: failing calls are NOT tested")
+needs_strace = pytest.mark.needs("strace")
 
 MUTATING = (
     "write", "writev", "pwrite64", "pwritev", "fdatasync", "fsync", "msync", "rename", "unlink", "unlinkat", "rmdir",

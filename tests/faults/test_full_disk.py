@@ -172,7 +172,7 @@ def test_no_room_for_a_snapshot_is_said_and_passes(tmp_path: Path, disk: Path) -
             journal.check_and_go_on(node)
 
 
-@pytest.mark.skipif(shutil.which("prlimit") is None, reason="prlimit is missing: a limit on file sizes is NOT tested")
+@pytest.mark.needs("prlimit")
 def test_a_limit_on_the_size_of_files_is_a_full_disk(tmp_path: Path) -> None:
     """Of 400 kB: the store's file may not grow beyond it. The limit is lifted while the node runs."""
     cluster = Cluster(tmp_path, 1, extra=SETTINGS)

@@ -18,6 +18,8 @@ from tests.faults import lossy_mount
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import CannotMount, LossyMount, mounted_or_skipped
 
+pytestmark = pytest.mark.integration
+
 
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[LossyMount]:

@@ -31,8 +31,7 @@ def nodes(cluster: Cluster) -> Iterator[list[redis.Redis]]:
 @pytest.fixture(scope="session")
 def modules(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The directory in which Node finds the two clients that most of its programs have."""
-    if shutil.which("npm") is None:
-        pytest.skip("ioredis and node-redis NOT tried: apt-get install nodejs npm")
+    assert shutil.which("npm"), "npm is not installed: scripts/test.sh --integration installs or names it"
     directory = tmp_path_factory.mktemp("node")
     for program in Path(__file__).parent.glob("*.mjs"):
         shutil.copy(program, directory)

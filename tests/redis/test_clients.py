@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 import tarfile
@@ -38,7 +37,7 @@ def cli(cluster: Cluster, *arguments: str, timeout_s: float = 60) -> str:
     return done.stdout + done.stderr
 
 
-@pytest.mark.skipif(shutil.which("redis-cli") is None, reason="redis-cli NOT tried: apt-get install redis-tools")
+@pytest.mark.needs("redis-cli")
 def test_redis_cli(cluster: Cluster, nodes: list[redis.Redis]) -> None:
     nodes[0].flushall()
     assert cli(cluster, "set", "greeting", "hello") == "OK\n"
@@ -128,7 +127,7 @@ def test_clients_of_node(cluster: Cluster, nodes: list[redis.Redis], modules: Pa
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.skipif("FASTKV_TEST_ALL" not in os.environ, reason="62 tests of another project: FASTKV_TEST_ALL=1")
+@pytest.mark.long
 def test_django_s_own_tests_of_its_cache(cluster: Cluster, tmp_path: Path) -> None:
     download = ["pip", "download", "--no-deps", "--no-binary=:all:", "--no-build-isolation", f"django=={DJANGO}"]
     subprocess.run([sys.executable, "-m", *download], cwd=tmp_path, check=True, capture_output=True, timeout=280)

@@ -20,7 +20,7 @@ from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, SMALL_BYTES, entries_of, opened, reference, run, write
 
 STRACE = shutil.which("strace")
-needs_strace = pytest.mark.skipif(STRACE is None, reason="strace is not installed: injected disk errors are NOT tested")
+needs_strace = pytest.mark.needs("strace")
 
 PREAMBLE = """
 import sys

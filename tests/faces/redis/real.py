@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 import subprocess
 from pathlib import Path
 
 import pytest
 
-installed = pytest.mark.skipif(
-    shutil.which("redis-server") is None, reason="NOT compared with Redis: apt-get install redis-server"
-)
+installed = pytest.mark.needs("redis-server")
 
 
 class RealRedis:
