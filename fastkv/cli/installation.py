@@ -13,10 +13,10 @@ SERVER_PACKAGES = {
     "argon2": "argon2-cffi",
     "httptools": "httptools",
     "lmdb": "lmdb",
+    "lupa": "lupa",
     "orjson": "orjson",
     "prometheus_client": "prometheus-client",
     "uvloop": "uvloop",
-    "xxhash": "xxhash",
 }
 """The distribution of each module that a node cannot start without."""
 REMEDY = (

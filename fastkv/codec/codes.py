@@ -27,6 +27,8 @@ class _Code(IntEnum):
 
 
 class Opcode(_Code):
+    """The type of a frame."""
+
     HELLO = 0x01
     ERROR = 0x03
     PING = 0x04
@@ -62,6 +64,8 @@ class Opcode(_Code):
 
 
 class Status(_Code):
+    """The outcome of a request."""
+
     OK = 0
     KEY_NOT_FOUND = 1
     PRECONDITION_FAILED = 2
@@ -104,6 +108,8 @@ class Status(_Code):
 
 
 class Kind(_Code):
+    """The type of a log entry."""
+
     NOOP = 0
     ENTRY_PUT = 1
     ENTRY_DELETE = 2
@@ -121,6 +127,8 @@ class Kind(_Code):
 
 
 class FrameFlag(_Code):
+    """Flags in a frame's header."""
+
     RESPONSE = 0x80
     CREATED = 0x01
     FORWARDED = 0x02
@@ -129,6 +137,8 @@ class FrameFlag(_Code):
 
 
 class CommandFlag(_Code):
+    """Flags of a write command."""
+
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
@@ -136,12 +146,16 @@ class CommandFlag(_Code):
 
 
 class LeaseDeed(_Code):
+    """The operation of a lease command."""
+
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
 
 
 class Compared(_Code):
+    """What a transaction's comparison reads."""
+
     VALUE_OF = 1
     MOD_REVISION_OF = 2
     CREATE_REVISION_OF = 3
@@ -151,6 +165,8 @@ class Compared(_Code):
 
 
 class Relation(_Code):
+    """The operator of a transaction's comparison."""
+
     EQUAL = 0
     NOT_EQUAL = 1
     LESS = 2
@@ -158,18 +174,24 @@ class Relation(_Code):
 
 
 class Consistency(_Code):
+    """The consistency level of a read."""
+
     LINEARIZABLE = 0
     LEASE_READ = 1
     STALE_READ = 2
 
 
 class ScanFlag(_Code):
+    """Options of a scan."""
+
     REVERSE = 0x01
     KEYS_ONLY = 0x02
     AS_OF = 0x04
 
 
 class Cause(_Code):
+    """Why a key changed."""
+
     CHANGED = 1
     DELETED = 2
     EXPIRED = 3

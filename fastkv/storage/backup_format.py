@@ -10,9 +10,10 @@ from collections.abc import Callable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
+from xxhash import xxh3_64_intdigest
+
 from fastkv.errors import BackupExists, BadBackup
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.checksum import xxh3_64_intdigest
 from fastkv.storage.lmdb.format import KIND
 
 MAGIC = b"fkvback1"

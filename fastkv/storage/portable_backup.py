@@ -14,10 +14,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from xxhash import xxh3_64
+
 from fastkv.errors import BadBackup, NoSpace, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import Backup, StreamInfo, check_kind, describe_state, encode_trailer, give_name
-from fastkv.storage.checksum import xxh3_64
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
 from fastkv.storage.sync import lacks_space, sync_directory, sync_file
 

@@ -1,16 +1,13 @@
-"""The backup writer and the checksum of a client-only installation produce what the server's produce."""
+"""The backup writer of a client-only installation writes the same file as the server's."""
 
 from __future__ import annotations
 
-import random
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import xxhash
 
 from fastkv.errors import BackupExists, BadBackup, NoSpace
-from fastkv.storage import pure_xxh3
 from fastkv.storage.backup_format import StreamInfo
 from fastkv.storage.portable_backup import PortableBackupWriter
 from tests.storage.stores import Opened
@@ -18,22 +15,6 @@ from tests.storage.streams import begin, take_all
 from tests.storage.test_backup_file import KEYS, MADE_AT, META, files_no_longer_than, fill, names, save
 
 Sent = tuple[StreamInfo, bytes]
-
-
-def test_xxh3_of_every_size_class() -> None:
-    data = random.Random(1).randbytes(5000)
-    for size in (*range(330), *range(1020, 1100), 2047, 2048, 2049, 5000):
-        assert pure_xxh3.xxh3_64_intdigest(data[:size]) == xxhash.xxh3_64_intdigest(data[:size]), size
-
-
-def test_xxh3_in_pieces() -> None:
-    rng = random.Random(2)
-    pure, compiled = pure_xxh3.xxh3_64(), xxhash.xxh3_64()
-    for _ in range(200):
-        piece = memoryview(rng.randbytes(rng.choice([0, 1, 63, 64, 1024, rng.randrange(3000)])))
-        pure.update(piece)
-        compiled.update(piece)
-        assert pure.intdigest() == compiled.intdigest()
 
 
 @pytest.fixture(scope="module", params=[b"", b"m" * 9000], ids=["inline meta record", "meta record on overflow pages"])

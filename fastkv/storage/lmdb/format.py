@@ -5,9 +5,10 @@ from __future__ import annotations
 import struct
 from pathlib import Path
 
+from xxhash import xxh3_64_intdigest
+
 from fastkv.errors import NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.checksum import xxh3_64_intdigest
 from fastkv.version import __version__
 
 KIND = "lmdb-0.9"
