@@ -42,8 +42,10 @@ LEVEL_IN_CFLAGS = any(flag.startswith("-O") for flag in os.environ.get("CFLAGS",
 COLD = 'CYTHON_SMALL_CODE=__attribute__((cold, optimize("O0")))'      # module initialisation runs once
 # Warnings about generated code help no user, and some of them take longer than the compilation.
 RELEASE_FLAGS = ["-g0", "-w", "-Wno-misleading-indentation"]
-CYTHON_FLAGS = [*([] if LEVEL_IN_CFLAGS else ["-O1"]), *RELEASE_FLAGS, "-fno-strict-aliasing", f"-D{COLD}"]
-MYPYC_FLAGS = [*([] if LEVEL_IN_CFLAGS else ["-Og"]), *RELEASE_FLAGS, "-fvisibility=hidden"]
+CYTHON_FLAGS = [*RELEASE_FLAGS, "-fno-strict-aliasing", f"-D{COLD}"]
+MYPYC_FLAGS = [*RELEASE_FLAGS, "-fvisibility=hidden"]
+INNER_LOOPS = {"apply", "command", "history", "keys", "lmdb_walk", "memtable", "state_hash"}
+"""The Cython modules that are compiled with -O2. All other code gets -O1, which compiles in about 60 % of the time."""
 SANITIZER = ["-fsanitize=undefined"]
 DEBUG_FLAGS = [
     "-O0", "-g", *SANITIZER, "-fno-sanitize-recover=undefined", "-Werror=shift-count-overflow",
@@ -113,6 +115,13 @@ def core_sources() -> list[Path]:
     return [path for path in found if not ONLY or "core" in ONLY or path.stem in ONLY]
 
 
+def optimisation(module: str) -> list[str]:
+    """Return the optimisation flag for a module of the release build."""
+    if LEVEL_IN_CFLAGS:
+        return []
+    return ["-O2" if module.rpartition(".")[2] in INNER_LOOPS else "-O1"]
+
+
 def cython_extensions() -> list[Extension]:
     """Return one extension for each Cython source, and the shared utility module."""
     modules = {".".join(path.with_suffix("").parts): [str(path)] for path in core_sources()}
@@ -121,7 +130,7 @@ def cython_extensions() -> list[Extension]:
             name,
             sources,
             define_macros=[] if DEBUG else [("CYTHON_WITHOUT_ASSERTIONS", "1")],
-            extra_compile_args=DEBUG_FLAGS if DEBUG else CYTHON_FLAGS,
+            extra_compile_args=DEBUG_FLAGS if DEBUG else [*optimisation(name), *CYTHON_FLAGS],
             extra_link_args=SANITIZER if DEBUG else [],
             libraries=["pthread"],
         )
@@ -182,7 +191,7 @@ def translate_with_mypyc(modules: list[Extension]) -> None:
         module.sources, module.include_dirs = result.sources, result.include_dirs
         module.depends = [*result.depends, "setup.py"]
         kept = [flag for flag in result.extra_compile_args if not flag.startswith(("-O", "-g", "-Werror"))]
-        module.extra_compile_args = [*kept, *MYPYC_FLAGS]
+        module.extra_compile_args = [*kept, *optimisation(library.name), *MYPYC_FLAGS]
 
 
 class BuildExtensions(build_ext):

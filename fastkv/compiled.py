@@ -15,10 +15,10 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 _BY_DIRECTORY = {
     "": "log_types",
     "faces/http": "bodies events kv params protocol reader records request responses routes",
-    "node": "admin applying audit cluster_time eligibility gathering gossip guard inbox installation node "
-    "persistence ports reads refusals resting rule_changes sending snapshots staleness watches write_path writes",
-    "raft": "election follower leader leader_lease log messages office progress quorum raft reads ready reconfigure "
-    "spares transfer writes",
+    "node": "applying audit cluster_time eligibility gathering gossip guard inbox installation node persistence ports "
+    "reads refusals resting sending staleness watches write_path writes",
+    "raft": "election follower leader leader_lease log messages office progress quorum raft reads ready spares "
+    "transfer writes",
     "server": "peer_link ticker turns",
     "service": "request_counts",
     "storage/wal": "format index wal",

@@ -104,13 +104,21 @@ _digest() { { "$VENV/bin/python" -VV && cat "$@"; } | sha256sum | cut -d' ' -f1;
 
 _is_built() { "$VENV/bin/python" -c 'import fastkv._core; assert fastkv.compiled.is_current()' 2>/dev/null; }
 
-_pip() { "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --no-compile "$@" >&2; }
+PIP_INSTALL=(install --quiet --disable-pip-version-check --no-compile)
 
+# Install pip and what pyproject.toml requires for a build. pip runs from the wheel that comes with Python, because
+# ensurepip would spend ten seconds on byte-compiling it.
 _install_build_tools() {
     local tools
-    mapfile -t tools < <("$VENV/bin/python" -c 'import sys, tomllib
+    mapfile -t tools < <("$VENV/bin/python" -c 'import ensurepip, glob, sys, sysconfig, tomllib
+places = [ensurepip.__path__[0] + "/_bundled", sysconfig.get_config_var("WHEEL_PKG_DIR")]
+print(max(wheel for place in places if place for wheel in glob.glob(place + "/pip-*.whl")))
 print(*tomllib.load(sys.stdin.buffer)["build-system"]["requires"], sep="\n")' <"$ROOT/pyproject.toml")
-    _pip "${tools[@]}"
+    if [[ -x $VENV/bin/pip ]]; then
+        "$VENV/bin/python" -m pip "${PIP_INSTALL[@]}" "${tools[@]:1}" >&2
+    else
+        "$VENV/bin/python" "${tools[0]}/pip" "${PIP_INSTALL[@]}" "${tools[@]}" >&2
+    fi
 }
 
 # Install the dependencies, the `fastkv` command and a link to the sources. `build_extensions` does the compiling.
@@ -119,7 +127,7 @@ _install_package() {
     if compgen -G "$VENV/lib/python3*/site-packages/fastkv-*.dist-info" >/dev/null; then
         "$VENV/bin/python" -m pip uninstall --quiet --yes fastkv >&2
     fi
-    FASTKV_CLIENT_ONLY=1 _pip --no-build-isolation --editable "$ROOT${1:+[$1]}"
+    FASTKV_CLIENT_ONLY=1 "$VENV/bin/python" -m pip "${PIP_INSTALL[@]}" --no-build-isolation --editable "$ROOT${1:+[$1]}" >&2
 }
 
 # Copy a build's output to the file $1, and show its "[n/total] step" lines: all on a terminal, else every tenth.
@@ -154,7 +162,7 @@ install_fastkv() {
     "$VENV/bin/python" -c '' 2>/dev/null || {
         check_prerequisites
         say "creating $VENV"
-        "$PYTHON" -m venv --clear "$VENV"
+        "$PYTHON" -m venv --without-pip --clear "$VENV"
     }
     packages=$(_digest "$ROOT/pyproject.toml" "$ROOT/fastkv/version.py")
     sources=$(shopt -s globstar && _digest "$ROOT/setup.py" "$ROOT"/fastkv/_core/**/*.p[yx][xd])

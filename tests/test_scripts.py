@@ -150,8 +150,8 @@ FAKE_VENV_PYTHON = """
 record() { echo "$1" >> "$(dirname "$0")/calls"; }
 case "$*" in
     -VV) echo 'Python 3.99' ;;
-    *tomllib*) echo cython ;;
-    '-m pip install'*) record "pip ${*: -1}"; exit "${PIP_STATUS:-0}" ;;
+    *tomllib*) echo pip.whl; echo cython ;;
+    *'pip install'*) record "pip ${*: -1}"; exit "${PIP_STATUS:-0}" ;;
     *build_ext*) record build; printf '%s\\n' '[ 9/20] a' '[10/20] b' 'a detail'; exit "${BUILD_STATUS:-0}" ;;
 esac
 """
