@@ -30,7 +30,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--tier", action="append", choices=TIERS, help="run only this tier; may be repeated")
 
 
+@pytest.hookimpl(tryfirst=True)     # xdist reads the groups in its own hook
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    for item in items:
+        # The tests of one file often share a cluster, so they stay in one worker.
+        if item.get_closest_marker("e2e") and not item.get_closest_marker("xdist_group"):
+            item.add_marker(pytest.mark.xdist_group(f"{item.path.parent.name}.{item.path.stem}"))
     if tiers := config.getoption("tier"):
         config.hook.pytest_deselected(items=[item for item in items if tier_of(item) not in tiers])
         items[:] = [item for item in items if tier_of(item) in tiers]

@@ -40,14 +40,14 @@ def test_seeds(seed: int) -> None:
     run(seed, operations=1000)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("first", FIVE_NODES[::BATCH])
 def test_five_nodes(first: int) -> None:
     for seed in range(first, first + BATCH):
         run(seed)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("first", THREE_NODES[::BATCH])
 def test_three_nodes(first: int) -> None:
     for seed in range(first, first + BATCH):
