@@ -205,9 +205,13 @@ class Admin:
         """Answer the requests that are done: entries may have been applied, or leadership may have moved."""
         raft = self._raft
         self._rules.progressed()
-        if not self._waiting:
+        if not self._waiting and not self._forwarded:
             return
         settled = raft.history.index <= raft.applied_index and not raft.membership.outgoing
+        for forwarded in list(self._forwarded.values()) if settled else ():
+            # Members close their links to a removed leader, so its reply may never arrive.
+            if raft.membership.get(forwarded.leader) is None:
+                self._confirm_removal(forwarded.leader)
         still = []
         for waiting in self._waiting:
             if waiting.index and settled and waiting.index <= raft.applied_index:
@@ -236,10 +240,13 @@ class Admin:
 
         The leader closes its link to a removed node, so the leader's own answer may not arrive.
         """
+        self._confirm_removal(self._parameters.node_id)
+
+    def _confirm_removal(self, gone: str) -> None:
+        """Answer the forwarded requests to remove a member that is now removed."""
         for request_id, forwarded in list(self._forwarded.items()):
-            if (forwarded.request.get("do"), forwarded.request.get("id")) == ("remove", self._parameters.node_id):
+            if (forwarded.request.get("do"), forwarded.request.get("id")) == ("remove", gone):
                 del self._forwarded[request_id]
-                gone = self._parameters.node_id
                 left = [member for member in self.members() if member["id"] != gone]
                 forwarded.deliver(Status.OK, {"members": left})
 

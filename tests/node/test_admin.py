@@ -7,11 +7,14 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.log.entry import BatchBuilder
+from fastkv.log_types import Segment
 from fastkv.node.admin import change_of
 from fastkv.raft import AddMember, Member, Message, Promote, Readdress, Remove
-from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW
+from fastkv.raft.membership import plan
+from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
 from tests.node.conftest import Bench
 
 Answers = list[tuple[int, dict[str, Any]]]
@@ -193,6 +196,25 @@ def test_a_node_that_is_asked_to_be_removed_hears_it_from_whoever_hangs_up_on_it
     assert [(status, sorted(roles(answer))) for status, answer in own] == [(Status.OK, ["node-2", "node-3"])]
     assert [status for status, _ in other] == [Status.OUTCOME_UNKNOWN]
     assert len(three.removed) == 1
+
+
+def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench) -> None:
+    """Members close their links to a removed node, so its reply races with the commit."""
+    three.follow("node-2")
+    answers = ask(three, {"do": "remove", "id": "node-2"})
+    joint = plan(three.node.raft.membership, Remove("node-2"))
+    segments = []
+    for index, membership in enumerate((joint, joint.final()), 1):
+        entry = BatchBuilder()
+        entry.append(Kind.ENTRY_CONFIG, membership.encode())
+        segments.append(Segment(index, 1, entry.take()))
+    three.hear(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=segments))
+    three.sync()
+    assert answers == [], "the second half is not committed"
+    three.hear(Message(HEARTBEAT, "node-3", "node-1", 2, index=2, commit=2))
+    three.sync()
+    three.node.peer_lost("node-2")
+    assert [(status, sorted(roles(answer))) for status, answer in answers] == [(Status.OK, ["node-1", "node-3"])]
 
 
 def test_an_answer_that_cannot_come_is_an_unknown_outcome(three: Bench) -> None:
