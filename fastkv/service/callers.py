@@ -119,7 +119,8 @@ class Callers:
             return
         if not self.access.users:
             allowed = (from_here or bool(certified)) and not credentials
-            why = NO_USERS if self._node.leader else NOT_YET    # they may stand in a part of the log that is to come
+            # The users may be in a part of the log that is not received or not applied yet.
+            why = NO_USERS if self._node.leader and self._node.guard.is_settled else NOT_YET
             known(self._founder if allowed else None, "" if allowed else why)
             return
         scheme, _, said = credentials.partition(" ")

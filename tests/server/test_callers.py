@@ -27,6 +27,7 @@ class Guard:
     def __init__(self, access: Access) -> None:
         self.document = access.encode() if access.users else b""
         self.asks = False
+        self.is_settled = True
         self.on_rules: Any = None
 
 
@@ -50,6 +51,17 @@ async def ask(of: Callers, credentials: str = "", certified: str = "", **more: b
 
 def basic(name: str, password: str) -> str:
     return "Basic " + b64encode(f"{name}:{password}".encode()).decode()
+
+
+def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -> None:
+    async def scenario() -> None:
+        users = made(Access())
+        assert await ask(users, basic("alice", PASSWORD)) == (None, callers.NO_USERS)
+        users._node.guard.is_settled = False
+        assert await ask(users, basic("alice", PASSWORD)) == (None, callers.NOT_YET)
+        users.close()
+
+    asyncio.run(scenario())
 
 
 def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
