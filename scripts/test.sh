@@ -114,7 +114,9 @@ run_pytest() {
 
 # -- the steps -----------------------------------------------------------------------------------------------------------
 
-parallel=(-n "$(nproc)" --dist loadgroup)
+workers=$(nproc)
+! selected integration || workers=$((workers + 1)) # tests with clusters spend much of their time waiting
+parallel=(-n "$workers" --dist loadgroup)
 chosen="not interpreted"
 [[ $quick == false ]] || chosen="$chosen and not e2e"
 
@@ -171,6 +173,7 @@ background_steps() {
     if selected integration; then
         step "debug build" build_for_debugging
         step "simulations on the debug build" on_debug_build python -m tests.sim --seed 900000 --count 3 --quiet
+        step "crash points on the debug build" on_debug_build run_pytest --tier=long tests/faults/test_crash_points.py
     fi
 }
 
@@ -183,10 +186,7 @@ else
     step "tests" run_pytest "${parallel[@]}" -m "$chosen"
     finish_background
     if selected long; then
-        step "core, storage and crash points on the debug build" \
-            on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage tests/faults/test_crash_points.py
-    elif selected integration; then
-        step "crash points on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/faults/test_crash_points.py
+        step "core and storage on the debug build" on_debug_build run_pytest "${parallel[@]}" tests/core tests/storage
     fi
 fi
 

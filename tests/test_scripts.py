@@ -241,7 +241,7 @@ def test_start_hands_its_options_and_the_project_s_own_defaults_on(bare: Path, p
     assert given(KV_DATA_DIR="/d", KV_CONFIG="/c")[2:] == ["--config", "/c", "--data-dir", "/d"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.e2e
 @pytest.mark.skipif(not VENV.exists(), reason="scripts/test.sh makes .venv")
 def test_start_detached_talk_and_stop(tmp_path: Path) -> None:

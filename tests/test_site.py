@@ -21,7 +21,7 @@ NAMES = re.compile(r'xmlns(:\w+)?="[^"]*"|<!DOCTYPE[^>]*>|<metadata>.*?</metadat
 """Of formats: addresses that nobody asks."""
 
 
-@pytest.mark.slow
+@pytest.mark.integration
 def test_the_site_builds_strictly_and_fetches_nothing_from_elsewhere(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", str(tmp_path / "site")],

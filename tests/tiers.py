@@ -17,6 +17,6 @@ def tier_of(item: pytest.Item) -> str:
     if "smoke" in markers:
         return "short"
     fixtures = set(getattr(item, "fixturenames", ()))
-    if markers & {"e2e", "integration", "needs", "slow"} or fixtures & INTEGRATION_FIXTURES:
+    if markers & {"e2e", "integration", "needs"} or fixtures & INTEGRATION_FIXTURES:
         return "integration"
     return "short"

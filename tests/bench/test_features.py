@@ -15,7 +15,6 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.e2e
-@pytest.mark.slow
 def test_writes_go_on_beside_each_feature(tmp_path: Path) -> None:
     store = FeaturedFastKV()
     with started(store, tmp_path) as servers:
@@ -27,7 +26,6 @@ def test_writes_go_on_beside_each_feature(tmp_path: Path) -> None:
 
 
 @pytest.mark.e2e
-@pytest.mark.slow
 def test_keys_that_are_due_together_are_gone_in_the_end(tmp_path: Path) -> None:
     with running("expiry", tmp_path, count=1) as nodes:
         found = expiry.measure(nodes, 2000, 0.5)

@@ -42,7 +42,6 @@ NOT_MEASURED = {
 MODULES = {path.stem: ".".join(path.relative_to(ROOT).with_suffix("").parts) for path in sorted(CORE.rglob("*.pyx"))}
 
 
-@pytest.mark.slow
 def test_every_benchmark_does_what_it_says() -> None:
     command = [sys.executable, "-m", "pytest", "bench/micro", "--benchmark-disable", "-q", "-p", "no:cacheprovider"]
     ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=200)

@@ -24,7 +24,7 @@ from tests.e2e.cluster import TOLERANT_ELECTION_MS
 NAMES = ["node-1", "node-2", "node-3"]
 LIMIT_S = 60.0
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 
 def tolerant_settings(log_bytes: int) -> dict[str, dict[str, Any]]:

@@ -30,7 +30,7 @@ def _why_not() -> str:
 WHY_NOT = _why_not()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(bool(WHY_NOT), reason=f"network namespaces are NOT tested: {WHY_NOT}")
 def test_each_direction_is_cut_by_itself_and_nothing_is_left_behind(tmp_path: Path) -> None:
     ran = subprocess.run(

@@ -38,7 +38,7 @@ SECONDS = 5
 ROUNDED_S = 0.1
 RUN_LIMIT_S = 420
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(RUN_LIMIT_S + 20)]
+pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(RUN_LIMIT_S + 20)]
 
 
 def chaos(mode: str, directory: Path, *options: str) -> dict[str, Any]:

@@ -48,7 +48,7 @@ def test_it_is_json_and_says_what_happened() -> None:
     assert said["nodes"] == ["node-1", "node-2", "node-3"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_picture_is_drawn(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     draw(timeline(good()), tmp_path / "good.png")

@@ -22,7 +22,7 @@ from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv
 from tests.e2e.cluster import eventually
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def pids(supervisor: int) -> dict[str, int]:

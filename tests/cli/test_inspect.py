@@ -118,7 +118,7 @@ def altered(node: Node) -> None:
             transaction.put(b"k1", record[:-1] + b"w")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_nodes_that_are_down_or_differ(tmp_path: Path) -> None:
     quick = "storage: {checkpoint_age_s: 1, verify_bytes: 0}\n"
     with running_cluster(tmp_path, extra=quick) as cluster:

@@ -11,7 +11,7 @@ from tests.console.browser import Page
 from tests.console.test_keys import opened
 from tests.e2e.cluster import running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 def test_it_names_the_engine_and_a_server_that_is_away(page: Page, tmp_path: Path) -> None:

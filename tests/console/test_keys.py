@@ -13,7 +13,7 @@ from tests.console.browser import Page
 from tests.console.test_page import console_of
 from tests.e2e.cluster import Cluster, Node
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 def path_of(key: bytes) -> str:

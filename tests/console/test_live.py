@@ -9,7 +9,7 @@ from tests.console.browser import Page
 from tests.console.test_keys import MARKUP, opened, search
 from tests.e2e.cluster import Node, eventually
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 def state_of(page: Page, shown: str) -> list[str]:

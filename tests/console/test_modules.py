@@ -16,7 +16,7 @@ from fastkv.faces.http.params import percent_decode
 from tests.console.browser import Browser, Page
 from tests.faces.http.harness import Face
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 @pytest.fixture(scope="module")

@@ -13,7 +13,7 @@ import fastkv
 from tests.console.browser import Page
 from tests.e2e.cluster import Cluster, Node, eventually, paused
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 def console_of(node: Node) -> str:

@@ -10,7 +10,7 @@ from tests.core.test_apply import apply, batch_of
 from tests.core.test_transactions import lease
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_one_lease_too_many_is_refused() -> None:
     table, grant = Table({}.get), lease(LeaseDeed.GRANT, ttl_ms=1000)
     batch = batch_of([grant] * 1000)

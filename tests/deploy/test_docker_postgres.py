@@ -17,7 +17,7 @@ from tests.e2e.cluster import eventually
 
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker"),
+    pytest.mark.e2e, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker"),
 ]  # fmt: skip
 
 OVER = ROOT / "docker-compose.postgres.yml"

@@ -22,7 +22,7 @@ from tests.deploy.test_dashboard import EXPRESSIONS, as_prometheus_gets_it
 from tests.e2e.cluster import Cluster, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 WITHIN_S = 60.0
 RANGE = "[60s]"

@@ -16,7 +16,7 @@ LIMIT_S = 240
 
 
 @pytest.mark.e2e
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(LIMIT_S + 10)
 @pytest.mark.skipif(bool(WHY_NOT), reason=f"three machines are NOT tested: {WHY_NOT}")
 def test_from_nothing_to_safe(tmp_path: Path) -> None:

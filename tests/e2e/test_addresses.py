@@ -16,7 +16,7 @@ from fastkv.chaos.ports import free_ports
 from fastkv.version import PROTOCOL_VERSION
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 Ports = dict[str, tuple[int, int]]
 """Of each node: raw TCP and HTTP."""

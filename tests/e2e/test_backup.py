@@ -29,7 +29,7 @@ from tests.e2e.restoring import new_cluster, restore, restored_cluster, save, sn
 from tests.storage.logs import patch
 from tests.storage.test_backup_file import files_no_longer_than
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 KEYS = 100
 BUMP = 1_000_000_000

@@ -19,7 +19,7 @@ from fastkv.storage.archive_read import find_runs
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.restoring import SMALL_SEGMENTS, new_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 PAGE = (Path(__file__).parents[2] / "docs" / "backup.md").read_text()
 BLOCKS = re.findall(r"```console\n(.*?)```", PAGE, flags=re.DOTALL)

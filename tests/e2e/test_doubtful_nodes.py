@@ -21,7 +21,7 @@ from fastkv.storage.lmdb.format import META_KEY, NAMED_DATABASES, decode_meta, e
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 STRACE = shutil.which("strace")
 STALL_US = 700_000

@@ -24,7 +24,7 @@ from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.load import Writers
 from tests.e2e.test_rolling_upgrade import held, spoken
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(300)]
 
 HEALTH_CHECK = Path(__file__).parents[2] / "deploy" / "docker" / "healthcheck"
 """What containers ask by, in clear text."""

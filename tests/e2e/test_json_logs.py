@@ -14,7 +14,7 @@ from fastkv._core.codes import Opcode
 from fastkv._core.door.frames import encode_frame
 from tests.e2e.cluster import Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 CONFIG = "logging:\n  format: json\n  level: debug\n"
 ROLES = {"Leader", "Follower", "Candidate", "Learner"}

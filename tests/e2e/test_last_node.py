@@ -15,7 +15,7 @@ from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, r
 from tests.e2e.restoring import SMALL_SEGMENTS, restore
 from tests.e2e.test_members import add, until_voters
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 WRITES = {f"key-{number}": str(number) for number in range(200)}
 

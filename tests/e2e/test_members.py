@@ -14,7 +14,7 @@ from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import TOLERANT_ELECTION_MS, Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 def of_nobody(directory: Path, node_id: str) -> Node:

@@ -17,7 +17,7 @@ from fastkv.version import __version__
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 WITHIN_S = 60.0
 # Long limits, so that nothing expires while a test inspects it; a short log, so that a restarted node needs a snapshot.

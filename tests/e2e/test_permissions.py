@@ -20,7 +20,7 @@ from fastkv.errors import PermissionDenied
 from fastkv.service.callers import sha256_of
 from tests.e2e.cluster import Cluster, Node, eventually
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 PASSWORD = "pass:word ü"
 ROLES: dict[str, dict[str, list[str]]] = {

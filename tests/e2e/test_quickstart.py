@@ -18,7 +18,7 @@ from tests.cli.conftest import free_range
 from tests.e2e.cluster import TOLERANT_ELECTION_MS, eventually
 from tests.e2e.shell import LIMIT_S, Shell
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs" / "quickstart.md").read_text()

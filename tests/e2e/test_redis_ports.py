@@ -15,7 +15,7 @@ from fastkv.net.authority import Authority
 from fastkv.net.certificates import EVERY_NODE
 from tests.e2e.cluster import Cluster, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
 
 
 def ask(port: int, *commands: str, context: ssl.SSLContext | None = None) -> list[object]:

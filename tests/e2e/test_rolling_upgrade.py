@@ -30,7 +30,7 @@ from tests.e2e.load import Writers
 from tests.fixtures.release import FORMER, SMALL, content, fixed_ports, keys_of, unpack
 from tests.fixtures.talk import Answer, Talk
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
 SPOKEN = {FORMER: 1, "9a73eff": 2}
 """The newest version of the protocol that each of them speaks."""

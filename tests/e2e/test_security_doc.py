@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.cluster import Cluster, Node, eventually
 from tests.e2e.shell import ACTIVATE, Shell
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
 
 PAGE = (Path(__file__).parents[2] / "docs" / "security.md").read_text()
 CONSOLE = [

@@ -21,7 +21,7 @@ from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.scrape import Scrape
 
-pytestmark = [pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(120)]
 
 CROWD = 50
 REQUESTS = 20_000

@@ -175,7 +175,7 @@ def test_a_clean_stop_and_start_keeps_everything(cluster: Cluster) -> None:
     assert [node.get("kept")[1]["value"] for node in cluster] == ["yes"] * 3
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.skipif(not WORDS.exists(), reason="needs a dictionary: apt-get install wamerican")
 def test_a_real_dictionary_is_the_same_on_each_node(cluster: Cluster) -> None:
     words = sorted({word for word in WORDS.read_text(encoding="utf-8").split("\n") if word}, key=str.encode)

@@ -12,7 +12,7 @@ import pytest
 import fastkv
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, eventually, paused, running_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 Told = dict[int, dict[bytes, bytes | None]]
 """The changes of each revision; None for a key that was deleted."""

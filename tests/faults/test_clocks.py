@@ -25,7 +25,7 @@ from tests.faults.watch import Questions, Watch
 
 pytestmark = [
     pytest.mark.e2e,
-    pytest.mark.slow,
+    pytest.mark.long,
     pytest.mark.skipif(COMPILER is None, reason="there is no C compiler (cc): wrong clocks are NOT tested"),
 ]
 

@@ -9,7 +9,7 @@ import pytest
 from tests.faults.crash_points import SCENARIOS, Sweep, Tally
 from tests.faults.injection import MUTATING, Place, needs_strace, places
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, needs_strace, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace, pytest.mark.timeout(600)]
 
 SEED = 11
 

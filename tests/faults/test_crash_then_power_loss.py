@@ -23,7 +23,7 @@ from tests.postgres.engines import Engine
 BEFORE_THE_FIRST_ENTRY = 13
 """So many directory syncs has a first start. Then another thread's come as well, which may be late."""
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 
 @pytest.fixture

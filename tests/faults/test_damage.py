@@ -18,7 +18,7 @@ from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Node, eventually
 from tests.faults.damage import BLOCK, CLUSTER, NODE, SEGMENT_BYTES, make
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e]
+pytestmark = [pytest.mark.long, pytest.mark.e2e]
 
 LIMIT_S = 60.0
 REFUSED = 1

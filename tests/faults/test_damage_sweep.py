@@ -17,7 +17,7 @@ SEEDS = 200
 LIMIT_S = 300
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(LIMIT_S + 20)
 def test_damage_is_refused_or_costs_nothing_wherever_it_is() -> None:
     command = [sys.executable, "-m", "tests.faults.sweep", "--count", str(SEEDS)]

@@ -18,7 +18,7 @@ from tests.faults.crash_points import cluster_in
 from tests.faults.injection import failing, injected, needs_strace
 from tests.faults.journal import DEADLINE_S, Journal, settled
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, needs_strace]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace]
 
 EXIT_BROKEN = 70
 REFUSED = 507

@@ -11,7 +11,7 @@ from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, eventually
 from tests.faults.network import linked_cluster
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 FAR = Rule(delay_s=0.35)
 """One way; an election timeout is 100 ms, and a question is put again after as long."""

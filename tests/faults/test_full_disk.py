@@ -19,7 +19,7 @@ from tests.e2e.cluster import Cluster, Node, eventually
 from tests.faults.crash_points import SETTINGS, Receiver, cluster_in
 from tests.faults.journal import DEADLINE_S, Journal, settled
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 DISK_BYTES = 32 << 20
 REFUSED = 507

@@ -20,7 +20,7 @@ from tests.faults.effects import TRACED, Files, judge
 from tests.faults.injection import needs_strace
 from tests.faults.journal import DEADLINE_S, Journal
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, needs_strace]
+pytestmark = [pytest.mark.e2e, needs_strace]
 
 PATIENT = SETTINGS.replace("election_timeout_ms: 1000, heartbeat_timeout_ms: 100", "election_timeout_ms: 3000")
 WRITERS = 2

@@ -21,7 +21,7 @@ from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
 from tests.faults.watch import Questions, Watch
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PAUSE_S = 0.5
 """Several election timeouts of 100 to 200 ms."""

@@ -17,7 +17,7 @@ from tests.faults.lossy_mount import mounted_or_skipped
 from tests.faults.node_rounds import LossyCluster, Writers, lost, node_round
 from tests.faults.small_node import Plan, Promises, check, live
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 
 @pytest.fixture

@@ -18,7 +18,7 @@ import pytest
 import fastkv
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.e2e]
+pytestmark = [pytest.mark.long, pytest.mark.e2e]
 
 SMALL = (
     "storage:\n  segment_bytes: 65536\n  memtable_bytes: 65536\n  checkpoint_age_s: 1\n"

@@ -10,7 +10,7 @@ import pytest
 from tests.faults.crash_points import SCENARIOS, Sweep, Tally
 from tests.faults.injection import Place, failing_at, needs_strace
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow, needs_strace, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace, pytest.mark.timeout(600)]
 
 EXIT_BROKEN = 70
 SEED = 5

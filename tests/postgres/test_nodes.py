@@ -24,7 +24,7 @@ from tests.e2e.restoring import restore, save
 from tests.e2e.scrape import Scrape
 from tests.postgres.server import PASSWORD, Server
 
-pytestmark = [pytest.mark.e2e, pytest.mark.slow]
+pytestmark = pytest.mark.e2e
 
 
 def storage(server: Server, **more: object) -> str:

@@ -186,7 +186,7 @@ def caught(first_seed: int = 0, seeds: int = 150, size: int = 3) -> bool:
     return False
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without the joint majority, old and new voters can decide apart."""
@@ -212,7 +212,7 @@ def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None
     assert caught()
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_a_suffix_kept_behind_another_log_s_snapshot_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(MemberLife, "keeps_log", lambda self, raft, index, term: raft.log.last_index >= index)

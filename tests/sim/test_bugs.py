@@ -12,13 +12,13 @@ RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twic
 """They need several things to come together: they are hunted in plans that are made for them."""
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", [name for name in BUGS if name not in RARE])
 def test_a_bug_is_caught(name: str) -> None:
     assert seeds_until_caught(name, limit=40) is not None
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_bug_is_caught(name: str) -> None:
     assert seeds_until_caught(name, limit=150, hunted=True) is not None

@@ -64,7 +64,7 @@ SERVICES = {
     "SnapshotUnreliableRecoverConcurrentPartition": Service(5, True, True, True, True),
     "SnapshotUnreliableRecoverConcurrentPartitionLinearizable": Service(15, True, True, True, True, keys=7),
 }
-NAMES = [pytest.param(name, marks=pytest.mark.slow) if at.clients > 15 else name for name, at in SERVICES.items()]
+NAMES = [pytest.param(name, marks=pytest.mark.long) if at.clients > 15 else name for name, at in SERVICES.items()]
 
 
 def run(lab: Lab, service: Service) -> None:

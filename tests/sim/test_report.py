@@ -11,7 +11,7 @@ from tests.sim.shrink import run, shrink
 pytestmark = pytest.mark.interpreted
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("bug", "says"), [("ack-before-sync", "PRE_VOTE_REPLY term 1"), ("read-at-boot", "what clients saw that cannot be")]
 )

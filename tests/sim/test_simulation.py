@@ -54,7 +54,7 @@ def test_three_nodes(first: int) -> None:
         run(seed, nodes=3)
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.interpreted
 def test_crashes_that_tear_real_logs(tmp_path: Path) -> None:
     faults = (("crash", 5), ("crash all", 2), ("slow disks", 1), ("weather", 1))
@@ -67,7 +67,7 @@ def test_crashes_that_tear_real_logs(tmp_path: Path) -> None:
     assert crashes > 15
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_seeds_over_real_stores(engine: Engine, tmp_path: Path) -> None:
     """Three of them, and more until a snapshot has been installed."""
     installed, faults = 0, (("crash", 4), ("crash all", 1), ("split", 2), ("weather", 1))
@@ -83,7 +83,7 @@ def test_seeds_over_real_stores(engine: Engine, tmp_path: Path) -> None:
     pytest.fail("no node has needed a snapshot")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_faults_really_happen() -> None:
     worlds = [run(seed, operations=1000) for seed in range(100, 117)]
     told = "\n".join(line for world in worlds for line in world.journal)
@@ -146,7 +146,7 @@ def test_a_fault_that_is_left_out_leaves_the_others_as_they_are() -> None:
     assert numbers & {line.split()[0] for line in told}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_seed_is_the_same_run_in_every_process() -> None:
     """Neither hash order nor anything else of a process has a say."""
     program = (

@@ -50,7 +50,7 @@ while True:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_data_and_applied_index_move_together_over_kills(tmp_path: Path, engine: Engine) -> None:
     """A writer of checkpoints is killed at random moments: nothing is half there, nothing that it reported is lost."""
     rng = random.Random(12)

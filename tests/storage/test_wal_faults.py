@@ -175,7 +175,7 @@ while True:
 """
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_everything_acknowledged_survives_kill_9(tmp_path: Path) -> None:
     acked = 0
     for life in range(1, 9):
@@ -220,7 +220,7 @@ with opened(Path(sys.argv[1])) as wal:
 
 
 @needs_strace
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("call", ["pwritev", "fdatasync", "fsync", "rename", "unlink", "pwrite64"])
 def test_a_kill_at_the_nth_call_of_every_kind(tmp_path: Path, call: str) -> None:
     """Appending, rolling, preparing, removing: wherever it is cut short, the log opens with what was acknowledged."""

@@ -180,7 +180,7 @@ def until_tidy(wal: Wal, path: Path) -> list[Path]:
     return [file for file in path.glob("*.tmp") if file.stem != "prepared"]
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("segment_bytes", [4096, 16384])
 def test_segments_go_round(tmp_path: Path, segment_bytes: int) -> None:
     """What a recycled segment held before is no part of the log, wherever the log ends in it."""
@@ -236,7 +236,7 @@ def test_a_start_keeps_what_was_kept_for_reuse(tmp_path: Path) -> None:
     assert sorted(reference(tmp_path).entries)[-600:] == list(range(401, 1001))
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_recycled_segment_costs_no_zeros(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     filled: list[int] = []
     genuine = wal_segments.fill_with_zeros
