@@ -194,6 +194,14 @@ def translate_with_mypyc(modules: list[Extension]) -> None:
         module.extra_compile_args = [*kept, *optimisation(library.name), *MYPYC_FLAGS]
 
 
+def remove_obsolete_modules(root: Path, modules: list[Extension]) -> None:
+    """Delete what earlier builds left of modules that are not compiled any more: it would shadow their sources."""
+    suffix = sysconfig.get_config_var("EXT_SUFFIX")
+    current = {root / (module.name.replace(".", "/") + suffix) for module in modules}
+    for path in set(root.glob(f"fastkv/**/*{suffix}")) - current:
+        path.unlink()
+
+
 class BuildExtensions(build_ext):
     """Translates the sources to C and compiles them on all CPUs, reporting progress."""
 
@@ -205,6 +213,9 @@ class BuildExtensions(build_ext):
     def run(self) -> None:
         if ONLY and not self.inplace:
             sys.exit("FASTKV_ONLY builds a part of the core, for `build_ext --inplace`; a package needs all of it")
+        if not ONLY:
+            for root in (self.build_lib, ".") if self.inplace else (self.build_lib,):
+                remove_obsolete_modules(Path(root), self.extensions)
         os.environ["CC"] = find_compiler() or "cc"
         gc.set_threshold(100_000, 50, 100)      # both translators build large trees and little garbage
         core = [module for module in self.extensions if module.name.startswith("fastkv._core.")]

@@ -6,13 +6,14 @@ import shutil
 import subprocess
 import sys
 import sysconfig
+import tarfile
 import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
-from setuptools import Distribution
+from setuptools import Distribution, Extension
 
 ROOT = Path(__file__).parent.parent
 
@@ -21,7 +22,7 @@ ROOT = Path(__file__).parent.parent
 def source(tmp_path):
     """A copy of what a build needs, without anything that was built."""
     shutil.copytree(ROOT / "fastkv", tmp_path / "fastkv", ignore=shutil.ignore_patterns("*.so", "__pycache__"))
-    for name in ("setup.py", "pyproject.toml", "README.md", "LICENSE"):
+    for name in ("setup.py", "pyproject.toml", "MANIFEST.in", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, tmp_path / name)
     return tmp_path
 
@@ -66,6 +67,23 @@ def test_without_a_compiler_the_wheel_is_pure_python(source):
     names = zipfile.ZipFile(wheel).namelist()
     assert "fastkv/client/aio.py" in names
     assert not [name for name in names if name.endswith(".so")]
+
+
+def test_a_source_distribution_made_without_a_compiler_has_the_server_s_sources(source):
+    done = run_setup(source, "sdist", PATH=str(source))
+    assert done.returncode == 0, done.stderr
+    with tarfile.open(next((source / "dist").glob("*.tar.gz"))) as archive:
+        packed = {name.partition("/")[2] for name in archive.getnames()}
+    assert {str(path.relative_to(source)) for path in source.glob("fastkv/**/*.p[yx][xdi]")} <= packed
+
+
+def test_modules_that_are_not_compiled_any_more_are_removed(setup, tmp_path):
+    (tmp_path / "fastkv").mkdir()
+    kept, obsolete = (tmp_path / "fastkv" / (name + sysconfig.get_config_var("EXT_SUFFIX")) for name in "ab")
+    kept.touch()
+    obsolete.touch()
+    setup["remove_obsolete_modules"](tmp_path, [Extension("fastkv.a", [])])
+    assert list((tmp_path / "fastkv").iterdir()) == [kept]
 
 
 def test_a_build_that_requires_the_server_fails_without_a_compiler(source):
