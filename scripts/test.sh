@@ -20,20 +20,23 @@ tiers=()
 quick=false
 paths=()
 options=()
-for argument in "$@"; do
-    case $argument in
+while [[ $# -gt 0 ]]; do
+    case $1 in
         -h | --help) sed -n '2,/^set /{/^#/s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" && exit ;;
         --quick) tiers=(short) quick=true ;;
         --integration) tiers=(short integration) ;;
         --integration-only) tiers=(integration) ;;
         --all) tiers=(short integration long) ;;
-        /* | tests | tests/* | ./tests/* | *.py | *.py::* | ../*)
-            # Relative to the caller's directory if it exists there, else to the project.
-            [[ $argument == /* || ! -e ${argument%%::*} ]] || argument=$PWD/$argument
-            paths+=("$argument")
+        -[kmnoprW] | --basetemp | --deselect | --durations | --ignore | --maxfail | --tb | --timeout)
+            options+=("$1" "${2:?needs a value}")
+            shift
             ;;
-        *) options+=("$argument") ;;
+        -*) options+=("$1") ;;
+        *) # relative to the caller's directory if it exists there, else to the project
+            if [[ $1 != /* && -e ${1%%::*} ]]; then paths+=("$PWD/$1"); else paths+=("$1"); fi
+            ;;
     esac
+    shift
 done
 [[ ${#tiers[@]} -gt 0 || ${#paths[@]} -gt 0 ]] || tiers=(short)
 

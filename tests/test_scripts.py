@@ -215,6 +215,49 @@ def test_a_failed_installation_is_not_remembered(bare: Path, project: Path, fail
     assert not (project / ".venv/fastkv-stamp").exists()
 
 
+def run_test_script(bare: Path, project: Path, *arguments: str) -> tuple[subprocess.CompletedProcess[str], list[str]]:
+    """Run scripts/test.sh with tools that only record their calls; pytest fails if given `--fail`."""
+    for name in ("grep", "mkdir", "mktemp", "nproc", "paste"):
+        (bare / name).symlink_to(str(shutil.which(name)))
+    assert bash("install_fastkv dev", bare).returncode == 0
+    record = project / "tools"
+    for name in ("python", "ruff", "cython-lint", "shellcheck", "mypy"):
+        add(project / ".venv/bin", name, f"""[[ $1 != -VV ]] || {{ echo 'Python 3.99'; exit; }}
+            [[ $1 == -c ]] || echo "{name} $*" >> {record}; [[ $* != *--fail ]]""")
+    (project / "tests/raft").mkdir(parents=True)
+    command = [str(project / "scripts/test.sh"), *arguments]
+    done = subprocess.run(command, cwd=project, env={"PATH": str(bare)}, capture_output=True, text=True, check=False)
+    return done, record.read_text().splitlines() if record.exists() else []
+
+
+def test_the_short_tier_needs_no_other_program(bare: Path, project: Path) -> None:
+    done, calls = run_test_script(bare, project)
+    assert done.returncode == 0, done.stderr
+    assert {call.split()[0] for call in calls} == {"python", "ruff", "cython-lint", "shellcheck", "mypy"}
+    assert {word for call in calls for word in call.split() if word.startswith("--tier")} == {"--tier=short"}
+
+
+def test_a_path_runs_only_those_tests(bare: Path, project: Path) -> None:
+    done, calls = run_test_script(bare, project, "tests/raft", "-k", "tests")
+    assert done.returncode == 0, done.stderr
+    assert calls == [f"python -m pytest -q -m not interpreted {project}/tests/raft -k tests"]
+
+
+def test_a_failed_step_fails_the_run_also_in_the_background(bare: Path, project: Path) -> None:
+    done, _ = run_test_script(bare, project, "--quick", "--fail")
+    assert done.returncode == 1
+    assert set(done.stderr.strip().partition("failed: ")[2].split("; ")) == {
+        "tests", "client tests without extension modules",
+    }  # fmt: skip
+
+
+def test_the_integration_tier_names_the_programs_that_it_cannot_install(bare: Path, project: Path) -> None:
+    done, calls = run_test_script(bare, project, "--integration")
+    assert (done.returncode, calls) == (1, [])
+    assert "Redis (redis-server)" in done.stderr
+    assert "Node.js and npm" in done.stderr
+
+
 def test_stop_without_an_installation_has_nothing_to_stop(bare: Path) -> None:
     bash("true", bare)
     script = bare.parent / "project/scripts/stop-cluster.sh"
