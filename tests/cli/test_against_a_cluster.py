@@ -19,7 +19,7 @@ from tests.cli.conftest import Fastkv
 from tests.cli.test_cluster_up import pids
 from tests.e2e.cluster import Cluster, eventually, running_cluster
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 ROOT = Path(__file__).parent.parent.parent
 
 
@@ -172,7 +172,6 @@ def test_status_asks_every_node(cluster: Cluster) -> None:
     assert all(node.node_id in out.decode() for node in cluster), "those too that were not named"
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_bench_measures(cluster: Cluster, workload: str) -> None:
     arguments = ("--workload", workload, "--count", "2000", "--keys", "500", "--connections", "2", "--depth", "8")
@@ -216,7 +215,6 @@ def test_a_benchmark_that_is_ended_removes_its_keys(cluster: Cluster, how: signa
     assert fastkv(cluster.endpoints, "scan", "key-")[1] == b""
 
 
-@pytest.mark.long
 def test_without_a_majority_commands_end_with_status_4(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         for node in cluster.followers():
@@ -245,7 +243,6 @@ def test_without_a_majority_commands_end_with_status_4(tmp_path: Path) -> None:
         assert fastkv(cluster.endpoints, "bench")[0] == 4
 
 
-@pytest.mark.long
 def test_a_local_cluster_in_the_foreground_from_start_to_stop(real_fastkv: Fastkv) -> None:
     running = real_fastkv.up()
     running.wait_for("3 nodes of distributed-kv-cluster are up")
@@ -274,7 +271,6 @@ def test_a_local_cluster_in_the_foreground_from_start_to_stop(real_fastkv: Fastk
     assert running.lines[-1] == "cluster | all nodes stopped"
 
 
-@pytest.mark.long
 def test_a_detached_cluster_keeps_its_data_over_a_restart(real_fastkv: Fastkv) -> None:
     endpoints = ",".join(f"localhost:{real_fastkv.base + i}" for i in range(3))
     data = str(real_fastkv.data)

@@ -16,7 +16,7 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Cluster, Node, eventually
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from fastkv.storage.backup_file import verify_backup
 from tests.client.client_only import COMMAND_PACKAGES, MISSING, ClientOnly
 from tests.e2e.cluster import Cluster, running_cluster
 
-pytestmark = pytest.mark.e2e
+pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
 PROGRAM = """
 import asyncio, os, pkgutil
