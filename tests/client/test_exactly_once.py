@@ -141,7 +141,7 @@ def hold_the_first_write(node: FakeNode) -> list[Request]:
     return held
 
 
-async def test_writes_wait_where_the_cluster_could_forget_the_oldest() -> None:
+async def test_writes_wait_where_the_cluster_could_forget_the_oldest(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=SESSION_WINDOW) as kv:
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(SESSION_WINDOW + 5)]
@@ -153,7 +153,7 @@ async def test_writes_wait_where_the_cluster_could_forget_the_oldest() -> None:
         assert len(node.state.sessions) == 1
 
 
-async def test_more_writes_than_one_session_remembers_go_on_in_another_one() -> None:
+async def test_more_writes_than_one_session_remembers_go_on_in_another_one(clock: Clock) -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=SESSION_WINDOW + 1) as kv:
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(2 * SESSION_WINDOW)]

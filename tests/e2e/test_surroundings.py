@@ -65,7 +65,7 @@ def test_a_node_whose_terminal_is_closed_stops_cleanly(node: Node) -> None:
 
 
 NO_NETWORK = ("unshare", "--net")
-MAY_HAVE_NONE = subprocess.run([*NO_NETWORK, "true"], check=False).returncode == 0
+MAY_HAVE_NONE = subprocess.run("unshare --net true", shell=True, check=False).returncode == 0
 
 
 @pytest.mark.parametrize(

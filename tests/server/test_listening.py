@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import subprocess
 import sys
 from pathlib import Path
@@ -10,7 +11,7 @@ import pytest
 
 NAMESPACE = ("unshare", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
 """A network of its own, since the node listens on all there is."""
-TRIED = subprocess.run([*NAMESPACE, "true"], capture_output=True, text=True, check=False)
+TRIED = subprocess.run(shlex.join([*NAMESPACE, "true"]), shell=True, capture_output=True, text=True, check=False)
 
 CONNECT = """
 import socket, subprocess, sys
@@ -26,6 +27,7 @@ finally:
 """
 
 
+@pytest.mark.integration
 @pytest.mark.skipif(TRIED.returncode != 0, reason=f"no network namespace can be made here: {TRIED.stderr.strip()}")
 def test_two_colons_are_every_address(tmp_path: Path) -> None:
     config = tmp_path / "c.yaml"

@@ -21,6 +21,7 @@ ASK = "from fastkv.server.signals import *; ignore_needless_hangups(); print(*(o
     ],
     ids=["terminal", "daemon", "nohup"],
 )
+@pytest.mark.needs("setsid")
 def test_what_a_process_stops_at(at_the_start: str, has_terminal: bool, stops_at: str) -> None:
     terminal, other_end = pty.openpty()
     # Whoever begins a session gets the first terminal that it opens.
