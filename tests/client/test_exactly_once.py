@@ -146,7 +146,9 @@ async def test_writes_wait_where_the_cluster_could_forget_the_oldest(clock: Cloc
         held = hold_the_first_write(node)
         writes = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(SESSION_WINDOW + 5)]
         await node.until_asked(Opcode.PUT, SESSION_WINDOW)
-        await kv.get("k1")                      # whatever was to come has come
+        # A barrier. It needs another client, because the writes may occupy all of this one's slots.
+        async with AsyncClient(node.address) as other:
+            await other.get("k1")
         assert len(node.asked(Opcode.PUT)) == SESSION_WINDOW
         held[0].serve()
         await asyncio.gather(*writes)
