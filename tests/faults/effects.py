@@ -74,7 +74,8 @@ class Files:
     def __init__(self, calls: Sequence[Call]) -> None:
         self.path: dict[Call, Path] = {}
         opened: dict[int, Path] = {}
-        for call in calls:
+        # An open can begin before another thread closes the descriptor that the open then returns.
+        for call in sorted(calls, key=lambda call: call.ended if call.name == "openat" else call.began):
             if call.name == "openat" and call.result >= 0:
                 opened[call.result] = Path(call.texts[0].decode())
             elif call.name == "close":
