@@ -1,7 +1,13 @@
 # Asking for memory before it is needed. Header only.
 
 cdef extern from *:
-    void prefetch "__builtin_prefetch"(const void* at) noexcept nogil
+    """
+    #ifndef FASTKV_PREFETCH
+    /* Without the volatile statement, GCC treats a function that only prefetches as pure and deletes calls to it. */
+    #define FASTKV_PREFETCH(at) do { __builtin_prefetch(at); __asm__ __volatile__(""); } while (0)
+    #endif
+    """
+    void prefetch "FASTKV_PREFETCH"(const void* at) noexcept nogil
 
 cdef enum:
     CACHE_LINE_BYTES = 64
