@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import struct
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -11,8 +12,9 @@ from typing import NamedTuple
 import lmdb
 import pytest
 
+from fastkv._core.state.finder import Span
 from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv.storage.lmdb.pages import turn_to
+from fastkv.storage.lmdb.pages import MetaPage, newer_lmdb, read_metas, turn_to
 
 
 class Opened(NamedTuple):
@@ -86,3 +88,51 @@ def test_nothing_is_found_in_a_file_that_was_closed(opened: Opened) -> None:
     assert agree(opened, {b"k"}) == 1
     opened.search.close()
     assert opened.search(b"k") is None
+
+
+# -- stores that were created on a kernel with another page size -------------------------------------------------------
+
+PAGE_SIZES = [2048, 4096, 16384, 32768]
+RECORDS = {b"%04d" % number: b"v" * 100 for number in range(500)} | {b"large": b"x" * (9 << 20)}
+
+
+def create_store(directory: Path, page_bytes: int) -> Path:
+    """Create a store with this page size, and return its file. LMDB takes the size from the meta pages."""
+    file = directory / "data.mdb"
+    lmdb.open(str(directory)).close()
+    empty = file.read_bytes()
+    metas = [bytearray(empty[offset : offset + 512].ljust(page_bytes, b"\0")) for offset in (0, len(empty) // 2)]
+    for meta in metas:
+        struct.pack_into("<I", meta, 40, page_bytes)
+    file.write_bytes(b"".join(metas))
+    with lmdb.open(str(directory), map_size=1 << 28, max_dbs=3) as environment:
+        assert environment.stat()["psize"] == page_bytes
+        with environment.begin(db=environment.open_db(b"data"), write=True) as writer:
+            writer.cursor().putmulti(RECORDS.items())
+    return file
+
+
+@pytest.mark.parametrize("as_span", [False, True])
+@pytest.mark.parametrize("page_bytes", PAGE_SIZES)
+def test_a_fetch_brings_records_into_memory_at_any_page_size(tmp_path: Path, page_bytes: int, as_span: bool) -> None:
+    """With 16 KiB pages, a large value overran the buffer of `mincore`, and a fetch read one kernel page in four."""
+    span = Span(b"", b"", False, 1000, 1 << 30)
+    with create_store(tmp_path, page_bytes).open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        with lmdb.open(str(tmp_path), max_dbs=3, readahead=False) as environment, environment.begin() as reader:
+            search = LmdbSearch()
+            turn_to(search, file.fileno(), reader.id())
+            search.fetch([span] if as_span else list(RECORDS))
+            assert search.is_warm(span)
+            assert {key: search(key) for key in RECORDS} == RECORDS
+
+
+@pytest.mark.parametrize("page_bytes", PAGE_SIZES)
+def test_the_second_meta_page_is_found_if_the_first_is_corrupt(tmp_path: Path, page_bytes: int) -> None:
+    path = create_store(tmp_path, page_bytes)
+    with path.open("r+b") as file:
+        os.pwrite(file.fileno(), struct.pack("<I", 2), 20)      # the format version
+        first, second = read_metas(file.fileno(), path.stat().st_size)
+    assert isinstance(first, str)
+    assert isinstance(second, MetaPage)
+    assert newer_lmdb(path) == 0

@@ -15,6 +15,8 @@ from libc.stdlib cimport free, malloc, realloc
 from libc.string cimport memcmp, memset
 from posix.time cimport clock_gettime, timespec
 
+import mmap
+
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.state.finder cimport FOUND, NO_RECORD, ON_DISK, Finder
 
@@ -38,10 +40,12 @@ cdef enum:
     BIG = 0x01                      # of a node: its value is on overflow pages
     WRONG = -1                      # beside what a search answers
     READ_BEYOND = 2                 # records behind a span that its reader looks at, to know whether there are more
-    AT_ONCE = 512                   # pages that the kernel is asked for together
+    AT_ONCE = 512                   # kernel pages in one call of `mincore`
     TRUSTED_S = 8                   # for so long a page that was in memory is taken to be there still
 
 cdef uint64_t NO_PAGE = <uint64_t>-1
+# A store keeps the page size of the machine that created it, so its pages may be larger or smaller than these.
+cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
 
 
 # A walk over the pages of a Span.
@@ -125,7 +129,7 @@ cdef class LmdbSearch(Finder):
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         cdef uint64_t page
-        if self.locate(key, key_len, &record, &nbytes, True) == FOUND and nbytes:
+        if self.locate(key, key_len, &record, &nbytes, True, True) == FOUND and nbytes:
             page = <size_t>(record - self.map) // self.page_bytes
             self.reach(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
 
@@ -197,13 +201,14 @@ cdef class LmdbSearch(Finder):
 
     cdef int reach(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Whether so many pages are in memory `now`: FOUND, ON_DISK or WRONG. With 0, it has them read."""
-        cdef uint64_t i
+        cdef size_t offset = page * self.page_bytes
         if page >= self.pages or count > self.pages - page:
             return WRONG
         if now:
             return FOUND if self.is_here(page, count, now) else ON_DISK
-        for i in range(page, page + count):
-            read_byte(self.map + i * self.page_bytes)
+        while offset < (page + count) * self.page_bytes:
+            read_byte(self.map + offset)
+            offset += min(self.page_bytes, KERNEL_PAGE_BYTES)
         return FOUND
 
     # -- keys --------------------------------------------------------------------------------------------------------
@@ -211,7 +216,7 @@ cdef class LmdbSearch(Finder):
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
     ) except -1 nogil:
-        cdef int found = self.locate(key, key_len, record, nbytes, wait)
+        cdef int found = self.locate(key, key_len, record, nbytes, wait, False)
         if found == WRONG:
             with gil:
                 raise AssertionError(f"page {self.wrong_page} of the store is damaged, or leads to one that is")
@@ -219,8 +224,12 @@ cdef class LmdbSearch(Finder):
 
     cdef int locate(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
+        bint load_pages,
     ) noexcept nogil:
-        """As `find`; WRONG where the file is, and `wrong_page` says where."""
+        """As `find`; WRONG where the file is, and `wrong_page` says where.
+
+        With `load_pages`, read all of each page on the path: a search alone may skip some of its kernel pages.
+        """
         cdef uint64_t page = self.root
         cdef const uint8_t* at
         cdef const uint8_t* node
@@ -235,6 +244,8 @@ cdef class LmdbSearch(Finder):
                 return self.stray(page)
             if not wait and self.seen[page] != now and not self.is_here(page, 1, now):
                 return ON_DISK
+            if load_pages:
+                self.reach(page, 1, 0)
             at = self.map + page * self.page_bytes
             if load_u64(at) != page or load_u16(at + 10) != (BRANCH if is_branch else LEAF):
                 return self.stray(page)
@@ -264,16 +275,12 @@ cdef class LmdbSearch(Finder):
 
     cdef bint is_here(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Whether so many pages are in memory, so that to read them is not to wait."""
-        cdef unsigned char[AT_ONCE] there
-        cdef uint64_t asked, i
+        cdef uint64_t asked
         while count:
             asked = min(count, <uint64_t>AT_ONCE)
             if self.seen[page] != now or self.seen[page + asked - 1] != now:
-                if mincore(<void*>(self.map + page * self.page_bytes), asked * self.page_bytes, there):
-                    return True         # nobody can say: then everybody waits
-                for i in range(asked):
-                    if not there[i] & 1:
-                        return False
+                if not is_resident(self.map + page * self.page_bytes, asked * self.page_bytes):
+                    return False
                 memset(self.seen + page, now, asked)
             page += asked
             count -= asked
@@ -313,6 +320,22 @@ cdef class LmdbSearch(Finder):
         if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
             return NULL
         return at + offset
+
+
+cdef bint is_resident(const uint8_t* start, size_t nbytes) noexcept nogil:
+    """Return whether every kernel page that overlaps these bytes is in memory."""
+    cdef unsigned char[AT_ONCE] resident
+    cdef uintptr_t at = <uintptr_t>start - <uintptr_t>start % KERNEL_PAGE_BYTES, end = <uintptr_t>start + nbytes
+    cdef size_t count, i
+    while at < end:
+        count = min(<size_t>((end - at - 1) // KERNEL_PAGE_BYTES + 1), <size_t>AT_ONCE)
+        if mincore(<void*>at, count * KERNEL_PAGE_BYTES, resident):
+            return True         # unknown: the caller reads, and may block
+        for i in range(count):
+            if not resident[i] & 1:
+                return False
+        at += count * KERNEL_PAGE_BYTES
+    return True
 
 
 cdef inline uint64_t child_of(const uint8_t* node) noexcept nogil:

@@ -53,7 +53,7 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, pace: Pace, urgent: Ca
     lmdb.Error, OSError: nothing has changed. SyncFailed: it may have; the process has to end.
     """
     number = transaction.id()
-    offset = number % META_PAGES * _page_bytes(fd)
+    offset = number % META_PAGES * read_page_bytes(fd)
     former = os.pread(fd, META_BYTES, offset + META_OFFSET)
     said = _MAGIC + _TRANSACTION.pack(number) + former
     os.pwrite(fd, said + _TRANSACTION.pack(xxh3_64_intdigest(said)), offset + NOTE_OFFSET)
@@ -91,7 +91,7 @@ def settle(store: Path) -> None:
     """
     fd = os.open(store / DATA_FILE, os.O_RDWR | os.O_CLOEXEC)
     try:
-        for offset in (0, _page_bytes(fd)):
+        for offset in (0, read_page_bytes(fd)):
             sector = os.pread(fd, SECTOR_BYTES, offset)
             if (before := settled(sector)) != sector:
                 (store / LOCK_FILE).unlink(missing_ok=True)
@@ -100,7 +100,7 @@ def settle(store: Path) -> None:
         os.close(fd)
 
 
-def _page_bytes(fd: int) -> int:
+def read_page_bytes(fd: int) -> int:
     """As the first meta page says it. Of a damaged file any number, at which there is no note."""
     raw = os.pread(fd, _PAGE_BYTES.size, _PAGE_BYTES_OFFSET)
     return int(_PAGE_BYTES.unpack(raw)[0]) if len(raw) == _PAGE_BYTES.size else 0

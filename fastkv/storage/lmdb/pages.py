@@ -16,6 +16,7 @@ The fourth takes reading every value; how much is worth that at a start is the c
 
 from __future__ import annotations
 
+import contextlib
 import os
 import struct
 from collections.abc import Iterator
@@ -160,9 +161,23 @@ def newer_lmdb(path: Path) -> int:
     """
     with path.open("rb") as file:
         first = _lmdb_version(file.read(LARGEST_PAGE))
-        file.seek(os.sysconf("SC_PAGE_SIZE"))
+        file.seek(_second_meta_offset(file.fileno()))
         second = _lmdb_version(file.read(LARGEST_PAGE))
     return first if first > VERSION and second != VERSION else 0
+
+
+def _second_meta_offset(fd: int) -> int:
+    """Find the second meta page without relying on the first. Return the kernel's page size if there is none.
+
+    A store keeps the page size of the machine that created it.
+    """
+    offset = SMALLEST_PAGE
+    while offset <= LARGEST_PAGE:
+        with contextlib.suppress(OSError):      # an unreadable sector of the first page must not hide the second
+            if _lmdb_version(os.pread(fd, SECTOR_BYTES, offset)):
+                return offset
+        offset *= 2
+    return os.sysconf("SC_PAGE_SIZE")
 
 
 def _lmdb_version(page: bytes) -> int:
@@ -248,7 +263,7 @@ def read_metas(fd: int, file_bytes: int, *, unsettled: bool = False) -> list[Met
     `unsettled` takes a commit for what it says that is not known to be durable: see `lmdb.commit`.
     """
     first = _read_meta(fd, 0, 0, unsettled)
-    page_bytes = first.page_bytes if isinstance(first, MetaPage) else os.sysconf("SC_PAGE_SIZE")
+    page_bytes = first.page_bytes if isinstance(first, MetaPage) else _second_meta_offset(fd)
     second = _read_meta(fd, page_bytes, 1, unsettled)
     if isinstance(first, MetaPage) and isinstance(second, MetaPage) and second.page_bytes != page_bytes:
         second = f"says that pages have {second.page_bytes} bytes, and the first one {page_bytes}"
@@ -293,7 +308,7 @@ class _Surveyor:
         result = self._result
         metas = read_metas(self._fd, result.nbytes, unsettled=transaction is not None)
         good = [meta for meta in metas if isinstance(meta, MetaPage)]
-        page_bytes = good[0].page_bytes if good else os.sysconf("SC_PAGE_SIZE")
+        page_bytes = good[0].page_bytes if good else _second_meta_offset(self._fd)
         if transaction is not None:         # the other meta page may be written at this moment
             good = [meta for meta in good if meta.transaction == transaction]
             if not good:

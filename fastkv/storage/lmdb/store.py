@@ -38,7 +38,7 @@ from fastkv.kv.store import (
 )
 from fastkv.storage.lmdb import early_check
 from fastkv.storage.lmdb.bursts import write_in_bursts
-from fastkv.storage.lmdb.commit import commit
+from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.errors import cannot_open, is_input_output, is_no_space
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
@@ -60,7 +60,6 @@ from fastkv.storage.write_back import Pace, write_back, yield_disk
 log = logging.getLogger(__name__)
 
 SPARE_READERS = 16
-PAGE_BYTES = 4096
 SPARE_BYTES = 1 << 20
 COPY_PATIENCE_S = 5.0
 """How long an end waits for the checkpoint under way to reach its copy. The log has what it has."""
@@ -310,7 +309,7 @@ class LmdbStore:
                 end = os.fstat(file.fileno()).st_size
                 # New pages for what is written, which may be half full, and for what had to be copied on the way.
                 sizes = [len(key) + len(record or b"") for key, record in chain(changes.data(), changes.sessions())]
-                new, copied = 2 * sum(sizes), min(end, PAGE_BYTES * len(sizes))
+                new, copied = 2 * sum(sizes), min(end, read_page_bytes(file.fileno()) * len(sizes))
                 wanted = new + copied + SPARE_BYTES
                 if free_bytes < wanted:
                     return False
