@@ -142,9 +142,11 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def far_end(self) -> tuple[str, int]:
-        """The address and the port that the connection leads to."""
-        assert self._transport is not None, "the connection is closed"
-        host, port = self._transport.get_extra_info("peername")[:2]
+        """The address and the port that the connection leads to. ConnectionError if it is closed."""
+        peer = None if self._transport is None else self._transport.get_extra_info("peername")
+        if peer is None:
+            raise ConnectionError("the node closed the connection")
+        host, port = peer[:2]
         return host, port
 
     async def _greet(self) -> None:

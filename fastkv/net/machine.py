@@ -14,7 +14,9 @@ def from_this_machine(about: Callable[[str], Any]) -> bool:
     that claims to come from an address of its own.
     """
     client, node = about("peername"), about("sockname")
-    return bool(client) and (client[0] in ("127.0.0.1", "::1") or client[0] == node[0])
+    if not client or not node:      # the connection is closed
+        return False
+    return bool(client[0] in ("127.0.0.1", "::1") or client[0] == node[0])
 
 
 def network_of(about: Callable[[str], Any]) -> str:

@@ -97,7 +97,11 @@ class PeerLink(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)      # uvloop's are no subclass of asyncio's
-        host, port = transport.get_extra_info("peername")[:2]
+        peer = transport.get_extra_info("peername")
+        if peer is None:        # the peer has already reset the connection
+            self.abort()
+            return
+        host, port = peer[:2]
         self.far_end = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self.secured = transport.get_extra_info("ssl_object")
         transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)

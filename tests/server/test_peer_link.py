@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import select
+import socket
+import struct
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -13,7 +16,7 @@ from fastkv._core.door.frames import FrameReader, encode_frame
 from fastkv.net.names import Names
 from fastkv.raft.messages import HEARTBEAT, TIMEOUT_NOW, Message
 from fastkv.server import peer_link
-from fastkv.server.peer_link import OFFERED_BYTES, PeerLinks
+from fastkv.server.peer_link import OFFERED_BYTES, PeerLink, PeerLinks
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, Hello, HelloReply, decode_hello, encode_hello_reply
 from fastkv.wire.peer import decode_publish, encode_message, encode_publish
 
@@ -431,3 +434,23 @@ def test_round_trips_are_measured_and_an_answer_that_is_due_counts(monkeypatch: 
             peer.server.close()
 
     uvloop.run(scenario())
+
+
+@pytest.mark.parametrize("new_loop", [uvloop.new_event_loop, asyncio.new_event_loop])
+def test_a_peer_may_disconnect_before_the_link_is_set_up(new_loop: Callable[[], asyncio.AbstractEventLoop]) -> None:
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        errors: list[object] = []
+        loop.set_exception_handler(lambda _, context: errors.append(context))
+        with socket.create_server(("127.0.0.1", 0)) as listener:
+            connected = socket.create_connection(listener.getsockname())
+            with listener.accept()[0] as accepted:      # closed with a reset
+                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        assert select.select([connected], [], [], 60)[0]
+        _, link = await loop.create_connection(lambda: PeerLink(b"hello", lambda *_: True), sock=connected)
+        assert errors == []
+        assert not await link.answered
+        await link.closed
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(scenario())
