@@ -413,7 +413,9 @@ paths:
           schema: {$ref: "#/components/schemas/Revision"}
       responses:
         "200":
-          description: Server-sent events without an end; with Accept application/x-ndjson a JSON document a line
+          description: >-
+            Server-sent events without an end; with Accept application/x-ndjson a JSON document a line. With Accept
+            text/event-stream, a 429 or 503 arrives as an event called end, so that an EventSource reconnects
           content:
             text/event-stream: {}
             application/x-ndjson: {}

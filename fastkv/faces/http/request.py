@@ -10,13 +10,17 @@ from typing import Protocol
 from fastkv._core.door.allowance import TOO_MUCH, Allowance
 from fastkv.faces.http.events import Asked
 from fastkv.faces.http.responses import (
+    EVENTS,
     JSON,
     LAST_CHUNK,
     NEGOTIATED,
+    NO_STORE,
+    RECONNECT,
     RETRY_AFTER,
     HttpError,
     chunk,
     head,
+    is_event_source,
     json_body,
     not_modified,
 )
@@ -236,7 +240,12 @@ class Request:
 
     def fail(self, error: HttpError) -> None:
         """Answer with an error."""
-        self.respond(error.status, error.body(), headers=error.headers, code=error.code)
+        if self.op == "watch" and error.status in (429, 503) and is_event_source(self.headers):
+            # An EventSource reconnects after a stream ends, but never after an error status.
+            body = b"%bevent: end\ndata: %b\n" % (RECONNECT, error.body())
+            self.respond(200, body, content_type=EVENTS, headers=NO_STORE, code=error.code)
+        else:
+            self.respond(error.status, error.body(), headers=error.headers, code=error.code)
 
     def not_modified(self, revision: int) -> None:
         """Answer that the client's copy is the current one."""

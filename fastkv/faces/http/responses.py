@@ -21,6 +21,8 @@ CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK = b"0\r\n\r\n"
 
 RETRY_AFTER = b"Retry-After: 1\r\n"
+RECONNECT = b"retry: 1000\n"
+"""Tells an `EventSource` how many milliseconds to wait before it reconnects."""
 NO_STORE = b"Cache-Control: no-store\r\n"
 NEGOTIATED: Final = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
 """Headers for keys, which are answered as JSON or in another type: a cache keeps both apart, and asks before each use.
@@ -161,6 +163,11 @@ def set_bytes(members: dict[str, Any], name: str, data: bytes) -> None:
         members[name] = data.decode()
     except UnicodeDecodeError:
         members[f"{name}_base64"] = b64encode(data).decode()
+
+
+def is_event_source(headers: dict[bytes, bytes]) -> bool:
+    """Return whether a request asks for server-sent events and nothing else, as an `EventSource` does."""
+    return headers.get(b"accept", b"").strip().lower() == EVENTS
 
 
 def read_error(status: int, revision: int, payload: bytes) -> HttpError:

@@ -1,8 +1,8 @@
 """`GET /watch`: tells of changes as they happen, as server-sent events or as one JSON document a line.
 
 In both forms a client can tell up to where it has heard everything. An event stream says so by the `id` of its events:
-the last change of a revision has it, and so does a mark, an `id` by itself, while there is nothing to tell. A browser
-sends the last `id` that it had when it connects again, and goes on there, at any node.
+the last change of a revision has it, and so does a progress notification, sent at the start and while idle. A browser
+sends the last `id` that it received when it reconnects, and resumes there, on any node.
 """
 
 from __future__ import annotations
@@ -18,7 +18,16 @@ from fastkv.faces.http.params import MAX_REVISION, Params, invalid
 from fastkv.faces.http.params import shown as excerpt
 from fastkv.faces.http.records import shown
 from fastkv.faces.http.request import Request, Surroundings
-from fastkv.faces.http.responses import EVENTS, NDJSON, HttpError, json_body, read_error, set_bytes
+from fastkv.faces.http.responses import (
+    EVENTS,
+    NDJSON,
+    RECONNECT,
+    HttpError,
+    is_event_source,
+    json_body,
+    read_error,
+    set_bytes,
+)
 from fastkv.faces.http.steps import range_within
 from fastkv.node.watches import Wanted
 from fastkv.wire.watches import Event, decode_events
@@ -26,8 +35,6 @@ from fastkv.wire.watches import Event, decode_events
 WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "former", "keys_only")
 UNBUFFERED = b"X-Accel-Buffering: no\r\n"
 """Asks a proxy to pass each event on at once."""
-RETRY_MS = 1000
-"""After how long a browser connects again."""
 _KINDS = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
 
 
@@ -40,7 +47,8 @@ def watch(context: Context, request: Request) -> None:
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
     wanted = Wanted(key, None, with_former) if key else Wanted(start, end, with_former)
     after = _begin(params, request)
-    form = (LINES if wants(request, NDJSON) else STREAM)[params.truth("keys_only")]
+    forms = EVENT_SOURCE if is_event_source(request.headers) else LINES if wants(request, NDJSON) else STREAM
+    form = forms[params.truth("keys_only")]
     if request.method == b"HEAD":
         request.respond(200, b"", content_type=form.content_type)
         return
@@ -190,7 +198,7 @@ class Stream(Form):
     """Server-sent events, as the HTML standard defines them."""
 
     content_type = EVENTS
-    begin = b"retry: %d\n" % RETRY_MS
+    begin = RECONNECT
 
     def change(self, members: dict[str, Any], heard: int | None) -> bytes:
         return b"%bdata: %b\n" % (b"" if heard is None else b"id: %d\n" % heard, json_body(members))
@@ -202,5 +210,13 @@ class Stream(Form):
         return b"event: end\n" + self.change(error.described(), heard)
 
 
+class EventSourceStream(Stream):
+    """Server-sent events with data in every block: Firefox and npm's `eventsource` ignore the `id` of one without."""
+
+    def mark(self, revision: int) -> bytes:
+        return b"event: progress\n" + self.change({"revision": revision}, revision)
+
+
+EVENT_SOURCE = EventSourceStream(), EventSourceStream(keys_only=True)
 LINES, STREAM = (Lines(), Lines(keys_only=True)), (Stream(), Stream(keys_only=True))
 """Each with values and without."""

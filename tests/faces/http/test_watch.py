@@ -10,10 +10,12 @@ from typing import Any
 
 import pytest
 
+from fastkv._core.codes import Status
 from tests.faces.http.harness import get
 from tests.faces.http.over_node import NodeFace
 
 NDJSON = {"Accept": "application/x-ndjson"}
+EVENT_SOURCE = {"Accept": "text/event-stream"}
 
 
 class Listener:
@@ -127,6 +129,32 @@ def test_there_is_a_mark_while_nothing_happens(node: NodeFace) -> None:
         assert lines.line() == {"revision": revision}
 
 
+def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeFace) -> None:
+    def progress(revision: int) -> dict[str, str]:
+        return {"event": "progress", "id": str(revision), "data": f'{{"revision":{revision}}}'}
+
+    before = node.revision()
+    with watching(node, "prefix=idle/", EVENT_SOURCE) as events:
+        assert events.event() == {"retry": "1000", **progress(before)}
+        node.request("PUT", "/kv/busy", b"v")
+        node.call(lambda: node.bench.ticks(node.bench.node.parameters.watch_mark_ticks))
+        assert events.event() == progress(before + 1)
+
+
+@pytest.mark.parametrize(("refusal", "status"), [(Status.NO_LEADER, 503), (Status.TOO_MANY_WATCHES, 429)])
+def test_a_temporary_error_makes_an_event_source_reconnect(
+    node: NodeFace, monkeypatch: pytest.MonkeyPatch, refusal: Status, status: int
+) -> None:
+    monkeypatch.setattr(node.bench.node.watches, "begin", lambda wanted, after, tell, unread: tell(refusal, 0, b""))
+    assert node.request("GET", "/watch").status == status
+    with watching(node, "", {**EVENT_SOURCE, "Last-Event-ID": "0"}) as events:
+        assert events.response.headers["Content-Type"] == "text/event-stream"
+        event = events.event()
+        assert json.loads(event.pop("data"))["code"] == refusal.name
+        assert event == {"retry": "1000", "event": "end"}, "without an id, the client keeps its position"
+        assert events.response.read() == b""
+
+
 def test_a_node_that_cannot_go_on_says_where_to(node: NodeFace) -> None:
     with watching(node, "prefix=end/") as events, watching(node, "prefix=end/", NDJSON) as lines:
         heard = int(events.event()["id"])
@@ -162,6 +190,7 @@ def test_where_a_watch_cannot_begin(node: NodeFace) -> None:
     node.call(lambda: node.bench.machine.table.history.trim(0, 0))
     gone = node.request("GET", "/watch?from=1")
     assert (gone.status, gone.json["code"], gone.json["from"]) == (410, "COMPACTED", newest + 1)
+    assert node.request("GET", "/watch?from=1", headers=EVENT_SOURCE).status == 410, "reconnecting would not help"
     with watching(node, f"from={gone.json['from']}") as listener:
         assert listener.event()["id"] == str(newest)
 

@@ -69,7 +69,8 @@ const bounds = (range) => Object.entries(range).filter(([, value]) => value?.len
 export function watch({ prefix, end }, after, { told, ended, connected }) {
   const path = `watch?keys_only=true&from=${after + 1}${bounds({ prefix, end })}`;
   const source = new EventSource(new URL(path, document.baseURI));
-  source.onopen = () => connected(true);
+  // Not `open`, which also fires if the node is unavailable and ends the stream immediately.
+  source.addEventListener('progress', () => connected(true));
   source.onmessage = (event) => told(JSON.parse(event.data), Number(event.lastEventId));
   source.onerror = () => (source.readyState === EventSource.CLOSED ? ended() : connected(false));
   return source;

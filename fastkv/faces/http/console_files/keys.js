@@ -124,7 +124,8 @@ export class KeyBrowser {
     this.#keys.shown = [...this.#keys.shown, ...got.keys];
     this.#hasMore = got.hasMore;
     this.#stopListening();
-    this.#listen(this.#heardUpTo);      // of changes that the new part has already, nothing is made twice
+    // The new page may be older than the last event. A change that is received twice is applied once.
+    this.#listen(Math.min(this.#heardUpTo, got.revision));
     $('list').children[focus]?.firstChild.focus();
   }
 

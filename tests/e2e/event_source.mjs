@@ -1,0 +1,9 @@
+// Watches a URL with the npm package `eventsource`, and prints one JSON line for each event.
+import { EventSource } from 'eventsource';
+
+const source = new EventSource(process.argv[2]);
+const print = (line) => console.log(JSON.stringify(line));
+source.onopen = () => print({ type: 'open' });
+source.onmessage = (event) => print({ type: 'message', ...JSON.parse(event.data) });
+source.addEventListener('end', (event) => print({ type: 'end', ...JSON.parse(event.data) }));
+source.onerror = () => print({ type: source.readyState === EventSource.CLOSED ? 'closed' : 'reconnecting' });
