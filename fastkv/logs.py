@@ -23,6 +23,7 @@ import orjson
 
 from fastkv.background_stream import BackgroundStream
 from fastkv.config import LoggingSettings
+from fastkv.redaction import redact
 
 _KNOWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 """What every record has; the rest of a record came from `extra=`."""
@@ -101,6 +102,10 @@ def _fields(record: logging.LogRecord) -> dict[str, Any]:
     return {key: value for key, value in vars(record).items() if key not in _KNOWN and value is not None}
 
 
+def _redacted(value: object) -> str:
+    return redact(str(value))
+
+
 def _printable(text: str) -> str:
     return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
@@ -119,14 +124,14 @@ class ConsoleFormatter(_NodeFormatter):
     def format(self, record: logging.LogRecord) -> str:
         """The record as text."""
         context = self._context
-        extra = "".join(f" {key}={_printable(str(value))}" for key, value in _fields(record).items())
+        extra = "".join(f" {key}={_printable(redact(str(value)))}" for key, value in _fields(record).items())
         level = record.levelname.lower()
         line = (
             f"{context.node} {context.role:<9} {context.term} | {_time(record)} {level:<7} "
-            f"{_printable(record.getMessage())}{extra}"
+            f"{_printable(redact(record.getMessage()))}{extra}"
         )
         if record.exc_info:
-            line = f"{line}\n{self.formatException(record.exc_info)}"
+            line = f"{line}\n{redact(self.formatException(record.exc_info))}"
         return line
 
 
@@ -143,13 +148,13 @@ class JsonFormatter(_NodeFormatter):
             "role": context.role,
             "term": context.term,
             "logger": record.name,
-            "message": record.getMessage(),
+            "message": redact(record.getMessage()),
         }
         for key, value in _fields(record).items():
-            line.setdefault(key, value)
+            line.setdefault(key, redact(value) if isinstance(value, str) else value)
         if record.exc_info:
-            line["exception"] = self.formatException(record.exc_info)
+            line["exception"] = redact(self.formatException(record.exc_info))
         try:
-            return orjson.dumps(line, default=str).decode()
+            return orjson.dumps(line, default=_redacted).decode()
         except TypeError:       # lone surrogates, as in a path that is not UTF-8, or integers beyond 64 bits
-            return json.dumps(line, default=str)
+            return json.dumps(line, default=_redacted)

@@ -12,7 +12,7 @@ import pytest
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
-LEAVES = {"background_stream", "codec", "config", "errors", "log_types", "logs", "version"}
+LEAVES = {"background_stream", "codec", "config", "errors", "log_types", "logs", "redaction", "version"}
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "_core": set(),
@@ -22,9 +22,10 @@ MAY_IMPORT: dict[str, set[str]] = {
     "extensions": set(),
     "codec": {"_core", "extensions"},
     "errors": {"codec"},
-    "config": {"errors", "version"},
+    "redaction": set(),
+    "config": {"errors", "redaction", "version"},
     "background_stream": set(),
-    "logs": {"background_stream", "config"},
+    "logs": {"background_stream", "config", "redaction"},
     "raft": {"_core", "log_types"},
     "storage": {"_core", *LEAVES},
     "wire": {"_core", *LEAVES},

@@ -228,7 +228,10 @@ def _password(name: str) -> str:
     """A new password: asked for twice on a terminal, else the first line of the input."""
     if sys.stdin.isatty():
         return str(click.prompt(f"new password of {name}", hide_input=True, confirmation_prompt=True, err=True))
-    password = sys.stdin.readline().rstrip("\r\n")
+    try:
+        password = sys.stdin.buffer.readline().decode().rstrip("\r\n")
+    except UnicodeDecodeError:      # its message quotes a byte of the password
+        raise click.UsageError("the password is not valid UTF-8") from None
     if not password:
         raise click.UsageError("the password is the first line of the input, and there is none")
     return password

@@ -10,6 +10,7 @@ import codecs
 import contextlib
 import errno
 import os
+import re
 import sys
 from collections.abc import Callable
 from typing import NoReturn, TextIO
@@ -17,6 +18,7 @@ from typing import NoReturn, TextIO
 import click
 
 from fastkv.cli.output import Exit, escaped, say_error
+from fastkv.redaction import HIDDEN, redact
 
 STANDARD_ERROR = 2
 ESCAPED = "fastkv-escaped"
@@ -65,12 +67,24 @@ def _status_of(run: Callable[[], object], as_json: bool) -> str | int | None:
         click.echo("Aborted!", err=True)
         return Exit.FAILED
     except click.ClickException as error:
+        _hide_secrets(error)
         if as_json:
             say_error(error.format_message(), "WRONG_USAGE", as_json=True)
         else:
             error.show()
         return error.exit_code
     return returned if isinstance(returned, int) else Exit.DONE
+
+
+def _hide_secrets(error: click.ClickException) -> None:
+    """Remove secrets from an error of click, which quotes the arguments that it rejects."""
+    error.message = redact(error.message)
+    context = getattr(error, "ctx", None)
+    if context is not None and context.find_root().invoked_subcommand in ("user", "token"):
+        # As in `user set bob --password PASSWORD`. A password that begins with a dash looks like an option.
+        error.message = re.sub(r"(?s)(extra arguments? )\(.*", rf"\1({HIDDEN})", error.message)
+        if isinstance(error, click.NoSuchOption) and not error.possibilities:
+            error.message = "No such option. A password is read from the terminal or from standard input."
 
 
 def _told(error: OSError, as_json: bool) -> Exit:

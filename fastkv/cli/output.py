@@ -17,6 +17,7 @@ from fastkv.cli.json_codec import dumps
 from fastkv.codec import escape
 from fastkv.codec import shown as shown
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
+from fastkv.redaction import redact
 
 
 class Exit(enum.IntEnum):
@@ -55,7 +56,7 @@ def fail(message: str, code: str, status: Exit, *, as_json: bool = False, **more
 def say_error(message: str, code: str, *, as_json: bool = False, **more: Any) -> None:
     """Print an error, and a hint unless its own text says what to do."""
     hint = advice(code)
-    message = message.encode(errors="backslashreplace").decode()  # arguments may be no text at all
+    message = redact(message).encode(errors="backslashreplace").decode()  # arguments may be no text at all
     if as_json:
         say_json({"error": message, "code": code, **({"hint": hint} if hint else {}), **more})
         return

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from fastkv.redaction import quote, redact
+
 DEFAULT_PORT = 9001
 DEFAULT_ENDPOINT = f"localhost:{DEFAULT_PORT}"
 
@@ -23,6 +25,7 @@ class Address(NamedTuple):
         """Read `host:port`; ValueError for anything else. The port is 9001 where there is none, and a port
         alone is this machine's.
         """
+        _reject_credentials(text)
         text = text.strip()
         if text.isascii() and text.isdigit():
             text = f"localhost:{text}"
@@ -44,10 +47,17 @@ class Address(NamedTuple):
 def parse_endpoints(endpoints: str | Iterable[str]) -> list[Address]:
     """The addresses of `"h1:p1,h2:p2"` or of a list of such, each once, in order. ValueError where there is none."""
     texts = [endpoints] if isinstance(endpoints, str) else list(endpoints)
+    for text in texts:
+        _reject_credentials(text)       # before the split: a password may contain a comma
     parts = [part for text in texts for part in _unquoted(text).split(",") if part.strip()]
     if not parts:
         raise ValueError("at least one endpoint is needed, for instance 'localhost:9001'")
     return list(dict.fromkeys(Address.parse(part) for part in parts))
+
+
+def _reject_credentials(text: str) -> None:
+    if "@" in text or redact(text) != text:
+        raise ValueError(f"invalid endpoint {quote(text)}: write host:port, and pass credentials separately")
 
 
 def _unquoted(text: str) -> str:

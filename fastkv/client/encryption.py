@@ -40,6 +40,8 @@ def credentials_of(user: str, password: str, token: str) -> bytes:
     """What a HELLO says of who asks, as HTTP does in `Authorization`; nothing where there is no user and no token."""
     if token and (user or password):
         raise ValueError("a token stands for its user: give it alone")
+    if any("\ud800" <= character <= "\udfff" for character in f"{user}{password}{token}"):
+        raise ValueError("the user, password or token is not valid UTF-8")      # UnicodeEncodeError would contain it
     if token:
         return f"Bearer {token}".encode()
     if user and not password:

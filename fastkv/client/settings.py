@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ssl
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 PASSWORD_S = 4.0
 """How much longer the answer to a HELLO with a password may take. Checking one keeps a processor busy for a while, by
@@ -28,7 +28,7 @@ class Settings:
     """A node that answers no request for so long is asked no more where others are known; see `request_watchdog`."""
     cluster: str = ""
     """The cluster's name, so that no other is written to by mistake; empty for any."""
-    credentials: bytes = b""
+    credentials: bytes = field(default=b"", repr=False)
     tls: ssl.SSLContext | None = None
     """How connections are encrypted; None for clear text."""
     follow_leader: bool = True

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import codecs
 import difflib
+import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -15,12 +16,19 @@ from typing import Any
 import yaml
 
 from fastkv.errors import ConfigError
+from fastkv.redaction import HIDDEN, redact
 
 FILE_LIMIT_BYTES = 1 << 20
 NOTHING = ("", "~", "null", "Null", "NULL")
 """How YAML writes that there is no value."""
 
 NO_BREAK_SPACE = "\u00a0"
+
+_QUOTED_INPUT = re.compile(r"""(?:, but found|(?<=character)|(?<=alias)|(?<=handle)) (?!'<)(?:'.*'|".*")| byte 0x.*""")
+"""Where a message of PyYAML quotes the file, which may contain a password. `'<block end>'` is a token's name."""
+_AFTER_KEY = re.compile(r"(?s)([\s:=]).+")
+"""What follows a key if the space after its colon is missing, or `=` is used instead: the value."""
+_SECRET_LINE = re.compile(rb"pass|secret|token|admin_file|@", re.IGNORECASE)
 
 
 class Element:
@@ -44,7 +52,7 @@ class Element:
     def error(self, problem: str) -> ConfigError:
         """An error about this element, to be raised."""
         key = f"{self.path}: " if self.path else ""
-        return ConfigError(f"{self.place}: {key}{problem}")
+        return ConfigError(f"{self.place}: {redact(key)}{redact(problem)}")
 
     @property
     def is_mapping(self) -> bool:
@@ -81,8 +89,10 @@ class Element:
             raise self.error("a mapping is expected: lines of `key: value`, indented")
         seen: dict[str, str] = {}
         for key_node, value_node in self._node.value:
+            if not isinstance(key_node, yaml.ScalarNode):
+                raise ConfigError(f"{self.file}:{key_node.start_mark.line + 1}: a key must not be a list or a mapping")
             key = str(key_node.value)
-            path = f"{self.path}.{key}" if self.path else key
+            path = f"{self.path}.{_without_value(key)}" if self.path else _without_value(key)
             child = Element(value_node, self.file, path, key_node.start_mark.line + 1)
             if key in seen:
                 raise child.error(f"stands here for a second time, first at {seen[key]}")
@@ -94,8 +104,12 @@ class Element:
         names = list(allowed)
         for key, child in self.children():
             if key not in names:
-                raise child.error(f"unknown key {key!r}{suggestion(key, names)}")
+                raise child.error(f"unknown key {_without_value(key)!r}{suggestion(key, names)}")
             yield key, child
+
+
+def _without_value(key: str) -> str:
+    return _AFTER_KEY.sub(rf"\1{HIDDEN}", key)
 
 
 def suggestion(word: str, known: Iterable[str]) -> str:
@@ -122,7 +136,9 @@ def read_document(path: Path) -> Element | None:
             line_number = text.count("\n", 0, text.index(NO_BREAK_SPACE)) + 1
             raise ConfigError(f"{path}:{line_number}: has a no-break space: replace it with a plain one") from None
         line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
-        raise ConfigError(f"{path}{line}: not valid YAML: {error.problem}") from None
+        problem = _QUOTED_INPUT.sub("", error.problem or "")
+        column = f" (column {error.problem_mark.column + 1})" if error.problem_mark else ""
+        raise ConfigError(f"{path}{line}: not valid YAML: {problem}{column}") from None
     except yaml.reader.ReaderError as error:
         line_number = text.count("\n", 0, error.position) + 1
         raise ConfigError(
@@ -138,9 +154,9 @@ def _decoded(path: Path, data: bytes) -> str:
         return data.decode(encoding)
     except UnicodeDecodeError as error:
         line_number = data.count(b"\n", 0, error.start) + 1
-        raise ConfigError(
-            f"{path}:{line_number}: the byte {data[error.start]:#04x} is no text in UTF-8: save the file as UTF-8"
-        ) from None
+        is_secret = _SECRET_LINE.search(data.split(b"\n")[line_number - 1])
+        byte = "a byte" if is_secret else f"the byte {data[error.start]:#04x}"
+        raise ConfigError(f"{path}:{line_number}: {byte} is no text in UTF-8: save the file as UTF-8") from None
 
 
 class _Loader(yaml.SafeLoader):

@@ -24,10 +24,10 @@ def whole(default: int, unit: str, minimum: int, maximum: int, meaning: str, *, 
     return setting(default, Rule(int, meaning, unit, minimum, maximum, multiple))
 
 
-def file(meaning: str) -> str:
+def file(meaning: str, *, secret: bool = False) -> str:
     """A path that may be left out: then the setting is OFF."""
     off = dict.fromkeys(("off", "no", "false", "none"), OFF)
-    return setting(OFF, Rule(str, meaning, read=read_path, words=off))
+    return setting(OFF, Rule(str, meaning, read=read_path, words=off, secret=secret))
 
 
 def rules(section: type) -> dict[str, Rule]:

@@ -30,6 +30,7 @@ from fastkv.config.settings import (
 from fastkv.config.validation import Origins, check_together, is_localhost
 from fastkv.config.values import Rule, plain, read_path
 from fastkv.errors import ConfigError
+from fastkv.redaction import quote
 
 ENVIRONMENT = {
     "config": "KV_CONFIG",
@@ -93,7 +94,7 @@ class Override:
         try:
             return rule.parse(self.value)
         except ValueError as reason:
-            raise ConfigError(f"{self.origin}: {self.value!r} {reason}") from None
+            raise ConfigError(f"{self.origin}: {rule.problem(self.value, reason)}") from None
 
 
 def load_config(path: Path | None, environ: Mapping[str, str], flags: Mapping[str, Any]) -> NodeConfig:
@@ -183,7 +184,7 @@ def _value(element: Element, rule: Rule, origins: Origins) -> Any:
     try:
         return rule.parse(text)
     except ValueError as reason:
-        raise element.error(f"{text!r} {reason}") from None
+        raise element.error(rule.problem(text, reason)) from None
 
 
 def _data_dir(text: str, read: str, place: str) -> Path:
@@ -264,9 +265,9 @@ def _host_port(element: Element) -> HostPort:
     try:
         address = parse_host_port(plain(text))
     except ValueError as reason:
-        raise element.error(f"{text!r} {reason}") from None
+        raise element.error(f"{quote(text)} {reason}") from None
     if address is None:
-        raise element.error(f'{text!r} is not allowed: must be "host:port" with a port from 1 to 65535')
+        raise element.error(f'{quote(text)} is not allowed: must be "host:port" with a port from 1 to 65535')
     return address
 
 
@@ -277,7 +278,7 @@ def parse_host_port(text: str) -> HostPort | None:
         host = host[1:-1]
     elif ":" in host:
         return None
-    if not host or not colon or host.isdigit() or re.search(r"\s", host):
+    if not host or not colon or host.isdigit() or re.search(r"[\s@]", host):
         return None
     try:
         return HostPort(host, PORT.parse(port))

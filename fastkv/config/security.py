@@ -27,7 +27,7 @@ class PeerTlsSettings:
     """Certificates that nodes show each other, where those are not the same as for clients."""
 
     cert: str = file("This node's certificate for other nodes. `off`: that of `tls`.")
-    key: str = file("Its key. `off`: in the same file.")
+    key: str = file("Its key. `off`: in the same file.", secret=True)
     ca: str = file("Who signs the certificates of nodes. `off`: `tls.ca`.")
 
 
@@ -36,7 +36,7 @@ class TlsSettings:
     """Encryption of every connection, and who is believed to be who."""
 
     cert: str = file("This node's certificate, in PEM, with those between it and the authority. `off`: no TLS.")
-    key: str = file("The certificate's key. `off`: it is in the same file.")
+    key: str = file("The certificate's key. `off`: it is in the same file.", secret=True)
     ca: str = file("Who signs the certificates of nodes and clients. A cluster of several nodes needs it.")
     required: bool = setting(
         True,
@@ -72,5 +72,6 @@ class AuthSettings:
         Rule(bool, "Whether clients have to say who they are, and may do only what their [roles](security.md) allow."),
     )
     admin_file: str = file(
-        "A file with the first user, as `NAME:PASSWORD`. A cluster that has no users yet makes them its administrator."
+        "A file with the first user, as `NAME:PASSWORD`. A cluster that has no users yet makes them its administrator.",
+        secret=True,
     )

@@ -192,7 +192,8 @@ class PostgresSettings:
     database: str = setting("fastkv", Rule(str, "The database. It has to exist, with the encoding UTF8."))
     user: str = setting("fastkv", Rule(str, "The role to log in as. It may make schemas in the database."))
     password_file: str = file(
-        "A file with the role's password. `off`: `KV_DB_PASSWORD`, or what libpq knows, such as `~/.pgpass`."
+        "A file with the role's password. `off`: `KV_DB_PASSWORD`, or what libpq knows, such as `~/.pgpass`.",
+        secret=True,
     )
     ssl_mode: str = setting(
         "prefer",

@@ -8,6 +8,7 @@ from fastkv.config.document import Element
 from fastkv.config.fields import OFF
 from fastkv.config.settings import APPENDS_A_TURN, KIB, NodeConfig
 from fastkv.errors import ConfigError
+from fastkv.redaction import quote
 
 ELECTION_HEARTBEATS = 3
 """An election timeout is at least so many heartbeats, so that one that is late or lost costs no leader."""
@@ -108,9 +109,9 @@ def _check_reach(config: NodeConfig, origins: Origins) -> None:
         if place == "default":
             place = origins.place("cluster.nodes")
         raise ConfigError(
-            f"{place}: server.host: {host!r} can be reached from other machines: set tls.cert, and let clients say who "
-            "they are, with auth.enabled or tls.verify_clients; or listen on 127.0.0.1; or set security.insecure: true "
-            "in the configuration file"
+            f"{place}: server.host: {quote(host)} can be reached from other machines: set tls.cert, and let clients "
+            "say who they are, with auth.enabled or tls.verify_clients; or listen on 127.0.0.1; or set "
+            "security.insecure: true in the configuration file"
         )
 
 

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
 
+from fastkv.redaction import quote
+
 SIZES = {
     "b": 1,
     "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40,
@@ -114,6 +116,8 @@ class Rule:
     """What is made of the text first."""
     words: Mapping[str, str] = field(default_factory=dict)
     """Other words for values, in lower case."""
+    secret: bool = False
+    """Whether it names a file with a secret. Users paste the secret itself by mistake, so errors omit the value."""
 
     @property
     def allowed(self) -> str:
@@ -162,6 +166,12 @@ class Rule:
             example = FAMILIES[self.unit][2] if value is None and self.unit in FAMILIES else ""
             hint = f"; with a unit, write it as in {example}" if example else ""
             raise ValueError(f"is not allowed: must be {allowed}{hint}") from None
+
+    def problem(self, text: str, reason: ValueError) -> str:
+        """Describe why `parse` rejected a text, without any secret that the text may contain."""
+        if self.secret:
+            return f"invalid value (not shown): must be the path of a file that holds the secret, without variables"
+        return f"{quote(text)} {reason}"
 
     def _number(self, text: str) -> int | None:
         """The number that a text spells, in the setting's own unit; None where it is none, or not a whole one."""

@@ -159,6 +159,8 @@ def changed(access: Access, asked: Mapping[str, Any]) -> Access:
     kept: dict[str, Any] = dict(getattr(access, f"{what}s"))
     if "remove" in asked:
         if name not in kept:
+            if what == "token" and "." in name:     # the secret follows the dot
+                raise NotPossibleError(f"invalid token name: pass the part before the dot, {name.partition('.')[0]}")
             raise NotPossibleError(f"there is no {what} {name}")
         del kept[name]
     else:

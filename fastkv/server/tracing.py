@@ -11,6 +11,7 @@ which ends when it sends the results back.
 
 from __future__ import annotations
 
+import logging
 import struct
 import threading
 from collections import OrderedDict
@@ -29,6 +30,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.door.frames import encode_frame
 from fastkv.faces.http.request import Request
 from fastkv.node import Transport
+from fastkv.redaction import HIDDEN
 from fastkv.version import __version__
 
 CONTEXTS_LIMIT = 256
@@ -52,12 +54,35 @@ _PROPAGATOR = TraceContextTextMapPropagator()
 
 def otlp_provider(node_id: str, cluster: str) -> TracerProvider:
     """A provider that sends spans to a collector over OTLP."""
+    for handler in logging.getLogger().handlers:
+        handler.addFilter(_hide_exporter_secrets)
     known = {"service.name": "fastkv", "service.version": __version__, "service.instance.id": node_id}
     # Once more, because what is given in the code wins over OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES otherwise.
     resource = Resource.create({**known, "fastkv.cluster": cluster}).merge(OTELResourceDetector().detect())
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
     return provider
+
+
+def _hide_exporter_secrets(record: logging.LogRecord) -> bool:
+    """Remove the collector's credentials from a log record: the exporter's libraries quote headers and URLs."""
+    if record.name.startswith("opentelemetry") and isinstance(record.args, tuple):
+        if record.name == "opentelemetry.util.re":      # it quotes an invalid entry of OTEL_EXPORTER_OTLP_HEADERS
+            record.args = (HIDDEN,) * len(record.args)
+        record.args = tuple(_error_kind(each) if isinstance(each, BaseException) else each for each in record.args)
+        if record.exc_info and record.exc_info[1] is not None:
+            record.msg, record.exc_info = f"{record.msg} ({_error_kind(record.exc_info[1])})", None
+    return not record.name.startswith("urllib3")        # it logs URLs, and the exporter reports its failures anyway
+
+
+def _error_kind(error: BaseException) -> str:
+    """Describe an error by its type and by the system's error that caused it, without its own message."""
+    cause: BaseException | None = error
+    while cause is not None:
+        if isinstance(cause, OSError) and cause.strerror:
+            return f"{type(error).__name__}: {cause.strerror}"
+        cause = cause.__context__
+    return type(error).__name__
 
 
 class Tracing:

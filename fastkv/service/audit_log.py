@@ -17,6 +17,8 @@ SECRET = frozenset({"password", "sha256"})
 
 def audited(caller: Caller, request: Mapping[str, Any], deliver: Deliver) -> Deliver:
     """The same receiver of an answer, which also writes down what was asked for and what came of it."""
+    if request.get("remove") == "token" and isinstance(token := request.get("name"), str):
+        request = {**request, "name": token.partition(".")[0]}      # in case the whole token was passed
     asked = ", ".join(f"{name}={value!r}" for name, value in request.items() if name not in SECRET)
 
     def told(status: int, answer: dict[str, Any]) -> None:

@@ -282,8 +282,11 @@ def sha256_of(secret: str) -> str:
 
 def first_line_of(path: str) -> str:
     """The text of a file, up to the end of its first line."""
-    with open(path, encoding="utf-8") as file:
-        return file.readline().rstrip("\r\n")
+    try:
+        with open(path, encoding="utf-8") as file:
+            return file.readline().rstrip("\r\n")
+    except UnicodeDecodeError:      # its message quotes a byte of the password
+        raise ValueError(f"{path} is not valid UTF-8") from None
 
 
 def hash_of(password: str) -> str:

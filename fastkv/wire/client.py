@@ -10,7 +10,7 @@ instead of misreading it. Reserved bits of an answer are ignored.
 from __future__ import annotations
 
 import struct
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from fastkv.codec import Consistency, ScanFlag
 from fastkv.version import OLDEST_PROTOCOL_VERSION as OLDEST_PROTOCOL_VERSION
@@ -65,7 +65,7 @@ class Hello:
     role: int
     id: str
     cluster: str
-    credentials: bytes
+    credentials: bytes = field(repr=False)
     disk: int = 0
     address: str = ""
     oldest: int = 1

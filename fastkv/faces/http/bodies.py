@@ -90,7 +90,8 @@ def json_of(body: bytes) -> Any:
     try:
         text = body.decode(json.detect_encoding(body))
     except UnicodeDecodeError as error:
-        message = f"the body is not UTF-8: byte {error.start + 1} is 0x{body[error.start]:02x}; save it as UTF-8"
+        byte = "invalid" if b'"password"' in body else f"0x{body[error.start]:02x}"
+        message = f"the body is not UTF-8: byte {error.start + 1} is {byte}; save it as UTF-8"
         raise HttpError(400, "INVALID_JSON", message) from None
     try:
         return _unambiguous(text.encode())

@@ -9,6 +9,7 @@ from fastkv.faces.redis.answers import OK, SYNTAX, Answer, Refused, Status, quot
 from fastkv.faces.redis.numbers import whole
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command
+from fastkv.redaction import HIDDEN
 from fastkv.service.caller import STRANGER
 
 REDIS_VERSION = "7.0.15"
@@ -89,7 +90,8 @@ def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None
                 name = as_name(options[at + 1], "Client names")
                 at += 2
             case _:
-                shown = quoted(options[at])
+                # After AUTH, this may be the rest of a password that contains a space.
+                shown = HIDDEN if signs_in else quoted(options[at])
                 raise Refused(f"ERR Syntax error in HELLO option '{shown}'")
     return signs_in, name
 

@@ -89,7 +89,7 @@ def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
 def _unknown(arguments: Sequence[bytes]) -> str:
     """Redis' own words, which clients look for."""
     shown = ""
-    for argument in arguments[1:]:
+    for argument in () if arguments[0].lower() == b"migrate" else arguments[1:]:     # MIGRATE takes a password
         if len(shown) >= 128:
             break
         shown += f"'{quoted(argument, 128 - len(shown))}' "

@@ -97,3 +97,11 @@ def test_users_see_and_end_their_own_connections(stranger: Client) -> None:
     assert other("client list").count(b"\n") == 3       # and the one of before there were users
     assert stranger("client", "kill", "id", other.session.id) == 0
     assert other("client", "kill", "id", stranger.session.id) == 1
+
+
+@pytest.mark.parametrize("command", ["hello 3 auth alice my s3cret", "migrate host 1 k 0 1 auth s3cret"])
+def test_an_error_does_not_repeat_a_password(stranger: Client, command: str) -> None:
+    assert stranger("auth", "alice", PASSWORD) == "OK"
+    answer = str(stranger(command))
+    assert answer.startswith("ERR ")
+    assert "s3cret" not in answer
