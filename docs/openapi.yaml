@@ -1154,7 +1154,10 @@ components:
       type: object
       description: When the key ends; at most one of the two
       properties:
-        ttl: {type: number, exclusiveMinimum: 0, maximum: 3162240000, description: Seconds}
+        ttl:
+          oneOf:
+            - {type: number, exclusiveMinimum: 0, maximum: 3162240000, description: Seconds}
+            - {type: string, description: A duration such as 30s or 5min}
         lease: {type: integer, minimum: 1, maximum: 9223372036854775807}
     Outcome:
       type: object

@@ -23,7 +23,9 @@ if TYPE_CHECKING or COMPILED:
     from fastkv._core.codes import (
         FRAME_HEADER_BYTES,
         KEYS_AT_ONCE,
+        MAX_DEPTH,
         MAX_KEY_BYTES,
+        MAX_STEPS,
         OPEN_SESSION,
         RESULT_BYTES,
         SESSION_ENTRY_BYTES,
@@ -47,7 +49,9 @@ else:
     from fastkv.codec.codes import (
         FRAME_HEADER_BYTES,
         KEYS_AT_ONCE,
+        MAX_DEPTH,
         MAX_KEY_BYTES,
+        MAX_STEPS,
         OPEN_SESSION,
         RESULT_BYTES,
         SESSION_ENTRY_BYTES,
@@ -69,8 +73,9 @@ else:
     from fastkv.codec.text import escape, lines, shown
 
 __all__ = [
-    "COMPILED", "FRAME_HEADER_BYTES", "KEYS_AT_ONCE", "MAX_KEY_BYTES", "OPEN_SESSION", "OPERATIONS", "RESULT_BYTES",
-    "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "Batch", "Cause", "Compared", "Consistency", "FrameFlag", "FrameReader",
-    "FrameTooLarge", "ItemMaker", "Kind", "LeaseDeed", "Opcode", "Relation", "ScanFlag", "Status", "as_bytes",
-    "encode_command", "encode_frame", "escape", "lines", "prefix_end", "reads", "shown", "sorted_out", "writes",
+    "COMPILED", "FRAME_HEADER_BYTES", "KEYS_AT_ONCE", "MAX_DEPTH", "MAX_KEY_BYTES", "MAX_STEPS", "OPEN_SESSION",
+    "OPERATIONS", "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "Batch", "Cause", "Compared", "Consistency",
+    "FrameFlag", "FrameReader", "FrameTooLarge", "ItemMaker", "Kind", "LeaseDeed", "Opcode", "Relation", "ScanFlag",
+    "Status", "as_bytes", "encode_command", "encode_frame", "escape", "lines", "prefix_end", "reads", "shown",
+    "sorted_out", "writes",
 ]  # fmt: skip

@@ -170,7 +170,7 @@ class Rule:
     def problem(self, text: str, reason: ValueError) -> str:
         """Describe why `parse` rejected a text, without any secret that the text may contain."""
         if self.secret:
-            return f"invalid value (not shown): must be the path of a file that holds the secret, without variables"
+            return "invalid value (not shown): must be the path of a file that holds the secret, without variables"
         return f"{quote(text)} {reason}"
 
     def _number(self, text: str) -> int | None:

@@ -13,6 +13,7 @@ from fastkv.cli.output import shown
 from fastkv.cli.transaction.document import read_document
 from fastkv.cli.transaction.lines import read_lines
 from fastkv.client import connect
+from fastkv.faces.http.steps import parse
 from tests.cli.test_commands import run
 
 LINES = r"""
@@ -57,6 +58,26 @@ DOCUMENT = {
 
 def test_both_forms_say_the_same() -> None:
     assert read_lines(LINES).transaction.encode() == read_document(json.dumps(DOCUMENT)).transaction.encode()
+
+
+@pytest.mark.parametrize(
+    ("part", "spelling", "meaning"),
+    [
+        ("then", {"incr": {"key": "a", "ttl": "30s"}}, {"incr": {"key": "a", "ttl": 30}}),
+        ("then", {"incr": {"key": "a", "ttl": 1e-5}}, {"incr": {"key": "a", "ttl": "1ms"}}),
+        ("then", {"scan": "p"}, {"scan": {"prefix": "p"}}),
+        ("then", {"scan": {"prefix": "p", "start": "p5"}}, {"scan": {"start": "p5", "end": "q"}}),
+        ("then", {"get": "a", "put": None}, {"get": "a"}),
+        ("else", {"delete": {"key": "", "prefix": "p"}}, {"delete": {"prefix": "p"}}),
+        ("if", {"key": "a", "exists": True, "op": "="}, {"key": "a", "exists": True}),
+        ("if", {"key": "a", "version": 1, "op": None}, {"key": "a", "version": 1}),
+    ],
+)
+def test_the_command_and_http_accept_the_same_documents(part: str, spelling: object, meaning: object) -> None:
+    documents = [{**DOCUMENT, part: [each]} for each in (spelling, meaning)]
+    by_command = {read_document(json.dumps(document)).transaction.encode() for document in documents}
+    assert len(by_command) == 1
+    assert {parse(document, 1024).encode() for document in documents} == by_command
 
 
 @given(st.binary(min_size=1, max_size=30), st.binary(max_size=30))
@@ -111,23 +132,24 @@ def test_a_mistake_has_its_line(line: str, said: str) -> None:
     ("document", "said"),
     [
         ('{"then": [\n{"get"', "line 2, character 7: this is no JSON"),
-        ("[]", "the transaction: this is no object with if, then, else"),
-        ('{"than": []}', "there is no 'than'"),
-        ('{"if": {}}', "if: this is no list"),
+        ("[]", "this has to be an object with if, then, else"),
+        ('{"than": []}', "there is no member 'than'"),
+        ('{"if": {}}', "if has to be a list"),
         ('{"then": [], "then": []}', "'then' stands twice"),
-        ('{"if": [{"key": "a", "exists": 1}]}', "if[0]: exists is true or false"),
-        ('{"if": [{"key": "a", "revision": "4"}]}', "if[0]: revision is a whole number, not '4'"),
-        ('{"if": [{"key": "a", "value": 4}]}', "if[0]: value is a text"),
-        ('{"if": [{"key": "a", "value": "4", "op": "~"}]}', "if[0]: op is one of = != < >"),
-        ('{"if": [{"key": "a", "value": "4", "version": 3}]}', "if[0]: a requirement has a key or a prefix"),
-        ('{"then": [{"get": "a"}, {"get": 1}]}', "then[1]: this is no object with key"),
-        ('{"then": [{"get": "a", "delete": "b"}]}', "then[0]: a step is one of get, put"),
-        ('{"then": [{"put": {"key": "a", "value": "\\ud800"}}]}', "value_base64 has its bytes"),
-        ('{"then": [{"put": {"key": "a", "value": "", "value_base64": ""}}]}', "'value' is given twice"),
+        ('{"if": [{"key": "a", "exists": 1}]}', "if[0]: exists has to be true or false"),
+        ('{"if": [{"key": "a", "revision": "4"}]}', "if[0]: revision has to be a whole number"),
+        ('{"if": [{"key": "a", "value": 4}]}', "if[0]: value has to be a string"),
+        ('{"if": [{"key": "a", "value": "4", "op": "~"}]}', "if[0]: op has to be one of = != < >"),
+        ('{"if": [{"key": "a", "value": "4", "version": 3}]}', "if[0]: this has to have a key or a prefix"),
+        ('{"then": [{"get": "a"}, {"get": 1}]}', "then[1].get: this has to be an object with key"),
+        ('{"then": [{"get": "a", "delete": "b"}]}', "then[0]: a step has to have one of"),
+        ('{"then": [{"put": {"key": "a", "value": "\\ud800"}}]}', "use value_base64"),
+        ('{"then": [{"put": {"key": "a", "value": "", "value_base64": ""}}]}', "value is given twice"),
         ('{"then": [{"put": {"key": "a", "value_base64": "?"}}]}', "value_base64 is not base64"),
-        ('{"else": [{"put": {"key": "a", "value": "b", "ttl": true}}]}', "else[0]: ttl is a time"),
-        ('{"then": [{"txn": {"else": [{"get": "a"}, {"put": "b"}]}}]}', "then[0]: else[1]: put needs a value"),
-        ('{"then": [{"delete": {"prefix": ""}}]}', "an empty prefix is that of every key"),
+        ('{"else": [{"put": {"key": "a", "value": "b", "ttl": true}}]}', "else[0].put: ttl has to be"),
+        ('{"then": [{"txn": {"else": [{"get": "a"}, {"put": "b"}]}}]}', "txn.else[1].put: there has to be a value"),
+        ('{"then": [{"delete": {"prefix": ""}}]}', "an empty one would be every key"),
+        ('{"then": [{"delete": "a"}, {"incr": "a"}]}', "then[1].incr: a transaction writes a key only once"),
         ('{"then": ' + "[" * 100_000, "recursion"),
     ],
 )

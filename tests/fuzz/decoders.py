@@ -44,7 +44,7 @@ from fastkv.faces.http.bodies import json_of
 from fastkv.faces.http.listing import Range, decode_cursor
 from fastkv.faces.http.reader import Budget, RequestReader
 from fastkv.faces.http.responses import HttpError
-from fastkv.faces.http.steps import Written
+from fastkv.faces.http.steps import parse as parse_transaction
 from fastkv.faces.redis.answers import Refused
 from fastkv.faces.redis.globs import glob
 from fastkv.faces.redis.numbers import fraction
@@ -333,7 +333,8 @@ DECODERS: dict[str, Decoder] = {
     "backup ask": Decoder(backup.decode_backup_ask, [backup.encode_backup_ask(backup.BackupAsk(0, 0, True))]),
     "http cursor": Decoder(decode_cursor, [Range(b"a", b"z", False, True, 1).encode_cursor(b"cursor").encode()]),
     "http json": Decoder(
-        lambda data: Written(json_of(data), VALUE_LIMIT).encode(), [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
+        lambda data: parse_transaction(json_of(data), VALUE_LIMIT).encode(),
+        [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
         (HttpError,),
     ),
     # what nodes say to each other

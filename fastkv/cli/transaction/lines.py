@@ -17,8 +17,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
 from fastkv.cli.options import seconds_in
-from fastkv.cli.transaction.steps import COMPARED, RELATIONS, VERBS, Branch, Kind, Written
+from fastkv.cli.transaction.steps import VERBS, Branch, Kind, Written
 from fastkv.errors import FastKVError, RequestError
+from fastkv.wire.transaction_json import COMPARED, RELATIONS
 
 COMMANDS = {"del" if verb == "delete" else verb: verb for verb in VERBS}
 """What steps are called on the command line."""

@@ -66,9 +66,6 @@ VERBS = {
     ),
 }
 
-COMPARED = ("value", "revision", "create_revision", "version", "lease")
-RELATIONS = ("=", "!=", "<", ">")
-
 
 class Branch:
     """Steps that are done one after the other, and how to show what came of each."""

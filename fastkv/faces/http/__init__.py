@@ -8,7 +8,7 @@ How a request goes through the package, and where to read on:
 * `routes` is the table of paths and methods;
 * `kv`, `in_place`, `waiting`, `listing` and `removal` handle `/kv`, `txn` transactions, `leases` leases, `watch`
   watches, `members` changes of members and leader, `console` the console, and `cluster` all the rest;
-* `params` reads keys, query parameters and conditions, `given` the members of JSON objects, `steps` transactions;
+* `params` reads keys, query parameters and conditions, `steps` transactions;
 * `records` says what is shown of a key, `responses` writes heads, JSON and errors.
 
 No task and no future is made for a request. A handler hands a callback to the node (`fastkv.service.service`), and the

@@ -8,9 +8,9 @@ from typing import Any
 from fastkv._core.codes import LeaseDeed, Opcode, Status
 from fastkv.faces.http.bodies import json_of
 from fastkv.faces.http.context import Context
-from fastkv.faces.http.given import Given
 from fastkv.faces.http.kv import write_error
 from fastkv.faces.http.params import MAX_LEASE, Params, idempotency_key, invalid, shown
+from fastkv.faces.http.params import ttl_ms as checked_ttl_ms
 from fastkv.faces.http.request import Request
 from fastkv.faces.http.responses import error_from_status, json_body, set_bytes
 from fastkv.service.pieces import in_pieces
@@ -22,7 +22,10 @@ PREFIX = b"/lease/"
 
 def grant(context: Context, request: Request) -> None:
     """`POST /lease`: a new lease, which lasts as long as the body says."""
-    ttl_ms = Given("", json_of(request.body), ("ttl",)).ttl_ms()
+    body = json_of(request.body)
+    if not isinstance(body, dict) or body.keys() != {"ttl"} or type(body["ttl"]) not in (int, float):
+        invalid('the body has to be an object with only a ttl, a number of seconds, such as {"ttl": 30}')
+    ttl_ms = checked_ttl_ms(body["ttl"])
 
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(201, {"lease": int.from_bytes(payload, "little"), "ttl": ttl_ms / 1000})

@@ -18,8 +18,8 @@ from fastkv.faces.http.params import Params, invalid
 from fastkv.faces.http.records import shown
 from fastkv.faces.http.request import Request
 from fastkv.faces.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
-from fastkv.faces.http.steps import range_within
 from fastkv.wire.client import ScanPage, ScanRequest, decode_scan_page, encode_scan_request
+from fastkv.wire.transaction_json import range_within
 
 LIST_PARAMS = ("prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision")
 STREAM_PAGE_ITEMS = 256

@@ -9,7 +9,7 @@ from fastkv.faces.http.kv import write_error
 from fastkv.faces.http.params import Params, idempotency_key, invalid
 from fastkv.faces.http.request import Request
 from fastkv.faces.http.responses import HttpError
-from fastkv.faces.http.steps import Written
+from fastkv.faces.http.steps import parse, results, written_twice
 from fastkv.wire.transactions import decode_outcome
 
 
@@ -19,11 +19,11 @@ def transact(context: Context, request: Request) -> None:
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:
             invalid(f"{name.decode()} is for one key; what a transaction requires stands in its `if`")
-    written = Written(json_of(request.body), context.limits.value_bytes)
+    document = parse(json_of(request.body), context.limits.value_bytes)
 
     def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
         if status == Status.WRITTEN_TWICE:
-            message = f"{written.written_twice()} write the same key; nothing was changed"
+            message = f"{written_twice(document)} write the same key; nothing was changed"
             request.fail(HttpError(400, "WRITTEN_TWICE", message))
         elif status != Status.OK:
             request.fail(write_error(request, status, revision, payload))
@@ -31,8 +31,8 @@ def transact(context: Context, request: Request) -> None:
             message = "the transaction was done before, and what it answered then is not known any more"
             request.fail(HttpError(410, "ANSWER_LOST", message, members={"revision": revision}))
         else:
-            request.respond_json(200, written.told(decode_outcome(payload), revision, request.connection.server))
+            request.respond_json(200, results(document, decode_outcome(payload), revision, request.connection.server))
 
     request.finish = done
     once = idempotency_key(request.headers)
-    context.service.write(request.caller, Opcode.TXN, b"", written.encode(), request.deliver, once=once)
+    context.service.write(request.caller, Opcode.TXN, b"", document.encode(), request.deliver, once=once)

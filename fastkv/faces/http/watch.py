@@ -28,8 +28,8 @@ from fastkv.faces.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.faces.http.steps import range_within
 from fastkv.node.watches import Wanted
+from fastkv.wire.transaction_json import range_within
 from fastkv.wire.watches import Event, decode_events
 
 WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "former", "keys_only")

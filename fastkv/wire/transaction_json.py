@@ -1,0 +1,281 @@
+"""Parses the JSON form of a transaction, for both `POST /txn` and `fastkv txn`.
+
+    {"if": [{"key": "a", "revision": 41}], "then": [{"put": {"key": "a", "value": "4"}}], "else": [{"get": "b"}]}
+"""
+
+from __future__ import annotations
+
+import binascii
+from dataclasses import dataclass
+from typing import Any, NamedTuple, NoReturn
+
+from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Compared, Opcode, Relation, prefix_end
+from fastkv.config.values import measured
+from fastkv.wire.client import ScanRequest, encode_addition
+from fastkv.wire.counter import HIGH, LOW, encode_number
+from fastkv.wire.transactions import (
+    LONGEST_TTL_MS,
+    OWN_TIME,
+    Compare,
+    Step,
+    encode_transaction,
+    get_step,
+    scan_step,
+    write_step,
+)
+
+COMPARED = {
+    "value": Compared.VALUE_OF,
+    "revision": Compared.MOD_REVISION_OF,
+    "create_revision": Compared.CREATE_REVISION_OF,
+    "version": Compared.VERSION_OF,
+    "lease": Compared.LEASE_OF,
+}
+RELATIONS = {"=": Relation.EQUAL, "!=": Relation.NOT_EQUAL, "<": Relation.LESS, ">": Relation.GREATER}
+FIELDS = {
+    "get": ("key",),
+    "put": ("key", "value", "ttl", "lease", "prev"),
+    "delete": ("key", "prefix", "prev"),
+    "incr": ("key", "by", "ttl", "lease"),
+    "append": ("key", "value", "ttl", "lease"),
+    "scan": ("prefix", "start", "end", "limit", "reverse", "keys_only"),
+}
+"""The fields of each operation. A string in place of the object is short for the first field."""
+VERBS = (*FIELDS, "txn")
+BASE64 = "_base64"
+_BINARY = frozenset(name + BASE64 for name in ("key", "value", "prefix", "start", "end"))
+
+
+class DocumentError(ValueError):
+    """The document is not a valid transaction. The message starts with the location, such as `then[2].put`."""
+
+    def __init__(self, message: str, code: str) -> None:
+        super().__init__(message)
+        self.code = code
+        """The error code of the HTTP API."""
+
+
+class Operation(NamedTuple):
+    """One step of a transaction."""
+
+    verb: str
+    place: str
+    """Its location in the document."""
+    fields: dict[str, Any]
+    """Validated fields: bytes for strings, seconds for `ttl`, a range for a scan, `within` for a nested `Document`."""
+    step: Step
+
+
+@dataclass(frozen=True, slots=True)
+class Document:
+    """A parsed transaction."""
+
+    compares: list[Compare]
+    then: list[Operation]
+    otherwise: list[Operation]
+
+    def encode(self) -> bytes:
+        """Return the argument of TXN."""
+        then, otherwise = ([operation.step for operation in branch] for branch in (self.then, self.otherwise))
+        return encode_transaction(self.compares, then, otherwise)
+
+
+def parse_transaction(document: object, value_limit_bytes: int | None = None) -> Document:
+    """Validate decoded JSON and return its transaction. Raises DocumentError."""
+    return _Parser(value_limit_bytes).transaction("", document, 0)
+
+
+def range_within(prefix: bytes, start: bytes, end: bytes) -> tuple[bytes, bytes]:
+    """Return the range of keys from `start` up to `end` that begin with `prefix`. An empty end is no bound."""
+    after = prefix_end(prefix)
+    return max(start, prefix), min(end, after) if end and after else end or after
+
+
+class _Object:
+    """A JSON object at a location in the document. A field that holds bytes may also be given as `<name>_base64`."""
+
+    __slots__ = ("fields", "place")
+
+    def __init__(self, place: str, value: object, known: tuple[str, ...]) -> None:
+        self.place = place
+        if not isinstance(value, dict):
+            self.fail(f"this has to be an object with {', '.join(known)}")
+        self.fields: dict[str, Any] = value
+        for name in value:
+            if name not in known and (name not in _BINARY or name.removesuffix(BASE64) not in known):
+                self.fail(f"there is no member {name[:64]!r} here, only {', '.join(known)}")
+
+    def fail(self, message: str, code: str = "INVALID_PARAMETER") -> NoReturn:
+        raise DocumentError(f"{self.place}: {message}" if self.place else message, code)
+
+    def has(self, name: str) -> bool:
+        return name in self.fields or name + BASE64 in self.fields
+
+    def data(self, name: str) -> bytes:
+        """Return the bytes of a string field; empty if it is missing."""
+        encoded = name + BASE64 in self.fields
+        if encoded and name in self.fields:
+            self.fail(f"{name} is given twice, as a text and as base64")
+        field = name + BASE64 if encoded else name
+        text = self.fields.get(field, "")
+        if not isinstance(text, str):
+            self.fail(f"{field} has to be a string")
+        try:
+            return binascii.a2b_base64(text, strict_mode=True) if encoded else text.encode()
+        except ValueError as error:
+            self.fail(f"{field} is not base64: {error}" if encoded else f"{name} is not UTF-8; use {name}{BASE64}")
+
+    def bound(self, name: str) -> bytes:
+        """Return a key or a prefix; empty if it is missing."""
+        found = self.data(name)
+        if len(found) > MAX_KEY_BYTES:
+            self.fail(f"{name} has at most {MAX_KEY_BYTES} bytes, not {len(found)}", "KEY_TOO_LARGE")
+        return found
+
+    def key(self) -> bytes:
+        if not self.has("key"):
+            self.fail("there has to be a key")
+        return self.bound("key") or self.fail(f"a key has 1 to {MAX_KEY_BYTES} bytes", "INVALID_KEY")
+
+    def value(self, limit_bytes: int | None) -> bytes:
+        if not self.has("value"):
+            self.fail("there has to be a value, or a value_base64")
+        found = self.data("value")
+        if limit_bytes is not None and len(found) > limit_bytes:
+            self.fail(f"a value has at most {limit_bytes} bytes, this one has {len(found)}", "VALUE_TOO_LARGE")
+        return found
+
+    def integer(self, name: str, low: int, high: int, default: int = 0) -> int:
+        found = self.fields.get(name, default)
+        if name in self.fields and (type(found) is not int or not low <= found <= high):
+            self.fail(f"{name} has to be a whole number from {low} to {high}")
+        return int(found)
+
+    def flag(self, name: str) -> bool:
+        found = self.fields.get(name, False)
+        if not isinstance(found, bool):
+            self.fail(f"{name} has to be true or false")
+        return found
+
+    def expiry(self) -> tuple[dict[str, Any], int | None]:
+        """Return `ttl` or `lease` as fields, and as the lease field of a request."""
+        if "lease" in self.fields:
+            if "ttl" in self.fields:
+                self.fail("a key has a ttl of its own or a lease, not both")
+            lease = self.integer("lease", 1, OWN_TIME - 1)
+            return {"lease": lease}, lease
+        if "ttl" not in self.fields:
+            return {}, None
+        ttl = self.fields["ttl"]
+        if isinstance(ttl, str) and (seconds := measured(ttl.strip(), "s")) is not None:
+            ttl = float(seconds)
+        if type(ttl) not in (int, float):
+            self.fail('ttl has to be a number of seconds or a duration, such as 0.5 or "30s"')
+        if not 0 < ttl <= LONGEST_TTL_MS // 1000:
+            self.fail(f"a ttl is above 0 and at most {LONGEST_TTL_MS // 1000} seconds, a hundred years", "INVALID_TTL")
+        return {"ttl": ttl}, OWN_TIME | max(1, round(ttl * 1000))
+
+
+class _Parser:
+    """Parses one document, and counts its steps across nested transactions."""
+
+    def __init__(self, value_limit_bytes: int | None) -> None:
+        self._value_limit_bytes = value_limit_bytes
+        self._steps = 0
+
+    def transaction(self, place: str, value: object, depth: int) -> Document:
+        given = _Object(place, value, ("if", "then", "else"))
+        if depth == MAX_DEPTH:
+            given.fail(f"transactions stand at most {MAX_DEPTH} deep in each other", "TRANSACTION_TOO_LARGE")
+        return Document(
+            [_compare(*each) for each in self._elements(given, "if")],
+            [self._operation(*each, depth) for each in self._elements(given, "then")],
+            [self._operation(*each, depth) for each in self._elements(given, "else")],
+        )
+
+    def _elements(self, given: _Object, part: str) -> list[tuple[str, object]]:
+        """Return the location and the value of each element of a list."""
+        elements = given.fields.get(part, [])
+        if not isinstance(elements, list):
+            given.fail(f"{part} has to be a list")
+        place = f"{given.place}.{part}" if given.place else part
+        self._steps += len(elements)
+        if self._steps > MAX_STEPS:
+            message = f"{place}: a transaction has at most {MAX_STEPS} comparisons and steps"
+            raise DocumentError(message, "TRANSACTION_TOO_LARGE")
+        return [(f"{place}[{number}]", each) for number, each in enumerate(elements)]
+
+    def _operation(self, place: str, value: object, depth: int) -> Operation:
+        given = _Object(place, value, VERBS)
+        named = [(verb, fields) for verb, fields in given.fields.items() if fields is not None]
+        if len(named) != 1:
+            given.fail(f"a step has to have one of the members {', '.join(VERBS)}")
+        ((verb, fields),) = named
+        place = f"{place}.{verb}"
+        if verb == "txn":
+            within = self.transaction(place, fields, depth + 1)
+            return Operation(verb, place, {"within": within}, write_step(Opcode.TXN, b"", within.encode()))
+        if isinstance(fields, str):
+            fields = {FIELDS[verb][0]: fields}
+        return Operation(verb, place, *self._step(verb, _Object(place, fields, FIELDS[verb])))
+
+    def _step(self, verb: str, given: _Object) -> tuple[dict[str, Any], Step]:
+        if verb == "scan":
+            return _scan(given)
+        if verb == "delete":
+            return _delete(given)
+        key = given.key()
+        if verb == "get":
+            return {"key": key}, get_step(key)
+        expiry, lease = given.expiry()
+        if verb == "incr":
+            by = given.integer("by", LOW, HIGH, default=1)
+            return {"key": key, "by": by, **expiry}, write_step(Opcode.INCR, key, encode_number(by), lease)
+        value = given.value(self._value_limit_bytes)
+        fields = {"key": key, "value": value, **expiry}
+        if verb == "append":
+            return fields, write_step(Opcode.APPEND_VALUE, key, encode_addition(value), lease)
+        prev = given.flag("prev")
+        return {**fields, "prev": prev}, write_step(Opcode.GET_AND_SET if prev else Opcode.PUT, key, value, lease)
+
+
+def _compare(place: str, value: object) -> Compare:
+    given = _Object(place, value, ("key", "prefix", "exists", *COMPARED, "op"))
+    named = [name for name in ("exists", *COMPARED) if given.has(name)]
+    if given.has("key") == given.has("prefix") or len(named) != 1:
+        given.fail(f"this has to have a key or a prefix, and one of exists, {', '.join(COMPARED)}")
+    prefix = given.bound("prefix")
+    start, end = (given.key(), None) if given.has("key") else (prefix or b"\0", prefix_end(prefix))
+    (name,) = named
+    op = given.fields.get("op")
+    if name == "exists":
+        if op not in (None, "="):
+            given.fail("exists is true or false, and takes no op other than =")
+        return Compare(start, Compared.VERSION_OF, RELATIONS[">" if given.flag(name) else "="], 0, end)
+    if op is not None and (not isinstance(op, str) or op not in RELATIONS):
+        given.fail(f"op has to be one of {' '.join(RELATIONS)}")
+    operand = given.data(name) if name == "value" else given.integer(name, 0, 2**64 - 1)
+    return Compare(start, COMPARED[name], RELATIONS[op or "="], operand, end)
+
+
+def _delete(given: _Object) -> tuple[dict[str, Any], Step]:
+    prev = given.flag("prev")
+    if not given.has("prefix"):
+        key = given.key()
+        return {"key": key, "prev": prev}, write_step(Opcode.GET_AND_DELETE if prev else Opcode.DELETE, key)
+    prefix = given.bound("prefix")
+    if given.data("key"):
+        given.fail("this has to have a key or a prefix, not both")
+    if not prefix:
+        given.fail("prefix says which keys to delete; an empty one would be every key")
+    if prev:
+        given.fail("prev is for a single key")
+    return {"prefix": prefix}, write_step(Opcode.DELETE_RANGE, prefix, prefix_end(prefix))
+
+
+def _scan(given: _Object) -> tuple[dict[str, Any], Step]:
+    start, end = range_within(given.bound("prefix"), given.bound("start"), given.bound("end"))
+    limit, reverse, keys_only = given.integer("limit", 1, 2**32 - 1), given.flag("reverse"), given.flag("keys_only")
+    fields = {"start": start, "end": end, "reverse": reverse, "keys_only": keys_only}
+    step = scan_step(ScanRequest(start, end, limit, reverse=reverse, keys_only=keys_only))
+    return {**fields, "limit": limit} if limit else fields, step
