@@ -66,8 +66,8 @@ def _status_of(run: Callable[[], object], as_json: bool) -> str | int | None:
     except click.Abort:
         click.echo("Aborted!", err=True)
         return Exit.FAILED
-    except click.ClickException as error:
-        _hide_secrets(error)
+    except click.ClickException as raised:
+        error = _without_secrets(raised)
         if as_json:
             say_error(error.format_message(), "WRONG_USAGE", as_json=True)
         else:
@@ -76,15 +76,18 @@ def _status_of(run: Callable[[], object], as_json: bool) -> str | int | None:
     return returned if isinstance(returned, int) else Exit.DONE
 
 
-def _hide_secrets(error: click.ClickException) -> None:
-    """Remove secrets from an error of click, which quotes the arguments that it rejects."""
-    error.message = redact(error.message)
+def _without_secrets(error: click.ClickException) -> click.ClickException:
+    """Return the error without secrets: click quotes the arguments that it rejects."""
+    message = redact(error.format_message())
     context = getattr(error, "ctx", None)
     if context is not None and context.find_root().invoked_subcommand in ("user", "token"):
         # As in `user set bob --password PASSWORD`. A password that begins with a dash looks like an option.
-        error.message = re.sub(r"(?s)(extra arguments? )\(.*", rf"\1({HIDDEN})", error.message)
+        message = re.sub(r"(?s)(extra arguments? )\(.*", rf"\1({HIDDEN})", message)
         if isinstance(error, click.NoSuchOption) and not error.possibilities:
-            error.message = "No such option. A password is read from the terminal or from standard input."
+            message = "No such option. A password is read from the terminal or from standard input."
+    if message == error.format_message():
+        return error
+    return click.UsageError(message, context) if isinstance(error, click.UsageError) else click.ClickException(message)
 
 
 def _told(error: OSError, as_json: bool) -> Exit:
