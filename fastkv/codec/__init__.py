@@ -2,7 +2,8 @@
 
 The choice is made once, at import. The names below are the implementation's own objects, so they add no cost to a
 call. `FASTKV_NO_EXTENSIONS=1` selects the pure form. An extension that is installed but fails to load raises
-ImportError. The modules of this package are the pure form; `tests/client/test_codec.py` compares the two forms.
+ImportError. The modules of this package, except `record`, are the pure form; `tests/client/test_codec.py` compares the
+two forms.
 """
 
 from __future__ import annotations

@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 from fastkv.codec.codes import MAX_KEY_BYTES, FrameFlag, Opcode, Status
 from fastkv.codec.commands import OPERATIONS, encode_command
 from fastkv.codec.frames import Frame, FrameReader, encode_frame
-from fastkv.codec.items import RECORD, ItemMaker
+from fastkv.codec.items import ItemMaker
+from fastkv.codec.record import RECORD_HEADER
 
 if TYPE_CHECKING:
     from asyncio import Future
@@ -95,7 +96,7 @@ class Batch:
             return None
         if status == Status.KEY_NOT_FOUND:
             return self._maker.make(self._keys[index], None, 0, 0, 0, 0)
-        if status == Status.OK and len(body) >= RECORD.size:
+        if status == Status.OK and len(body) >= RECORD_HEADER.size:
             return self._maker.of_record(self._keys[index], body)
         return None
 

@@ -6,16 +6,14 @@ import struct
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from fastkv.codec.record import OWN_TIME, RECORD_HEADER, decode_record
+
 _Item = TypeVar("_Item")
 
-RECORD = struct.Struct("<QQQQ")
-"""Revision, create revision, version, lease. The value follows."""
 PAGE = struct.Struct("<QIHxx")
 """Revision, number of items, cursor length. The cursor and the items follow."""
 ROW = struct.Struct("<HxxI")
 """Key length, value length. A record's numbers, the key and the value follow."""
-_OWN_TIME = 1 << 63
-"""Set in a lease field that contains the key's deadline instead of a lease id."""
 
 
 def page_header(page: bytes) -> tuple[int, int, int]:
@@ -29,7 +27,7 @@ def page_header(page: bytes) -> tuple[int, int, int]:
 
 def row_offsets(page: bytes, start: int) -> tuple[int, int, int] | None:
     """Return the offsets of the key, value and end of the item at `start`; None if the item is truncated."""
-    key_at = start + ROW.size + RECORD.size
+    key_at = start + ROW.size + RECORD_HEADER.size
     if key_at > len(page):
         return None
     key_bytes, value_bytes = ROW.unpack_from(page, start)
@@ -45,14 +43,13 @@ class ItemMaker(Generic[_Item]):
 
     def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> _Item:
         """Create an item from the numbers of a record."""
-        lease_id, deadline_ms = (0, lease ^ _OWN_TIME) if lease & _OWN_TIME else (lease, 0)
+        lease_id, deadline_ms = (0, lease ^ OWN_TIME) if lease & OWN_TIME else (lease, 0)
         return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms)
 
     def of_record(self, key: bytes, record: bytes) -> _Item:
         """Decode the record of a key. Raises ValueError if the record is too short."""
-        if len(record) < RECORD.size:
-            raise ValueError(f"a record has at least {RECORD.size} bytes, not {len(record)}")
-        return self.make(key, record[RECORD.size :], *RECORD.unpack_from(record))
+        found = decode_record(record)
+        return self.make(key, found.value, found.mod_revision, found.create_revision, found.version, found.lease)
 
     def of_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[_Item]]:
         """Decode a SCAN response into its revision, cursor and items. Raises ValueError if it is invalid."""
@@ -66,7 +63,8 @@ class ItemMaker(Generic[_Item]):
                 raise ValueError(f"the page ends {place} its item {number} of {count}")
             key_at, value_at, start = offsets
             value = None if keys_only else body[value_at:start]
-            items.append(self.make(body[key_at:value_at], value, *RECORD.unpack_from(body, key_at - RECORD.size)))
+            numbers = RECORD_HEADER.unpack_from(body, key_at - RECORD_HEADER.size)
+            items.append(self.make(body[key_at:value_at], value, *numbers))
         if start < len(body):
             raise ValueError(f"{len(body) - start} bytes too many")
         return revision, cursor, items

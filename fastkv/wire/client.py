@@ -13,6 +13,10 @@ import struct
 from dataclasses import dataclass, field, replace
 
 from fastkv.codec import Consistency, ScanFlag
+from fastkv.codec.record import RECORD_HEADER
+from fastkv.codec.record import Record as Record
+from fastkv.codec.record import decode_record as decode_record
+from fastkv.codec.record import encode_record as encode_record
 from fastkv.version import OLDEST_PROTOCOL_VERSION as OLDEST_PROTOCOL_VERSION
 from fastkv.version import PROTOCOL_VERSION as PROTOCOL_VERSION
 
@@ -40,7 +44,6 @@ _GET = struct.Struct("<BBH")
 _SCAN = struct.Struct("<BBHHHII")
 _SCAN_REPLY = struct.Struct("<QIHH")
 _SCAN_ITEM = struct.Struct("<HHI")
-_RECORD = struct.Struct("<QQQQ")
 _STALE = struct.Struct("<QII")
 _REVISION = struct.Struct("<Q")
 _LOG = struct.Struct("<QI")
@@ -108,17 +111,6 @@ class ScanRequest:
     consistency: int = Consistency.LINEARIZABLE
     revision: int | None = None
     """The state to look back to, where that is not the present one."""
-
-
-@dataclass(frozen=True, slots=True)
-class Record:
-    """A key's value and its revisions."""
-
-    mod_revision: int
-    create_revision: int
-    version: int
-    lease: int
-    value: bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,19 +245,6 @@ def encode_get_as_of(key: bytes, revision: int) -> bytes:
     return _GET.pack(Consistency.LINEARIZABLE, ScanFlag.AS_OF, _length(key)) + key + _REVISION.pack(revision)
 
 
-def encode_record(record: Record) -> bytes:
-    """A record as answers carry it and the store keeps it."""
-    return _RECORD.pack(record.mod_revision, record.create_revision, record.version, record.lease) + record.value
-
-
-def decode_record(body: bytes) -> Record:
-    """Read a record. ValueError if the body is shorter than its header."""
-    if len(body) < _RECORD.size:
-        raise ValueError(f"a record has at least {_RECORD.size} bytes, not {len(body)}")
-    mod_revision, create_revision, version, lease = _RECORD.unpack_from(body)
-    return Record(mod_revision, create_revision, version, lease, body[_RECORD.size :])
-
-
 def decode_stale_prefix(body: bytes) -> tuple[int, int]:
     """(applied index, age in milliseconds) in front of an answer flagged STALE. ValueError if they are missing."""
     if len(body) < _STALE.size:
@@ -355,7 +334,7 @@ def decode_scan_page(body: bytes) -> ScanPage:
     items = []
     for _ in range(count):
         key_bytes, _, value_bytes = reader.fields(_SCAN_ITEM)
-        mod_revision, create_revision, version, lease = reader.fields(_RECORD)
+        mod_revision, create_revision, version, lease = reader.fields(RECORD_HEADER)
         key = reader.span(key_bytes)
         items.append((key, Record(mod_revision, create_revision, version, lease, reader.span(value_bytes))))
     reader.finish()

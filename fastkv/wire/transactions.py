@@ -10,10 +10,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from fastkv.codec import OPERATIONS, RESULT_BYTES, Compared, Opcode, Relation, Status, encode_command
+from fastkv.codec.record import OWN_TIME as OWN_TIME
 from fastkv.wire.client import ScanRequest, encode_get, encode_scan_request
 
-OWN_TIME = 1 << 63
-"""Set in a lease field: the rest is a deadline of the key's own, and in a request milliseconds from now."""
 UNTIL = 1 << 62
 """Beside OWN_TIME in a request: the rest is the deadline itself, in milliseconds since 1970 by the cluster's time."""
 LAST_DEADLINE_MS = 253_402_300_799_999

@@ -6,15 +6,13 @@ bytes: `\\x` and hexadecimal digits. So does text that begins like that itself.
 
 from __future__ import annotations
 
-import struct
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-BYTES_MARK = "\\x"
-OWN_TIME = 1 << 63
-"""In a record's lease field: the key has no lease, but a deadline, in milliseconds since 1970."""
+from fastkv.codec.record import OWN_TIME, Record, decode_record, encode_record
 
-_HEADER = struct.Struct("<4Q")
+BYTES_MARK = "\\x"
+
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
 
@@ -49,9 +47,10 @@ def to_row(key: bytes, record: bytes | None) -> Row:
     """The row of a key with this record; None to delete it."""
     if record is None:
         return Row(as_text(key))
-    revision, created, version, lease = _HEADER.unpack_from(record)
+    found = decode_record(record)
+    revision, created, version, lease = found.mod_revision, found.create_revision, found.version, found.lease
     ends_at = _EPOCH + (lease & ~OWN_TIME) * _MILLISECOND if lease & OWN_TIME else None
-    value = as_text(record[_HEADER.size :])
+    value = as_text(found.value)
     return Row(as_text(key), value, revision, created, version, None if ends_at or not lease else lease, ends_at)
 
 
@@ -60,5 +59,7 @@ def from_row(row: Row) -> tuple[bytes, bytes]:
     lease = row.lease or 0
     if row.ends_at is not None:
         lease = OWN_TIME | (row.ends_at - _EPOCH) // _MILLISECOND
-    header = _HEADER.pack(row.revision, row.created_revision, row.version, lease)
-    return as_bytes(row.key), header + as_bytes(row.value or "")
+    if row.revision is None or row.created_revision is None or row.version is None:
+        raise ValueError(f"the row of {row.key!r} has no revision, created_revision or version")
+    record = Record(row.revision, row.created_revision, row.version, lease, as_bytes(row.value or ""))
+    return as_bytes(row.key), encode_record(record)
