@@ -170,13 +170,15 @@ def put(
 @click.command(name="del", cls=TextCommand)
 @click.argument("key", required=False)
 @click.option("--prefix", metavar="PREFIX", help="Every key that begins so, in place of KEY; asks first on a terminal.")
-@click.option("--yes", is_flag=True, help="With --prefix: do not ask.")
+@click.option("--all", "every_key", is_flag=True, help="Every key, in place of KEY. Needs --yes without a terminal.")
+@click.option("--yes", is_flag=True, help="With --prefix or --all: do not ask.")
 @if_revision_option
 @prev_option
 @cluster_options
 def delete(
     key: str | None,
     prefix: str | None,
+    every_key: bool,
     yes: bool,
     if_revision: int | None,
     prev: bool,
@@ -186,16 +188,18 @@ def delete(
 ) -> None:
     """Delete KEY; exit status 3 if there is none.
 
-    With --prefix it prints how many keys it has deleted. All are gone at one revision; more than 25,000 are deleted in
-    parts.
+    With --prefix or --all it prints how many keys it has deleted. All are gone at one revision; more than 25,000 are
+    deleted in parts. An empty PREFIX acts like --all, with a warning.
 
     \b
     Example:
       fastkv del user:john
       fastkv del --prefix session:
     """
-    if (key is None) == (prefix is None) or (prefix is not None and (if_revision is not None or prev)):
-        raise click.UsageError("give KEY, or --prefix without --if-revision and --prev")
+    if (key is not None) + (prefix is not None) + every_key != 1 or (key is None and (if_revision is not None or prev)):
+        raise click.UsageError("give KEY, or one of --prefix and --all without --if-revision and --prev")
+    if prefix == "":
+        click.echo("warning: an empty --prefix matches every key; use --all if that is intended", err=True)
     if key is None:
         bounds = argument_bytes(prefix or "")
         delete_prefix(bounds, sure=yes, endpoints=endpoints, timeout_s=timeout_s, as_json=as_json)

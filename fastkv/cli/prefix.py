@@ -14,14 +14,14 @@ def delete_prefix(prefix: bytes, *, sure: bool, endpoints: str, timeout_s: float
     """Delete the keys that begin with `prefix`, and say how many. On a terminal it asks first, unless `sure`."""
     asks = sys.stdin.isatty() and not sure
     if not prefix and not sure and not asks:
-        raise click.UsageError("an empty prefix is that of every key; where that is meant, add --yes")
+        raise click.UsageError("this would delete every key; if that is intended, use --all and add --yes")
     with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         if asks:
             there = sum(1 for _ in kv.scan(prefix, keys_only=True))
             which = f"that begin with {shown(prefix)!r}" if prefix else "that there are"
             if there and not click.confirm(f"Delete the {there:,} keys {which}?", err=True):
                 raise click.Abort
-        deleted = kv.delete_prefix(prefix)
+        deleted = kv.delete_prefix(prefix) if prefix else kv.delete_all()
     if as_json:
         say_json({**as_fields("prefix", prefix), "deleted": deleted})
     else:

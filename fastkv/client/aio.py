@@ -37,7 +37,7 @@ from fastkv.client.sender import Reader, Sender
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
 from fastkv.client.together import READ_TOGETHER, delete_together, read_together
-from fastkv.client.transaction import AsyncTransaction, Transaction, addend, lease_field, range_of
+from fastkv.client.transaction import AsyncTransaction, Transaction, addend, lease_field, range_of, warn_if_empty
 from fastkv.client.watch import Watch, watch_request
 from fastkv.codec import Consistency, FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, PreconditionFailed, Unsupported
@@ -223,14 +223,24 @@ class AsyncClient(Administration, Leasing, Recipes):
     async def delete_prefix(
         self, prefix: Text, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> int:
-        """Delete the keys that begin with `prefix`, or every key if it is empty; return how many there were.
+        """Delete the keys that begin with `prefix`, and return how many there were.
+
+        An empty prefix deletes every key and issues a UserWarning; `delete_all` does so without the warning.
 
         All are deleted at one revision, which the answer has. More than 25,000 keys are deleted in parts, and others
         may see some gone before the rest. PartlyDone if only some were deleted; calling again deletes the rest.
 
         A cluster that is being upgraded deletes one key after the other, as many deletes would.
         """
-        part_s, (first, end) = self._part_of(timeout), range_of(prefix)
+        warn_if_empty(prefix)
+        return await self._delete_prefix(prefix, timeout)
+
+    async def delete_all(self, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
+        """Delete every key, and return how many there were. Atomicity and errors are those of `delete_prefix`."""
+        return await self._delete_prefix(b"", timeout)
+
+    async def _delete_prefix(self, prefix: Text, timeout_s: float | None) -> int:
+        part_s, (first, end) = self._part_of(timeout_s), range_of(prefix)
         try:
             return await delete_together(self, first, end, part_s)
         except Unsupported:

@@ -24,7 +24,7 @@ from fastkv.client.parameters import made_like, taking_those_of
 from fastkv.client.recipes.blocking import BlockingRecipes
 from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
 from fastkv.client.sync_blocks import SyncLease, SyncScan, SyncTransaction, SyncWatch
-from fastkv.client.transaction import Transaction
+from fastkv.client.transaction import Transaction, warn_if_empty
 from fastkv.wire.client import LOG_ENTRIES
 from fastkv.wire.watches import Leases
 
@@ -134,7 +134,13 @@ class Client(BlockingRecipes):
 
     def delete_prefix(self, prefix: Text, *, timeout: float | None = None) -> int:
         """Delete the keys that begin with `prefix`, and return how many there were. See `AsyncClient.delete_prefix`."""
+        if warn_if_empty(prefix):       # in this thread, so that the warning names the caller's line
+            return self.delete_all(timeout=timeout)
         return self._thread.call(lambda: self._client.delete_prefix(prefix, timeout=timeout))
+
+    def delete_all(self, *, timeout: float | None = None) -> int:
+        """Delete every key, and return how many there were. See `AsyncClient.delete_all`."""
+        return self._thread.call(lambda: self._client.delete_all(timeout=timeout))
 
     def incr(
         self, key: Text, by: int = 1, *, ttl: float | None = None, timeout: float | None = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Coroutine, Generator
 from operator import index
 from types import TracebackType
@@ -126,7 +127,18 @@ class Steps:
         return self._write(Opcode.DELETE, key, b"", lambda result: result.status == Status.OK)
 
     def delete_prefix(self, prefix: Text) -> Deferred[int]:
-        """Delete the keys that begin with `prefix`. The result is how many there were."""
+        """Delete the keys that begin with `prefix`. The result is how many there were.
+
+        An empty prefix deletes every key and issues a UserWarning; `delete_all` does so without the warning.
+        """
+        warn_if_empty(prefix)
+        return self._delete_prefix(prefix)
+
+    def delete_all(self) -> Deferred[int]:
+        """Delete every key. The result is how many there were."""
+        return self._delete_prefix(b"")
+
+    def _delete_prefix(self, prefix: Text) -> Deferred[int]:
         first, last = range_of(prefix)
         step = write_step(Opcode.DELETE_RANGE, first, last)
         return self._add(step, lambda result: int.from_bytes(result.answer, "little"))
@@ -325,6 +337,16 @@ def range_of(prefix: Text) -> tuple[bytes, bytes]:
     """The first key that may begin with a prefix, and the end of those that do; empty where there is none."""
     first = key_bytes(prefix, bound=True)
     return first or b"\0", prefix_end(first)
+
+
+def warn_if_empty(prefix: Text) -> bool:
+    """Warn the caller of `delete_prefix` about an empty prefix, which is often an unset variable. Return True if so."""
+    if text_bytes(prefix, "a prefix"):
+        return False
+    # Not a DeprecationWarning, which Python hides by default.
+    message = "delete_prefix() with an empty prefix deletes every key; call delete_all() if that is intended"
+    warnings.warn(message, UserWarning, stacklevel=3)
+    return True
 
 
 def addend(by: int) -> bytes:

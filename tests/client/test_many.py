@@ -196,7 +196,7 @@ async def test_a_prefix_is_deleted_and_counted(monkeypatch: pytest.MonkeyPatch) 
         assert await kv.delete_prefix("tmp:") == 35
         assert await kv.delete_prefix("tmp:") == 0
         assert [item.key async for item in kv.scan()] == [b"tmp", b"tmq"]
-        assert await kv.delete_prefix("") == 2
+        assert await kv.delete_all() == 2
 
 
 async def test_a_key_that_is_made_while_its_prefix_is_deleted_stays(monkeypatch: pytest.MonkeyPatch) -> None:
