@@ -16,6 +16,11 @@ class BadImportError(FastKVError):
     code = "BAD_IMPORT"
 
 
+def incomplete(cause: str) -> BadImportError:
+    """Return the error for a source that has only some of the keys."""
+    return BadImportError(f"the source is incomplete: {cause}. To import this part anyway, pass --allow-partial")
+
+
 @dataclass(frozen=True, slots=True)
 class Entry:
     """A key and its value, and the line of the file where they begin, or the how-many-th it is."""
@@ -24,7 +29,13 @@ class Entry:
     key: bytes
     value: bytes
     ttl_s: float | None = None
-    """In how many seconds it ends. None if it does not say."""
+    """The seconds until the key expires, counted from when it is stored. None if the source has no TTL."""
+    expires_at: float | None = None
+    """The deadline in Unix time. If there is a TTL too, the earlier one applies."""
+    leased: bool = False
+    """Whether the key was attached to a lease in the source."""
+    warnings: tuple[str, ...] = ()
+    """What the import does not take over. Equal texts are reported once, with a count."""
 
 
 @dataclass(frozen=True, slots=True)

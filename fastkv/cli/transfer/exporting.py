@@ -4,49 +4,42 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterator
+import tempfile
+import time
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 import click
 
 from fastkv.cli.clients import connect
-from fastkv.cli.json_codec import dumps
+from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import GivenPath, cluster_options, consistency_option
 from fastkv.cli.output import argument_bytes, as_fields, reported, say_json, shown
 from fastkv.cli.progress import progress
-from fastkv.cli.transfer import table
+from fastkv.cli.transfer import expiry, table
+from fastkv.cli.transfer.entries import from_base64
+from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
+from fastkv.errors import NotDone, RequestError
 
 REPORT_EVERY = 1000
-
-
-def _json_line(key: bytes, value: bytes) -> bytes:
-    return dumps({**as_fields("key", key), **as_fields("value", value)}) + b"\n"
-
-
-def _table_row(key: bytes, value: bytes) -> bytes:
-    return table.row(key, value).encode()
-
-
-FORMATS: dict[str, tuple[bytes, Callable[[bytes, bytes], bytes]]] = {
-    "json": (b"", _json_line),
-    "csv": (table.HEADER.encode(), _table_row),
-}
-"""What a file begins with, and a key's part of it."""
 
 
 @click.command()
 @click.argument("prefix", default="")
 @click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True), default="-")
-@click.option("--format", "kind", type=click.Choice(list(FORMATS)), default="json", show_default=True,
+@click.option("--format", "kind", type=click.Choice(["json", "csv"]), default="json", show_default=True,
               help="json: one object per line. csv: a header, then one row per key.")  # fmt: skip
+@click.option("--raw", is_flag=True,
+              help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
 @consistency_option
 @cluster_options
 def export(
     prefix: str,
     file: Path,
     kind: str,
+    raw: bool,
     consistency: ConsistencyName,
     endpoints: str,
     timeout_s: float,
@@ -59,6 +52,9 @@ def export(
     earlier file of that name stays. An export is not a backup of the cluster, because it has no revisions: see
     `fastkv snapshot save`.
 
+    A key that expires has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
+    would compute or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
+
     \b
     Example:
       fastkv export > all.jsonl
@@ -66,7 +62,8 @@ def export(
     """
     if as_json and str(file) == "-":
         raise click.UsageError("--json needs a FILE: without one, the keys go to standard output")
-    begin, line = FORMATS[kind]
+    if raw and kind != "csv":
+        raise click.UsageError("--raw requires --format csv")
     count = 0
     with (
         reported(as_json=as_json),
@@ -74,13 +71,21 @@ def export(
         _written(file) as out,
         progress("export", quiet=as_json) as report,
     ):
-        out.write(begin)
-        for item in kv.scan(prefix=argument_bytes(prefix), consistency=consistency):
-            assert item.value is not None
-            out.write(line(item.key, item.value))
-            count += 1
-            if count % REPORT_EVERY == 0:
-                report(count, None)
+
+        def records() -> Iterator[dict[str, Any]]:
+            nonlocal count
+            expiries = _Expiries(kv)
+            for item in kv.scan(prefix=argument_bytes(prefix), consistency=consistency):
+                assert item.value is not None
+                yield {**as_fields("key", item.key), **as_fields("value", item.value), **expiries.fields(item)}
+                count += 1
+                if count % REPORT_EVERY == 0:
+                    report(count, None)
+
+        if kind == "csv":
+            _write_table(records(), out, escaped=not raw)
+        else:
+            out.writelines(dumps(record) + b"\n" for record in records())
     if as_json:
         say_json({"keys": count, "file": str(file)})
     elif count == 0:
@@ -88,6 +93,60 @@ def export(
         click.echo(f"there is no key that begins with {shown(argument_bytes(prefix))!r}{hint}", err=True)
     elif str(file) != "-":
         click.echo(f"{count:,} keys")
+
+
+class _Expiries:
+    """Converts deadlines and leases, which count in cluster time, to the fields of an export."""
+
+    def __init__(self, kv: Client) -> None:
+        self._kv = kv
+        self._asked = False
+        self._offset_s = 0.0
+        self._lease_deadlines: dict[int, float] = {}
+
+    def fields(self, item: Item) -> dict[str, object]:
+        """Return `ttl`, `expires_at` and `lease`, as far as the item has them and they can be read."""
+        if not item.lease and not item.deadline_ms:
+            return {}
+        if not self._asked:
+            self._ask()
+        if not item.lease:
+            return expiry.fields(item.deadline_ms / 1000 - self._offset_s)
+        if item.lease not in self._lease_deadlines:     # not visible to this user, or ended since the scan began
+            return {"lease": item.lease}
+        return {**expiry.fields(self._lease_deadlines[item.lease]), "lease": item.lease}
+
+    def _ask(self) -> None:
+        self._asked = True
+        try:
+            listed = self._kv.leases()
+        except (RequestError, NotDone) as error:    # a user of one prefix, or a stale export without a leader
+            effect = "TTLs are computed by this machine's clock, and leased keys are exported without one"
+            click.echo(f"warning: cannot list the leases ({error}): {effect}", err=True)
+            return
+        now = time.time()
+        self._offset_s = listed.time_ms / 1000 - now
+        self._lease_deadlines = {lease.lease_id: now + lease.left_ms / 1000 for lease in listed.leases}
+
+
+def _write_table(records: Iterable[dict[str, Any]], out: BinaryIO, *, escaped: bool) -> None:
+    """Write the records as CSV. They are spooled first, because the header has only the columns that are used."""
+    used: set[str] = set()
+    with tempfile.TemporaryFile() as spool:
+        for record in records:
+            used.update(record)
+            spool.write(dumps(record) + b"\n")
+        columns = [name for name in expiry.WRITTEN if name in used]
+        out.write(table.header_row(columns, escaped=escaped).encode())
+        spool.seek(0)
+        for line in spool:
+            record = loads(line.decode())
+            more = [str(record.get(name, "")) for name in columns]
+            out.write(table.row(_bytes(record, "key"), _bytes(record, "value"), more, escaped=escaped).encode())
+
+
+def _bytes(record: dict[str, Any], name: str) -> bytes:
+    return str(record[name]).encode() if name in record else from_base64(record[f"{name}_base64"], name)
 
 
 @contextlib.contextmanager

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
+from urllib.parse import urlsplit
 
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, refused_key
+from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, incomplete, refused_key
 
 AT_A_TIME = 1000
 NO_DEADLINE, NO_KEY = -1, -2
@@ -23,10 +25,49 @@ class RunningRedis:
         except ImportError as error:
             missing = f"to read from Redis needs more than there is: pip install 'fastkv-raft[redis]' ({error})"
             raise BadImportError(missing) from None
+        _check_address(url)
         with _told(url):
             password = os.environ.get("REDISCLI_AUTH")
             self._redis: Any = Redis.from_url(url, password=password, socket_timeout=timeout_s)
         self._url = url
+
+    def check_complete(self) -> None:
+        """Raise BadImportError if SCAN on this server would return only some of the data."""
+        with _told(self._url):
+            info = self._info()
+            if info.get("cluster_enabled") and not self._is_only_shard():
+                raise incomplete(
+                    f"{_public(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
+                    "import from every primary that `redis-cli cluster nodes` lists"
+                )
+        if info.get("master_link_status") == "down":
+            raise incomplete(f"{_public(self._url)} is a replica that is not in sync; import from its primary")
+
+    def other_databases(self) -> list[str]:
+        """Return the databases that have keys but are not read, unless the address selects a database."""
+        if "db" in self._redis.get_connection_kwargs():
+            return []
+        with _told(self._url):
+            return [name[2:] for name in self._info() if name[:2] == "db" and name[2:].isdigit() and name != "db0"]
+
+    def _info(self) -> dict[str, Any]:
+        from redis import ResponseError
+
+        try:
+            return dict(self._redis.info())
+        except ResponseError:       # an ACL can deny INFO, but not HELLO
+            hello = self._redis.execute_command("HELLO")
+            fields = hello if isinstance(hello, dict) else dict(zip(hello[::2], hello[1::2], strict=True))
+            return {"cluster_enabled": fields.get(b"mode") == b"cluster"}
+
+    def _is_only_shard(self) -> bool:
+        from redis import ResponseError
+
+        try:
+            info = self._redis.execute_command("CLUSTER INFO")
+        except ResponseError:       # denied, so other shards cannot be ruled out
+            return False
+        return info["cluster_state"] == "ok" and int(info["cluster_size"]) == 1
 
     def count(self) -> int:
         """How many keys there are."""
@@ -44,14 +85,35 @@ class RunningRedis:
                     asked.get(key)
                     asked.pttl(key)
                 answers = asked.execute(raise_on_error=False)
+            now = time.time()
             for key, value, left_ms in zip(keys, answers[::2], answers[1::2], strict=True):
                 number += 1
-                if isinstance(value, Exception):
-                    yield refused_key(number, key, f"fastkv stores strings, and this is none ({value})")
+                if isinstance(value, Exception) and str(value).startswith("WRONGTYPE"):
+                    yield refused_key(number, key, "fastkv stores strings, and this key has another type")
+                elif errors := [answer for answer in (value, left_ms) if isinstance(answer, Exception)]:
+                    yield refused_key(number, key, f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}")
                 elif value is not None and left_ms != NO_KEY:       # it may have ended since SCAN
-                    yield Entry(number, key, value, None if left_ms == NO_DEADLINE else max(left_ms, 1) / 1000)
+                    yield Entry(number, key, value, expires_at=None if left_ms == NO_DEADLINE else now + left_ms / 1000)
             if not cursor:
                 return
+
+
+def _check_address(url: str) -> None:
+    """Refuse an address in which a part of the password would be read as the host or port, and appear in errors."""
+    try:
+        parts = urlsplit(url)
+        valid = "@" not in parts.query + parts.fragment + ("" if parts.scheme == "unix" else parts.path)
+        valid = valid and parts.port != 0
+    except ValueError:
+        valid = False
+    if not valid:
+        expected = "expected redis://HOST:PORT/DATABASE, with any password in REDISCLI_AUTH"
+        raise BadImportError(f"invalid Redis address: {expected}")
+
+
+def _public(url: str) -> str:
+    """Return the address without the user and the query, either of which may contain a password."""
+    return url.rpartition("@")[2].partition("?")[0]
 
 
 @contextmanager
@@ -62,4 +124,4 @@ def _told(url: str) -> Iterator[None]:
     try:
         yield
     except (RedisError, ValueError, OSError) as error:
-        raise BadImportError(f"{url.rpartition('@')[2]}: {error}") from None
+        raise BadImportError(f"{_public(url)}: {error}") from None

@@ -19,14 +19,14 @@ from typing import Any, BinaryIO
 import click
 
 from fastkv.cli.clients import async_client
-from fastkv.cli.options import GivenPath, cluster_options
+from fastkv.cli.options import Duration, GivenPath, cluster_options
 from fastkv.cli.output import Exit, reported, say_json
 from fastkv.cli.progress import progress
 from fastkv.cli.transfer.entries import Entry, Refused
 from fastkv.cli.transfer.from_redis import RunningRedis
 from fastkv.cli.transfer.rdb import is_rdb, read_rdb
 from fastkv.cli.transfer.recognise import Format, read_entries
-from fastkv.cli.transfer.storing import Outcome, store
+from fastkv.cli.transfer.storing import Leased, Outcome, Policy, store
 from fastkv.cli.transfer.text import open_text
 from fastkv.errors import FastKVError
 
@@ -46,25 +46,45 @@ class Source(GivenPath):
 @click.option("--format", "kind", type=click.Choice(["auto", "json", "csv"]), default="auto", show_default=True,
               help="The format of FILE. auto: recognised by how FILE begins.")  # fmt: skip
 @click.option("--encoding", help="The encoding of FILE, such as cp1252, if it is not UTF-8 and has no byte-order mark.")
+@click.option("--header/--no-header", default=None, help="Whether a table's first row is a header. Default: detect it.")
+@click.option("--leased", type=click.Choice(["expire", "skip", "permanent"]), default="expire", show_default=True,
+              help="What becomes of keys that had a lease. expire: they get its remaining time as a TTL.")  # fmt: skip
+@click.option("--lease-ttl", "lease_ttl_s", type=Duration(), metavar="TIME",
+              help="The TTL of leased keys whose remaining time is not in FILE, as in etcd's output.")  # fmt: skip
+@click.option("--allow-partial", "partial", is_flag=True,
+              help="Accept an incomplete source: one shard of a Redis Cluster, or one page from etcd.")  # fmt: skip
 @click.option("--dry-run", is_flag=True, help="Read and compare everything, and write nothing.")
 @cluster_options
 def import_(
-    file: Path | str, kind: Format, encoding: str | None, dry_run: bool, endpoints: str, timeout_s: float, as_json: bool
+    file: Path | str,
+    kind: Format,
+    encoding: str | None,
+    header: bool | None,
+    leased: Leased,
+    lease_ttl_s: float | None,
+    partial: bool,
+    dry_run: bool,
+    endpoints: str,
+    timeout_s: float,
+    as_json: bool,
 ) -> None:
     """Store the keys and values of FILE; "-" reads standard input.
 
     FILE may be what `fastkv export` writes (JSON Lines or CSV), what `consul kv export` or
-    `etcdctl get --prefix -w json` prints, or a table. A table has two columns, or more and a header that names key and
-    value. If a key has several entries, the last one counts. An entry that cannot be stored is reported with its line,
-    and the others are stored.
+    `etcdctl get --prefix -w json` prints, a JSON object of strings, or a table. A table has two columns, or more and a
+    header that names key and value. If a key has several entries, the last one counts. An entry that cannot be stored
+    is reported with its line, and the others are stored. A truncated or incomplete source is refused as a whole.
+
+    A key expires as its `ttl` (seconds) or `expires_at` specifies, and is permanent if it has neither. Leases are not
+    imported: a leased key gets a TTL, or is refused if the remaining time is unknown.
 
     From Redis, FILE is what `redis-cli --rdb` gives, or the address of a running server: redis://HOST:PORT/DATABASE, or
     rediss:// with TLS. Strings are stored with the time that they have left. A password is read from the variable
     REDISCLI_AUTH.
 
-    Each key is written on its own, so an import is not a transaction. Values that are stored already are not written
-    again, so the same command goes on after an interruption. Exit status: 0 everything is stored, 1 some entries were
-    refused.
+    Each key is written on its own, so an import is not a transaction. Keys that already have the same value and
+    expiry are not written again, so the same command resumes after an interruption. Exit status: 0 nothing was refused,
+    1 the source or some entries were refused.
 
     \b
     Example:
@@ -72,16 +92,18 @@ def import_(
       fastkv import consul.json
       fastkv import redis://localhost:6379
     """
+    if lease_ttl_s is not None and leased != "expire":
+        raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
     outcome = Outcome()
     with (
         reported(as_json=as_json),
-        _read(file, kind, encoding, timeout_s) as (total, entries),
+        _read(file, kind, encoding, timeout_s, header=header, partial=partial) as (total, entries),
         progress("import", quiet=as_json) as report,
     ):
 
         async def run() -> None:
             async with async_client(endpoints, timeout=timeout_s) as kv:
-                await store(kv, entries, outcome, report, total, dry_run=dry_run)
+                await store(kv, entries, outcome, report, total, Policy(dry_run, leased, lease_ttl_s))
 
         try:
             asyncio.run(run())
@@ -96,21 +118,26 @@ def import_(
 
 @contextmanager
 def _read(
-    file: Path | str, kind: Format, encoding: str | None, timeout_s: float
+    file: Path | str, kind: Format, encoding: str | None, timeout_s: float, *, header: bool | None, partial: bool
 ) -> Iterator[tuple[int, Iterable[Entry | Refused]]]:
     """How many entries there are, and each of them."""
     if isinstance(file, str):
         redis = RunningRedis(file, timeout_s)
+        if not partial:
+            redis.check_complete()
+            if others := ", ".join(redis.other_databases()):
+                click.echo(f"warning: only database 0 is read; these databases have keys too: {others}", err=True)
         yield redis.count(), redis.entries()
         return
     with _opened(file) as source:
         if kind == "auto" and is_rdb(source):
-            yield sum(1 for _ in read_rdb(source, verify=True)), read_rdb(source, verify=False)
+            total = sum(1 for _ in read_rdb(source, verify=True, partial=partial))
+            yield total, read_rdb(source, verify=False, partial=partial)
             return
         with open_text(source, encoding) as text:
-            total = sum(1 for _ in read_entries(text, kind))
+            total = sum(1 for _ in read_entries(text, kind, header=header, partial=partial))
         with open_text(source, encoding) as text:
-            yield total, read_entries(text, kind)
+            yield total, read_entries(text, kind, header=header, partial=partial)
 
 
 def _opened(file: Path) -> BinaryIO:
@@ -123,14 +150,17 @@ def _opened(file: Path) -> BinaryIO:
 
 
 def _tell(outcome: Outcome, *, dry_run: bool, as_json: bool) -> None:
-    counts = {name: outcome.counts[name] for name in ("new", "replaced", "unchanged", "refused")}
+    counts = {name: outcome.counts[name] for name in ("new", "replaced", "unchanged", "refused", "skipped")}
     if as_json:
         errors = [{"line": refused.line, "error": refused.cause} for refused in outcome.refused]
-        say_json({**counts, "errors": errors, "dry_run": dry_run})
+        warnings = [{"entries": count, "warning": text} for text, count in outcome.warnings.items()]
+        say_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run})
         return
+    for text, count in outcome.warnings.items():
+        click.echo(f"warning: {count:,} {'entry' if count == 1 else 'entries'}: {text}", err=True)
     for refused in outcome.refused:
         click.echo(f"line {refused.line}: {refused.cause}", err=True)
     if counts["refused"] > len(outcome.refused):
         click.echo(f"and {counts['refused'] - len(outcome.refused):,} more", err=True)
-    told = ", ".join(f"{number:,} {name}" for name, number in counts.items())
+    told = ", ".join(f"{number:,} {name}" for name, number in counts.items() if number or name != "skipped")
     click.echo(f"{told}{'; nothing was written' if dry_run else ''}")

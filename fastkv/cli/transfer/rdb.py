@@ -10,10 +10,11 @@ import os
 import re
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import BinaryIO
 
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, refused_key
+from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, incomplete, refused_key
 from fastkv.cli.transfer.rdb_bytes import Cursor
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
@@ -22,6 +23,7 @@ FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
 """What `redis-cli --rdb -` leaves behind the file."""
 STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
+SLOT_INFO, AUX = 244, 250
 ASK_REDIS = "start a Redis on it, and import from its address"
 
 Shape = Callable[[Cursor], object]
@@ -100,12 +102,11 @@ TYPES: dict[str, dict[int, Shape]] = {
 """What else a key may hold, in each of the kinds of record that there are for it."""
 VALUES = {kind: (name, shape) for name, kinds in TYPES.items() for kind, shape in kinds.items()}
 NOTES: dict[int, Shape] = {
-    244: _row(_length, _length, _length),       # the size of a cluster's slot
+    SLOT_INFO: _row(_length, _length, _length),
     245: _string,                               # a library of functions
     247: _module,
     248: _length,                               # how long the next key was not used
     249: _fixed(1),                             # how often it was
-    250: _row(_string, _string),                # about the server
     251: _row(_length, _length),                # the size of a database
 }
 """Records that have no key."""
@@ -123,11 +124,14 @@ def is_rdb(file: BinaryIO) -> bool:
     return HEADER.fullmatch(header) is not None
 
 
-def read_rdb(file: BinaryIO, *, verify: bool) -> Iterator[Entry | Refused]:
-    """Every key that has not ended. BadImportError if the file is not whole; `verify` compares its checksum too."""
+def read_rdb(file: BinaryIO, *, verify: bool, partial: bool = False) -> Iterator[Entry | Refused]:
+    """Every key that has not ended. BadImportError if the file is not whole; `verify` compares its checksum too.
+
+    `partial` accepts the file of one shard of a Redis Cluster.
+    """
     cursor = Cursor(file)
     header = cursor.take(HEADER_BYTES)
-    yield from _entries(cursor)
+    yield from _entries(cursor, partial)
     if header >= FIRST_WITH_CHECKSUM:
         computed = cursor.checksum() if verify else 0
         if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
@@ -136,12 +140,13 @@ def read_rdb(file: BinaryIO, *, verify: bool) -> Iterator[Entry | Refused]:
         raise BadImportError(f"the file goes on behind its keys, as an append-only file does: {ASK_REDIS}")
 
 
-def _entries(cursor: Cursor) -> Iterator[Entry | Refused]:
+def _entries(cursor: Cursor, shard_allowed: bool) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
     while (kind := cursor.number(1)) != END:
-        if kind in NOTES:
-            NOTES[kind](cursor)
+        if kind in NOTES or kind == AUX:
+            if _skip_note(cursor, kind) and not shard_allowed:
+                raise incomplete("the file was saved by one shard of a Redis Cluster; import the file of every shard")
         elif kind == DATABASE:
             database = cursor.length()
         elif kind in (DEADLINE_MS, DEADLINE_S):
@@ -151,8 +156,18 @@ def _entries(cursor: Cursor) -> Iterator[Entry | Refused]:
             ttl_s = None if deadline_s is None else deadline_s - time.time()
             entry = _entry(cursor, kind, number, database, ttl_s)
             if ttl_s is None or ttl_s >= 0.001:
-                yield entry
+                yield replace(entry, expires_at=deadline_s) if deadline_s and isinstance(entry, Entry) else entry
             deadline_s = None
+
+
+def _skip_note(cursor: Cursor, kind: int) -> bool:
+    """Skip a record that has no key. Return True if only a cluster node writes such a record."""
+    if kind != AUX:
+        NOTES[kind](cursor)
+        return kind == SLOT_INFO
+    name = cursor.string()
+    _string(cursor)
+    return name == b"slot-info"     # Valkey's form
 
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal, TextIO
 
-from fastkv.cli.transfer.documents import read_json
+from fastkv.cli.transfer.documents import is_json, read_json
 from fastkv.cli.transfer.entries import BadImportError, Entry, Refused
 from fastkv.cli.transfer.table import read_table
 from fastkv.cli.transfer.text import HEAD_BYTES
@@ -13,15 +13,22 @@ from fastkv.cli.transfer.text import HEAD_BYTES
 Format = Literal["auto", "json", "csv"]
 
 
-def read_entries(text: TextIO, kind: Format = "auto") -> Iterator[Entry | Refused]:
-    """Every entry of the file, in its order. BadImportError where the file is none of those that are known."""
+def read_entries(
+    text: TextIO, kind: Format = "auto", *, header: bool | None = None, partial: bool = False
+) -> Iterator[Entry | Refused]:
+    """Yield every entry of the file in order. Raises BadImportError if its format is unknown or it is incomplete.
+
+    `header` specifies whether a table's first row is a header; None detects it. `partial` accepts a file that declares
+    that it has only some of the keys.
+    """
     try:
         head = text.read(HEAD_BYTES)
         text.seek(0)
         if not head.strip():
             raise BadImportError("the file is empty")
-        if kind == "auto":
-            kind = "json" if head.lstrip()[0] in "{[" else "csv"
-        yield from read_json(text) if kind == "json" else read_table(text, head)
+        if kind == "json" or (kind == "auto" and header is None and is_json(head)):
+            yield from read_json(text, partial=partial)
+        else:
+            yield from read_table(text, head, header=header, certain=kind == "csv" or header is not None)
     except UnicodeDecodeError as error:
         raise BadImportError(f"it is no text, or not {error.encoding.upper()}: --encoding names another") from None

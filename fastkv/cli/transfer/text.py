@@ -36,7 +36,7 @@ def encoding_of(head: bytes) -> str:
     # UTF-16 without a mark: every other byte of what is mostly ASCII is 0.
     for first, encoding in ((1, "utf-16-le"), (0, "utf-16-be")):
         sample = head[first:1024:2]
-        if sample and sample.count(0) > len(sample) // 2:
+        if 0 in sample[:4] and sample.count(0) > len(sample) // 2:     # a UTF-8 table may have zero bytes further on
             return encoding
     return "utf-8"
 

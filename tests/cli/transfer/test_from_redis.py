@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import subprocess
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 import pytest
 
+from fastkv.chaos.ports import free_ports
 from fastkv.client import connect
+from tests.cli.test_commands import run
 from tests.cli.transfer.test_transfer import fastkv
-from tests.e2e.cluster import running_cluster
+from tests.e2e.cluster import eventually, running_cluster
 from tests.faces.redis.real import RealRedis, installed
 
 pytestmark = [pytest.mark.e2e, installed]
@@ -59,3 +61,65 @@ def test_what_redis_cli_has_fetched_needs_no_redis(tmp_path) -> None:
         assert (kv.get("k").value, kv.get("k").ttl) == (b"v" * 100, None)
         assert 0 < (kv.get("session").ttl or 0) <= 1000
         assert fastkv(node, "import", "-", stdin=piped)[1] == b"0 new, 0 replaced, 3 unchanged, 1 refused\n"
+
+
+def test_a_repeated_import_takes_over_changed_ttls(tmp_path, one_node: str) -> None:
+    command = ("import", f"unix://{tmp_path}/redis.sock", "--endpoints", one_node)
+    with closing(RealRedis(tmp_path, databases=2)) as redis, connect(one_node) as kv:
+        for key in (b"again/longer", b"again/shorter", b"again/persisted"):
+            redis(b"set", key, b"v", b"ex", b"5000")
+        redis(b"set", b"again/expiring", b"v")
+        assert run(*command).stdout == "4 new, 0 replaced, 0 unchanged, 0 refused\n"
+        redis(b"expire", b"again/longer", b"9000")
+        redis(b"expire", b"again/shorter", b"1000")
+        redis(b"expire", b"again/expiring", b"3000")
+        redis(b"persist", b"again/persisted")
+        redis(b"select", b"1")
+        redis(b"set", b"elsewhere", b"v")
+        result = run(*command)
+        assert result.stdout == "0 new, 4 replaced, 0 unchanged, 0 refused\n"
+        assert "these databases have keys too: 1" in result.stderr
+        assert [item.ttl and round(item.ttl, -3) for item in kv.scan("again/")] == [3000, 9000, None, 1000]
+
+
+def test_a_redis_cluster_is_refused_unless_imported_shard_by_shard(tmp_path, one_node: str) -> None:
+    ports = [str(port) for port in free_ports(6)]
+    with ExitStack() as stack, connect(one_node) as kv:
+        shards = []
+        for number in range(3):
+            (directory := tmp_path / str(number)).mkdir()
+            listens = ["--bind", "127.0.0.1", "--port", ports[number], "--cluster-port", ports[3 + number]]
+            shard = stack.enter_context(closing(RealRedis(directory, options=[*listens, "--cluster-enabled", "yes"])))
+            slots = (b"%d" % (number * 5462), b"%d" % min(number * 5462 + 5461, 16383))
+            assert shard(b"cluster", b"addslotsrange", *slots) == b"+OK\r\n"
+            assert shard(b"cluster", b"meet", b"127.0.0.1", ports[0].encode(), ports[3].encode()) == b"+OK\r\n"
+            shards.append(shard)
+        eventually(
+            lambda: all(b"cluster_state:ok" in shard(b"cluster", b"info") for shard in shards),
+            within_s=60,
+            what="the shards to form a cluster",
+        )
+        for number in range(30):
+            assert [shard(b"set", b"sharded/%d" % number, b"v") for shard in shards].count(b"+OK\r\n") == 1
+        shards[1](b"acl", b"setuser", b"default", b"-info", b"-cluster")
+
+        commands = [("import", f"redis://127.0.0.1:{port}", "--endpoints", one_node) for port in ports[:3]]
+        for command in commands:
+            result = run(*command)
+            assert (result.exit_code, "is a node of a Redis Cluster" in result.stderr) == (1, True), result.stderr
+        assert not list(kv.scan("sharded/"))
+        assert [run(*command, "--allow-partial").exit_code for command in commands] == [0, 0, 0]
+        assert len(list(kv.scan("sharded/"))) == 30
+
+
+def test_a_replica_without_its_primary_is_refused(tmp_path, one_node: str) -> None:
+    (port,) = free_ports(1)
+    with closing(RealRedis(tmp_path, options=["--replicaof", "127.0.0.1", str(port)])):
+        result = run("import", f"unix://{tmp_path}/redis.sock", "--endpoints", one_node)
+    assert (result.exit_code, "a replica that is not in sync" in result.stderr) == (1, True)
+
+
+@pytest.mark.parametrize("address", ["unix://{}/none?password=hunter2", "redis://:hunter2/x@127.0.0.1:{}"])
+def test_an_error_does_not_show_the_password(tmp_path, one_node: str, address: str) -> None:
+    result = run("import", address.format(tmp_path if "unix" in address else free_ports(1)[0]), "--endpoints", one_node)
+    assert (result.exit_code, result.stderr[:6], "hunter2" in result.stderr) == (1, "error:", False)

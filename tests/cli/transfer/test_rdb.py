@@ -84,3 +84,11 @@ def test_any_damage_is_noticed(redis: RealRedis) -> None:
         with pytest.raises(BadImportError):
             read(each)
     assert list(read(data[:-8] + bytes(8))[0]) == [b"k"], "a file may have no checksum"
+
+
+@pytest.mark.parametrize("mark", [b"\xf4\x05\x01\x00", b"\xfa\x09slot-info\x055,1,0"], ids=["redis", "valkey"])
+def test_the_file_of_a_cluster_shard_is_refused_unless_allowed(mark: bytes) -> None:
+    data = b"REDIS0012" + mark + b"\x00\x01k\x01v\xff" + bytes(8)
+    with pytest.raises(BadImportError, match="one shard of a Redis Cluster"):
+        read(data)
+    assert list(read_rdb(io.BytesIO(data), verify=True, partial=True)) == [Entry(1, b"k", b"v")]

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import csv
 import io
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from fastkv.cli.transfer import table
+from fastkv.cli.transfer.cells import escape
 from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, to_base64
 from fastkv.cli.transfer.recognise import read_entries
 from fastkv.cli.transfer.text import open_text
@@ -56,11 +59,14 @@ ETCD = json.dumps(
         TABLE.replace("\r\n", "\n").replace("\n", "\r\n"),
         "\n".join(json.dumps({"key": key, "value": value}) for key, value in PAIRS.items()),
         json.dumps([{"key": key, "value": value, "revision": 4} for key, value in PAIRS.items()], indent=2),
+        "// a comment, first\n" + "\n# more\n".join(json.dumps({"key": k, "value": v}) for k, v in PAIRS.items()),
+        json.dumps(PAIRS),
+        json.dumps(PAIRS, indent=2),
         CONSUL,
         ETCD,
         json.dumps(json.loads(ETCD), indent=2),
     ],
-    ids=["csv", "csv of Windows", "lines", "array", "consul", "etcd", "etcd through jq"],
+    ids=["csv", "Windows", "lines", "array", "comments", "object", "indented", "consul", "etcd", "etcd through jq"],
 )
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
 def test_every_kind_is_recognised_in_every_encoding_that_marks_itself(
@@ -75,6 +81,9 @@ def test_every_kind_is_recognised_in_every_encoding_that_marks_itself(
         "a;1\nb;2,5\n",
         "a\t1\nb\t2,5\n",
         "sep=;\r\na;1\r\nb;2,5\r\n",
+        "name;value\na;1\nb;2,5\n",
+        "Value;Setting\n1;a\n2,5;b\n",
+        '# saved on Monday, by Ann\nkey,value\na,1\nb,"2,5"\n',
         "Key ; Value\na;1\nb;2,5\n",
         "My settings;;\n;;\nkey;value;\na;1;\n;;\nb;2,5;\n\n",
         "id;value;note;key\n1;1;x;a\n2;2,5;;b\n",
@@ -86,12 +95,13 @@ def test_tables_of_spreadsheets(tmp_path: Path, content: str) -> None:
     assert pairs(content, tmp_path) == {"a": "1", "b": "2,5"}
 
 
-DATA = st.binary() | st.text().map(str.encode)
+DATA = st.binary() | (st.text() | st.text('="&1a,\n', max_size=300)).map(str.encode)
 
 
-@given(st.dictionaries(DATA.filter(bool), DATA))
-def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes]) -> None:
-    written = table.HEADER + "".join(table.row(key, value) for key, value in stored.items())
+@given(st.dictionaries(DATA.filter(bool), DATA), st.booleans())
+def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes], escaped: bool) -> None:
+    written = table.header_row(escaped=escaped).removeprefix("\ufeff")
+    written += "".join(table.row(key, value, escaped=escaped) for key, value in stored.items())
     found = list(read_entries(io.StringIO(written, newline="")))
     assert [(entry.key, entry.value) for entry in found if isinstance(entry, Entry)] == list(stored.items())
 
@@ -104,7 +114,13 @@ def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes]) -> None:
         ("a,1\nb,J\xfcrgen\n".encode("latin-1"), 2, "0xfc) that is not UTF-8"),
         ('{"key":"a","value":"1"}\n{"key":"b","value":2}\n', 2, "2, which is no text: put it in quotes"),
         ('{"key":"a","value":"1"}\n{"key":"b"}\n', 2, "expected an object with key"),
-        ('{"key":"a","value":"1"}\n{"key":"b","val', 2, "not JSON"),
+        ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":"soon"}', 2, "invalid ttl 'soon'"),
+        ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":true}', 2, "invalid ttl"),
+        ("key,value,ttl\na,1\nb,2,0\n", 3, "a ttl of 0 can mean expired or permanent"),
+        ("key,value,ttl\na,1\nb,2,-5\n", 3, "invalid ttl '-5'"),
+        ("key,value,expires_at\na,1\nb,2,2031-05-06 07:00\n", 3, "expected a time with a zone"),
+        ("a,1\n# saved on Monday, by Ann\n", 2, "looks like a comment"),
+        ('{"a": "1", "b": 2}', 1, "'b': value is 2, which is no text"),
         ('{"key":"a","value":"1"}\n{"key":"b","value_base64":"?"}\n', 2, "value_base64 is not base64"),
         ('[\n{"key":"a","value":"1"},\n\n{"key":"b","value":null}]\n', 4, "null, which is no text"),
     ],
@@ -125,11 +141,20 @@ def test_one_bad_entry_is_named_and_the_others_are_read(
     [
         ("", "the file is empty"),
         ("\n \r\n", "the file is empty"),
-        ("server:\n  port: 1\n", "line 1 is 'server:': expected two columns"),
+        ("server:\n  port:\n", "line 1 is 'server:': expected two columns"),
         ("price;1,5\nheight;2,5\n", "separated by ',' or ';': put a header above them"),
         ('key,value\na,"1\nb,2\n', "line 2: a value in quotes does not end"),
         ('[{"key":"a","flags":0,"value":""},{"key"', "line 1: not JSON"),
         ('[{"key":"a","flags":0,"value":""}', "a part of it is missing"),
+        ('{"key":"a","value":"1"}\n{"key":"b","value":"', "line 2: the file is truncated"),
+        ('{"key":"a","value":"1"}\n{"key"\n\n', "line 2: the file is truncated"),
+        ('{"a": "1", "b": "t', "the file is truncated"),
+        (table.header_row(escaped=True) + "a,one\nb,tw", "line 3: the file is truncated"),
+        ("HOST=db\nZONES=east,west\n", "a .env, properties or YAML file"),
+        ("# shell\nexport ZONES=east,west\n", "a .env, properties or YAML file"),
+        ("host: db\nzones: east, west\n", "a .env, properties or YAML file"),
+        ('{"items": [{"key": "a", "value": "1"}], "cursor": "x"}', "'items' is nested"),
+        ("key,value,value\na,1,2\n", "more than one column named 'value'"),
         (b"PK\x03\x04\x14", "save it as CSV"),
         (b"\x1f\x8b\x08", "zcat FILE | fastkv import -"),
         (bytes(range(256)) * 8, "expected two columns"),
@@ -148,3 +173,114 @@ def test_another_encoding_can_be_named(tmp_path: Path) -> None:
     assert pairs("a,Jürgen\n".encode("cp1252"), tmp_path, "cp1252") == {"a": "Jürgen"}
     with pytest.raises(BadImportError, match="no encoding called 'klingon'"):
         pairs("a,1\n", tmp_path, "klingon")
+
+
+def test_an_invalid_line_before_the_last_is_one_refused_entry(tmp_path: Path) -> None:
+    found = entries('{"key":"a","value":"1"}\n{"key":\n{"key":"c","value":"3"}\n', tmp_path)
+    assert [(type(entry), entry.line) for entry in found] == [(Entry, 1), (Refused, 2), (Entry, 3)]
+
+
+def read(content: str, **options: Any) -> list[Entry]:
+    found = list(read_entries(io.StringIO(content, newline=""), **options))
+    assert all(isinstance(entry, Entry) for entry in found), found
+    return [entry for entry in found if isinstance(entry, Entry)]
+
+
+@pytest.mark.parametrize(
+    ("content", "ttl_s"),
+    [
+        ('{"key":"a","value":"1","ttl":45}', 45),
+        ('{"key":"a","value":"1","TTL":"2min"}', 120),
+        ('{"key":"a","value":"1","ttlMs":1500}', 1.5),
+        ('{"key":"a","value":"1","ttl":null}', None),
+        ("key,value,ttl\na,1,45\n", 45),
+        ("TTL (seconds);Key;Value\n45;a;1\n", 45),
+        ("key,value,ttl\na,1,\n", None),
+        ("key,value,pttl\na,1,-1\n", None),
+    ],
+)
+def test_a_ttl_is_read(content: str, ttl_s: float | None) -> None:
+    (entry,) = read(content)
+    assert (entry.key, entry.value, entry.ttl_s, entry.warnings) == (b"a", b"1", ttl_s, ())
+
+
+@pytest.mark.parametrize(
+    ("content", "warning"),
+    [
+        ("key,value,lifetime\na,1,45\n", "the field 'lifetime' is not imported"),
+        ('[{"key":"a","flags":7,"value":"MQ=="}]', "the field 'flags' is not imported"),
+        ("item,new value\n", "line 1 is stored as data; pass --header if it is a header or title"),
+        ("Office settings,\n", "line 1 is stored as data; pass --header if it is a header or title"),
+        ("key,value,ttl\nTotal,,90\n", "line 2 is stored as data; remove it if it is a row of totals"),
+        ("key,value\na ,1\n", "the key is stored with the white space around it"),
+        ("a, 1\n", "the value is stored with the space after the delimiter"),
+    ],
+)
+def test_ignored_fields_and_doubtful_headers_are_reported(content: str, warning: str) -> None:
+    assert read(content)[0].warnings == (warning,)
+
+
+def test_options_override_what_is_detected() -> None:
+    assert [entry.key for entry in read("name,value\na,1\n", header=False)] == [b"name", b"a"]
+    assert [entry.key for entry in read("Feld,Inhalt\na,1\n", header=True)] == [b"a"]
+    assert [entry.key for entry in read("cn=ann,1\n", kind="csv")] == [b"cn=ann"]
+
+
+def etcd_page(*keys: str, count: int, **fields: object) -> str:
+    kvs = [{"key": to_base64(key.encode()), "value": "eA==", **fields} for key in keys]
+    return json.dumps({"header": {"revision": 3}, "kvs": kvs, "more": count > len(keys), "count": count}) + "\n"
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (etcd_page("a", "b", count=5), "has 2 of 5 keys"),
+        (etcd_page("a", count=3) + etcd_page("c", count=1), "has 1 of 3 keys"),
+        ('{"header": {}, "count": 7}', "has 0 of 7 keys"),
+        ('{"header": {}, "kvs": [{"key": "YQ=="}, {"key": "Yg=="}], "count": 2}', "without --keys-only"),
+    ],
+)
+def test_an_incomplete_etcd_response_is_refused_unless_allowed(content: str, cause: str) -> None:
+    with pytest.raises(BadImportError, match=f"incomplete: .*{cause}.*--allow-partial"):
+        read(content)
+    assert len(read(content, partial=True)) == content.count('"key"')
+
+
+def test_etcd_pages_and_leases_are_joined() -> None:
+    lease = json.dumps({"revision": 3, "id": 2**62 + 1, "ttl": 57, "granted-ttl": 60, "keys": None})
+    pages = etcd_page("a", count=3) + etcd_page("b", count=2, lease=2**62 + 1) + etcd_page("c", count=1, lease=2**62)
+    found = [(entry.key, entry.leased, entry.ttl_s) for entry in read(pages + lease)]
+    assert found == [(b"a", False, None), (b"b", True, 57), (b"c", True, None)]
+
+
+@pytest.mark.parametrize(
+    "text", ["=A1*2", "+41 5", "-x", "@cmd", "\t=1", "007", "1e5", "3/4", "(12)", "$5", "true", "OCT4", "'x", "#N/A"]
+)
+def test_a_cell_that_a_spreadsheet_would_change_is_a_string_literal(text: str) -> None:
+    assert next(csv.reader([table.row(b"user:1", text.encode(), escaped=True)])) == ["user:1", f'="{text}"']
+    assert next(csv.reader([table.row(b"user:1", text.encode())])) == ["user:1", text]
+
+
+def test_a_formula_has_no_line_break_and_no_long_literal() -> None:
+    assert escape("- a\n" + "b" * 121) == '="- a"&CHAR(10)&"' + "b" * 120 + '"&"b"'
+    assert escape("1\n2") == "1\n2"
+
+
+@pytest.mark.parametrize("name", ["export.csv", "export.jsonl"])
+def test_exports_of_an_earlier_release_give_the_same_bytes(tmp_path: Path, name: str) -> None:
+    content = (Path(__file__).parents[2] / "fixtures" / "d3a7bfe-exports" / name).read_bytes()
+    found = entries(content, tmp_path)
+    assert [(entry.key, entry.value) for entry in found if isinstance(entry, Entry)] == list(EARLIER.items())
+
+
+EARLIER = {
+    b"# note": b"\0" * 900,
+    b"// path": b'="007"',
+    b'="key"': b"'=1",
+    b"A=1": b"=A1",
+    b"name": b"value",
+    b"semi;colon": "Genève\r\n".encode(),
+    b"ttl": b"base64",
+    b"\xfe": b"",
+}
+"""What the files in that directory were exported from."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.cli.transfer.exporting import FORMATS
+from fastkv.cli.output import as_fields
 from fastkv.client import Client, connect
 from tests.e2e.cluster import Node, eventually, running_cluster
 
@@ -58,7 +58,7 @@ def test_what_was_exported_is_imported_to_the_byte(node: Node, kv: Client, tmp_p
 
 
 def _lines(stored: dict[bytes, bytes]) -> bytes:
-    return b"".join(FORMATS["json"][1](key, value) for key, value in stored.items())
+    return "\n".join(json.dumps(as_fields("key", k) | as_fields("value", v)) for k, v in stored.items()).encode()
 
 
 def test_what_became_of_each_entry_is_told_and_a_dry_run_writes_nothing(node: Node, kv: Client) -> None:
@@ -82,8 +82,12 @@ def test_what_became_of_each_entry_is_told_and_a_dry_run_writes_nothing(node: No
     }  # fmt: skip
 
 
-def test_a_file_that_breaks_off_changes_nothing(node: Node, kv: Client) -> None:
-    status, out, errors = fastkv(node, "import", "-", stdin=b'key,value\nbroken/a,1\nbroken/b,"2\n')
+@pytest.mark.parametrize(
+    "content",
+    [b'key,value\nbroken/a,1\nbroken/b,"2\n', b'{"key":"broken/a","value":"1"}\n\n{"key":"broken/b","value":"'],
+)
+def test_a_file_that_breaks_off_changes_nothing(node: Node, kv: Client, content: bytes) -> None:
+    status, out, errors = fastkv(node, "import", "-", stdin=content)
     assert (status, out) == (1, b"")
     assert errors.startswith("error: line 3: ")
     assert not list(kv.scan("broken/"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import socket
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -14,12 +15,12 @@ installed = pytest.mark.needs("redis-server")
 class RealRedis:
     """Says commands to it, and has the answers' bytes."""
 
-    def __init__(self, directory: Path, databases: int = 1) -> None:
+    def __init__(self, directory: Path, databases: int = 1, options: Sequence[str] = ()) -> None:
         self.directory = directory
         path = directory / "redis.sock"
         stores = ["--save", "", "--databases", str(databases), "--dir", str(directory)]
         self._process = subprocess.Popen(
-            ["redis-server", "--port", "0", "--unixsocket", path, *stores],
+            ["redis-server", "--port", "0", "--unixsocket", path, *stores, *options],
             stdout=subprocess.PIPE,
             text=True,
         )

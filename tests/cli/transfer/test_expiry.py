@@ -1,0 +1,114 @@
+"""TTLs and leases on their way through `fastkv export` and `fastkv import`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from click.testing import Result
+
+from fastkv.cli.transfer.entries import to_base64
+from fastkv.client import Client, connect
+from tests.cli.test_commands import run
+
+pytestmark = pytest.mark.e2e
+
+
+@pytest.fixture
+def kv(one_node: str) -> Iterator[Client]:
+    with connect(one_node) as client:
+        yield client
+        client.delete_prefix("moved/")
+
+
+def imported(endpoint: str, content: str, *options: str) -> Result:
+    return run("import", "-", *options, "--endpoints", endpoint, stdin=content.encode())
+
+
+def ttls(kv: Client) -> list[float | None]:
+    """Return the TTLs in key order, rounded to a thousand seconds."""
+    return [item.ttl and round(item.ttl, -3) for item in kv.scan("moved/")]
+
+
+@pytest.mark.parametrize("options", [(), ("--format", "csv"), ("--format", "csv", "--raw")], ids=" ".join)
+def test_ttls_survive_and_leases_become_ttls(kv: Client, one_node: str, tmp_path: Path, options: tuple[str]) -> None:
+    file, lease = str(tmp_path / "export"), kv.grant(2000)
+    kv.put("moved/leased", "=1", lease=lease)
+    kv.put("moved/permanent", "007")
+    kv.put("moved/ttl", b"\xff", ttl=5000)
+    assert run("export", "moved/", file, *options, "--endpoints", one_node).exit_code == 0
+    assert run("import", file, "--endpoints", one_node).exit_code == 0
+    assert kv.get("moved/leased").lease == lease
+
+    kv.delete_prefix("moved/")
+    result = run("import", file, "--endpoints", one_node)
+    assert (result.exit_code, result.stdout) == (0, "3 new, 0 replaced, 0 unchanged, 0 refused\n")
+    assert result.stderr == "warning: 1 entry: the lease is not imported; the key expires when the lease would have\n"
+    assert [item.value for item in kv.scan("moved/")] == [b"=1", b"007", b"\xff"]
+    assert ttls(kv) == [2000, None, 5000]
+    kv.revoke(lease)
+
+
+def test_a_lock_that_was_exported_while_held_expires(kv: Client, one_node: str) -> None:
+    with kv.lock("exported", ttl=2000) as lock:
+        exported = run("export", "fastkv/lock/exported#", "--endpoints", one_node).stdout
+        key = lock.key
+    assert imported(one_node, exported).exit_code == 0
+    assert round(kv.get_and_delete(key).ttl or 0, -3) == 2000
+
+
+def test_a_lock_in_an_export_of_an_earlier_release_expires(kv: Client, one_node: str) -> None:
+    keys = ["fastkv/lock/old#held/0", "fastkv/queue/old#taken/01", "fastkv/queue/old#item/01"]
+    revision = kv.put("moved/mark", "")
+    result = imported(one_node, "\n".join(json.dumps({"key": key, "value": "host:1"}) for key in keys))
+    assert (result.exit_code, "2 entries: a lock or similar key has no TTL" in result.stderr) == (0, True)
+    for key, expires in zip(keys, [True, True, False], strict=True):
+        with kv.watch(key, after=revision) as changes:      # the key itself may have expired by now
+            assert bool(next(changes).item.deadline_ms) == expires
+        kv.delete(key)
+
+
+def test_a_key_whose_deadline_has_passed_is_not_revived(kv: Client, one_node: str) -> None:
+    result = imported(one_node, "key,value,ttl,expires_at\nmoved/a,1,5000,2001-02-03T04:05:06Z\n", "--json")
+    report = json.loads(result.stdout)
+    assert (result.exit_code, report["new"], report["skipped"]) == (0, 0, 1)
+    assert report["warnings"] == [{"entries": 1, "warning": "skipped: already expired"}]
+    assert ttls(kv) == []
+
+
+@pytest.mark.parametrize(
+    ("options", "status", "expected"),
+    [
+        ((), 1, []),
+        (("--leased", "skip"), 0, []),
+        (("--leased", "permanent"), 0, [None]),
+        (("--lease-ttl", "1h"), 0, [4000]),
+    ],
+)
+def test_a_leased_key_from_etcd_is_permanent_only_on_request(
+    kv: Client, one_node: str, options: tuple[str], status: int, expected: list[float | None]
+) -> None:
+    response = {"header": {}, "kvs": [{"key": to_base64(b"moved/a"), "value": "MQ==", "lease": 77}], "count": 1}
+    result = imported(one_node, json.dumps(response), *options)
+    assert (result.exit_code, "--lease-ttl" in result.stderr, ttls(kv)) == (status, status == 1, expected)
+
+
+def test_an_import_does_not_make_stored_keys_permanent_silently(kv: Client, one_node: str) -> None:
+    lease = kv.grant(2000)
+    kv.put("moved/leased", "holder", lease=lease)
+    kv.put("moved/ttl", "1", ttl=2000)
+    result = imported(one_node, "moved/leased,other\nmoved/ttl,1\n")
+    assert (result.exit_code, result.stdout) == (1, "0 new, 1 replaced, 0 unchanged, 1 refused\n")
+    assert "attached to a lease" in result.stderr
+    assert "becomes permanent" in result.stderr
+    assert (kv.get("moved/leased").lease, kv.get("moved/ttl").ttl) == (lease, None)
+    kv.revoke(lease)
+
+
+def test_only_the_default_csv_is_escaped(kv: Client, one_node: str) -> None:
+    kv.put_many({"moved/a": "=A1", "moved/b": "Genève"})
+    command = ("export", "moved/", "--format", "csv", "--endpoints", one_node)
+    assert run(*command).stdout_bytes.decode() == '\ufeff"=""key""",value\nmoved/a,"=""=A1"""\nmoved/b,Genève\n'
+    assert run(*command, "--raw").stdout_bytes.decode() == "key,value\nmoved/a,=A1\nmoved/b,Genève\n"
