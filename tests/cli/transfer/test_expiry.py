@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from click.testing import Result
 from fastkv.cli.transfer.entries import to_base64
 from fastkv.client import Client, connect
 from tests.cli.test_commands import run
+from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = pytest.mark.e2e
 
@@ -112,3 +114,25 @@ def test_only_the_default_csv_is_escaped(kv: Client, one_node: str) -> None:
     command = ("export", "moved/", "--format", "csv", "--endpoints", one_node)
     assert run(*command).stdout_bytes.decode() == '\ufeff"=""key""",value\nmoved/a,"=""=A1"""\nmoved/b,Genève\n'
     assert run(*command, "--raw").stdout_bytes.decode() == "key,value\nmoved/a,=A1\nmoved/b,Genève\n"
+
+
+def test_a_user_of_one_prefix_keeps_ttls_too(tmp_path: Path) -> None:
+    password = "long enough for a test"
+    (tmp_path / "admin").write_text(f"admin:{password}\n")
+    cluster = Cluster(tmp_path, 1, extra=f'auth: {{enabled: true, admin_file: "{tmp_path / "admin"}"}}\n')
+    (node,) = cluster
+    node.headers = {"Authorization": "Basic " + to_base64(f"admin:{password}".encode())}
+    with closing(cluster):
+        cluster.start()
+        eventually(lambda: node.request("GET", "/cluster/access")[1].get("users"), within_s=60, what="the first user")
+        with connect(node.endpoint, user="admin", password=password, connect_timeout=10) as kv:
+            kv.admin({"do": "rules", "set": "role", "name": "mover", "read": ["moved/*"], "write": ["moved/*"]})
+            kv.admin({"do": "rules", "set": "user", "name": "mover", "roles": ["mover"], "password": password})
+            kv.put("moved/leased", "1", lease=kv.grant(2000))
+            kv.put("moved/ttl", "1", ttl=5000)
+            env = {"FASTKV_USER": "mover", "FASTKV_PASSWORD": password, "FASTKV_ENDPOINTS": node.endpoint}
+            exported = run("export", "moved/", env=env).stdout_bytes
+            kv.delete("moved/leased")
+            kv.put("moved/ttl", "1", ttl=1000)
+            assert run("import", "-", stdin=exported, env=env).stdout == "0 new, 1 replaced, 0 unchanged, 1 refused\n"
+            assert ttls(kv) == [5000]
