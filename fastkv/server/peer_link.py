@@ -48,6 +48,8 @@ USER_TIMEOUT_MS = 3000
 ANSWER_LIMIT_BYTES = 65536
 COPIED_BYTES: Final = 65536
 """Frames that are shorter all together are copied into one, which costs less than to hand over each."""
+BURST_BYTES = 128 << 20
+"""By how much the frames of one flush may exceed the output limit. Short forwarded writes can have long results."""
 OFFERED_BYTES = 4 << 20
 """So much may wait for a peer for it to get what may be lost."""
 PING_INTERVAL_S = 1.0
@@ -87,6 +89,8 @@ class PeerLink(asyncio.Protocol):
         self._reader = FrameReader(ANSWER_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
         self._pending: list[bytes] = []
+        self.pending_bytes = 0
+        """The length of the frames that wait for the next flush."""
         self._offered_bytes = 0
         self._pinged: float | None = None
         self._round_trip_s: float | None = None
@@ -141,6 +145,7 @@ class PeerLink(asyncio.Protocol):
     def queue(self, frame: bytes) -> bool:
         """Queue a frame for the next flush. Returns whether it is the first one since the last flush."""
         self._pending.append(frame)
+        self.pending_bytes += len(frame)
         return len(self._pending) == 1
 
     def keeps_up(self, offered_bytes: int) -> bool:
@@ -151,7 +156,7 @@ class PeerLink(asyncio.Protocol):
 
     def flush(self, limit_bytes: int) -> None:
         """Write what is queued. If more than `limit_bytes` pile up, the peer hangs, and the link is dropped."""
-        self._offered_bytes = 0
+        self._offered_bytes = self.pending_bytes = 0
         pending = self._pending
         transport = self._transport
         if not pending or transport is None:
@@ -293,6 +298,9 @@ class PeerLinks:
             return False
         if is_urgent(frame):
             link = link.urgent
+        if link.pending_bytes > self._output_limit_bytes + BURST_BYTES:
+            link.abort()
+            return False
         if link.queue(frame):
             self._dirty.append(link)
         return True

@@ -454,3 +454,18 @@ def test_a_peer_may_disconnect_before_the_link_is_set_up(new_loop: Callable[[], 
 
     with asyncio.Runner(loop_factory=new_loop) as runner:
         runner.run(scenario())
+
+
+def test_the_frames_of_one_flush_are_bounded() -> None:
+    async def scenario() -> None:
+        peer, events = Peer(), Events()
+        links = events.links(await peer.start())
+        links.start()
+        assert await events.next() == "b linked"
+        frame = encode_frame(Opcode.APPEND, 0, 0, 0, bytes(1 << 20))
+        assert not all(links.send("b", frame) for _ in range(200))
+        assert await events.next() == "b lost"
+        await links.close()
+        peer.server.close()
+
+    run(scenario)
