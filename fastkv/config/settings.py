@@ -281,7 +281,8 @@ class Limits:
     connections: int = whole(16_384, "connections", 8, 1_000_000, "Connections at a time, on each of the two ports.")
     output_bytes: int = whole(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "Answers that may wait for a client that does not read them. Beyond it, the node does not read its requests.",
+        "Replies that may wait for a client that does not read them. Beyond it, the node executes none of its "
+        "requests, and closes the connection after 30 s without progress.",
     )
     request_timeout_ms: int = whole(
         5000, "ms", 100, 600_000, "A write without a result by then is answered OUTCOME_UNKNOWN, a read TIMEOUT."
@@ -321,6 +322,11 @@ class Limits:
     watch_bytes: int = whole(
         1 * MIB, "bytes", 4 * KIB, 1 * GIB,
         "Changes that may wait for a watcher that does not read them. Beyond it, its watch ends.",
+    )
+    pipeline_bytes: int = whole(
+        64 * MIB, "bytes", 64 * KIB, 1 * GIB,
+        "Commands of a Redis client that may wait to be executed. If a client sends more without reading its replies, "
+        "the waiting commands [fail](redis.md#pipelines).",
     )
 
 

@@ -5,11 +5,17 @@ from __future__ import annotations
 import asyncio
 import select
 import socket
+from collections import Counter
 
 import pytest
 
-from fastkv._core.codes import Opcode, Status
+from fastkv._core.codes import Kind, Opcode, Status
+from fastkv._core.door import stream
 from fastkv._core.door.allowance import Allowance
+from fastkv._core.door.frames import encode_frame
+from fastkv._core.log.command import encode_command
+from fastkv.version import PROTOCOL_VERSION
+from fastkv.wire.transactions import encode_reads
 from tests.core.tcp import OUTPUT_LIMIT, Answer, Client, run, serving
 from tests.core.test_connection import RESPONSE, get, ping, put
 
@@ -225,5 +231,55 @@ def test_a_client_that_says_nothing_more_is_let_go() -> None:
             client.socket.shutdown(1)
             assert await client.closed()
             await server.until(lambda: len(server.lost) == 1)
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("closing", [False, True], ids=["over the limit", "closing"])
+def test_a_client_that_never_reads_is_disconnected(monkeypatch: pytest.MonkeyPatch, closing: bool) -> None:
+    monkeypatch.setattr(stream, "STALL_CHECK_S", 0.02)
+    monkeypatch.setattr(stream, "STALL_TIMEOUT_S", 0.2)
+
+    async def scenario() -> None:
+        async with serving() as server:
+            client = await server.client()
+            (connection,) = server.connections
+            while connection.unread <= (0 if closing else OUTPUT_LIMIT * 16):
+                connection.reply(7, Opcode.WATCH, Status.OK, 0, bytes(100_000))
+                server.outbox.flush()
+            if closing:
+                connection.close()
+            await server.until(lambda: server.lost == [connection])
+            client.reset()
+
+    run(scenario)
+
+
+def test_transactions_that_only_read_are_refused_once_their_replies_pile_up() -> None:
+    async def scenario() -> None:
+        async with serving() as server:
+            client = await server.client()
+            await fill(client, bytes(100_000))
+            server.ingress.protocol_version = server.ingress.newest_version = PROTOCOL_VERSION
+            body = encode_command(Kind.ENTRY_TXN, b"", encode_reads([b"k"]))
+            await client.send(b"".join(encode_frame(Opcode.TXN, 0, 0, number, body) for number in range(1000)))
+            codes = Counter(answer.code for answer in await client.answers(1000))
+            assert codes.keys() == {Status.OK, Status.OVERLOADED}
+
+    run(scenario)
+
+
+def test_long_results_of_writes_do_not_pile_up_without_bound() -> None:
+    async def scenario() -> None:
+        async with serving() as server:
+            client = await server.client()
+            (connection,) = server.connections
+            result = bytes(1 << 20)
+            for number in range(200):
+                connection.reply(number, Opcode.TXN, Status.OK, 0, result)
+            assert connection.unread < 140 << 20
+            server.outbox.flush()
+            codes = [(await client.answer()).code for _ in range(200)]
+            assert (codes[0], codes[-1]) == (Status.OK, Status.OUTCOME_UNKNOWN)
 
     run(scenario)

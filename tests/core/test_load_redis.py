@@ -15,7 +15,7 @@ from fastkv.client.load_redis import greet
 
 ANSWERS = [
     b"+OK\r\n", b"$0\r\n\r\n", b"$5\r\n\r\n-E\n\r\n", b"$-1\r\n", b"-LOADING there is no leader just now\r\n",
-    b"-UNCERTAIN \r\n", b"-NOPERM no\r\n", b"-ERR\r\n", b"-TRYAGAIN\r\n",
+    b"-UNCERTAIN \r\n", b"-NOPERM no\r\n", b"-ERR\r\n", b"-NOTDONE\r\n",
 ]  # fmt: skip
 
 
@@ -39,7 +39,7 @@ def test_each_answer_is_counted_as_what_it_says() -> None:
         workload = RedisWorkload({"get": 1, "put": 1, "transact": 1}, value_bytes=20)
         result = drive([client], workload, depth=3, count=45, generator=RedisGenerator())
     assert (result["ok"], result["missing"], result["unexpected"]) == (15, 5, 0)
-    assert result["errors"] == {"LOADING": 5, "UNCERTAIN": 5, "NOPERM": 5, "ERR": 5, "TRYAGAIN": 5}
+    assert result["errors"] == {"LOADING": 5, "UNCERTAIN": 5, "NOPERM": 5, "ERR": 5, "NOTDONE": 5}
     shapes = {(name, *map(len, rest)) for name, *rest in asked.result()}
     assert shapes == {(b"GET", 16), (b"SET", 16, 20), (b"MSET", *(16, 20) * 3)}
 

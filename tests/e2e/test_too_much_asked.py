@@ -82,7 +82,7 @@ def test_an_address_that_asks_too_much_is_refused_and_no_other(tmp_path: Path) -
             redis.sendall(b"GET a\r\n" * 3)
             answers = redis.makefile("rb")
             assert answers.readline() == b"$-1\r\n"
-            assert [answers.readline()[:9] for _ in range(2)] == [b"-TRYAGAIN"] * 2, "as in any pipeline"
+            assert [answers.readline()[:8] for _ in range(2)] == [b"-NOTDONE"] * 2, "as in any pipeline"
         assert node.request("GET", "/livez")[0] == 200
         eventually(lambda: node.request("GET", "/kv/a")[0] == 404, within_s=60, what="this address may ask again")
         with fastkv.connect(node.endpoint) as kv:

@@ -26,9 +26,11 @@ from fastkv._core.door.allowance import TOO_MUCH as _TOO_MUCH
 from fastkv._core.door.frames import FrameTooLarge
 from fastkv._core.door.replies import text_for
 
-# Short questions may have long answers, so that one read of the socket can ask for gigabytes. Beyond this multiple of
-# `output_limit_bytes` unread answers, reads are refused; at the limit itself nothing more is taken from the socket.
-cdef Py_ssize_t UNREAD_FACTOR = 4
+# A write cannot be refused once it is applied. If this much more is unread than makes reads fail, a result longer than
+# SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
+cdef enum:
+    UNREAD_RESULTS_BYTES = 128 << 20
+    SHORT_RESULT_BYTES = 256
 
 
 cpdef enum Role:
@@ -118,10 +120,12 @@ cdef class Connection(Stream):
 
     def pause_writing(self):
         """Stop reading requests, because the other side does not read its answers."""
+        self.full = True
         if self.role < CLOSING:
             self.set_reading(False)
 
     def resume_writing(self):
+        self.full = False
         if self.role < CLOSING:
             self.set_reading(True)  # `queued` stays: below the low-water mark is not yet empty
 
@@ -144,6 +148,8 @@ cdef class Connection(Stream):
             self.ingress.request_wake()
         elif self.role == PEER:
             self.owner.peer_frame(self.peer_id, frame.opcode, frame.code, frame.request_id, body)
+        elif self.role == CLIENT and frame.opcode != Opcode.WATCH and self.is_congested(0):
+            self.ingress.refuse(self, frame.request_id, frame.opcode, Status.OVERLOADED)
         elif self.role == CLIENT:
             self.owner.request(self, frame.opcode, frame.request_id, body)
         elif frame.opcode == Opcode.HELLO:
@@ -187,12 +193,17 @@ cdef class Connection(Stream):
     ) except -1:
         cdef uint8_t* at
         cdef bytes text
-        if status == Status.OK and self.transport is not None and (
-                opcode == Opcode.GET or opcode == Opcode.SCAN) and (
-                self.unread_bytes() > UNREAD_FACTOR * self.output_limit_bytes):
-            text = text_for(Status.OVERLOADED)
+        cdef uint16_t refusal = Status.OK
+        if opcode == Opcode.GET or opcode == Opcode.SCAN or opcode == Opcode.LEASES:
+            if status == Status.OK and self.is_congested(0):
+                refusal = Status.OVERLOADED
+        elif body_bytes > SHORT_RESULT_BYTES and status <= Status.PRECONDITION_FAILED and opcode != Opcode.WATCH:
+            if self.is_congested(-<Py_ssize_t>UNREAD_RESULTS_BYTES):
+                refusal = Status.OUTCOME_UNKNOWN
+        if refusal != Status.OK:
+            text = text_for(refusal)
             return self.answer(
-                request_id, opcode, Status.OVERLOADED, 0, asked_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+                request_id, opcode, refusal, 0, asked_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         if self.role != PEER:
             count_answer(&self.tally.counts, opcode, status, asked_us)
         if self.in_flight and opcode != Opcode.WATCH:       # its first answer has been counted

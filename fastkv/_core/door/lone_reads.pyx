@@ -32,6 +32,9 @@ cdef class LoneRead:
         cdef uint8_t[8] head
         cdef bytes answer
         cdef uint16_t status
+        if getattr(self.sink, "congested", False):      # only connections can be
+            self.fail(Status.OVERLOADED)
+            return
         self.table.patient = patient
         try:
             if self.opcode == Opcode.GET:

@@ -8,6 +8,7 @@ from fastkv._core.door.received cimport Received
 cdef enum:
     MOST_ARGUMENTS = 1 << 20        # of one request
     LONGEST_LINE = 1 << 16          # of a request that was typed, and of a line that says how much follows
+    LONGEST_SKIPPED = 1 << 29       # argument of an oversized request: Redis' own limit
     STRANGERS_ARGUMENTS = 10        # of who has not signed in
     STRANGERS_BYTES = 1 << 14       # of each of these
 
@@ -26,6 +27,10 @@ cdef class RequestReader(Received):
     cdef Py_ssize_t seen            # how much of the request they take, with their lengths
     cdef Py_ssize_t awaited         # how long it is at least
     cdef bint whole                 # all of it is there
+    cdef bint skips                 # an oversized request is skipped instead of raising ProtocolBroken
+    cdef bint oversized             # this request is being skipped: `arguments` must not be used
+    cdef bytes oversized_name       # its first argument, unless that was skipped too
+    cdef Py_ssize_t skip_bytes      # what is left of the argument that is being skipped
     cdef public Py_ssize_t limit_bytes
     cdef public bint stranger
 
@@ -34,8 +39,10 @@ cdef class RequestReader(Received):
     cdef int next(self) except -1
     cdef void done(self) noexcept
     cdef list taken(self)
+    cdef bytes argument(self, Py_ssize_t i)
     cdef bint read_count(self) except -1
     cdef bint read_argument(self) except -1
+    cdef void skip(self) noexcept
     cdef bint read_typed(self) except -1
     cdef Py_ssize_t read_number(self, Py_ssize_t* number, str what) except -1
     cdef int add(self, Py_ssize_t at, Py_ssize_t nbytes) except -1

@@ -42,6 +42,8 @@ cdef class RequestReader(Received):
 
     cdef int reserve(self) except -1:
         cdef Py_ssize_t wanted = READ_BYTES
+        if self.end - self.start > READ_BYTES and self.capacity - self.end >= READ_BYTES:
+            return 0                # moving a long backlog for each read would take quadratic time
         self.compact()
         if self.awaited > self.end:
             wanted = max(wanted, min(self.awaited, GROWTH * self.end))
@@ -52,7 +54,9 @@ cdef class RequestReader(Received):
     cdef int next(self) except -1:
         cdef bint more = True
         while more and not self.whole and self.start + self.seen < self.end:
-            if self.announced:
+            if self.skip_bytes:
+                self.skip()
+            elif self.announced:
                 more = self.read_argument()
             elif self.data[self.start] == b"*":
                 more = self.read_count()
@@ -64,7 +68,7 @@ cdef class RequestReader(Received):
         """Go on behind the request."""
         self.start += self.seen
         self.seen = self.count = self.announced = self.awaited = 0
-        self.whole = False
+        self.whole = self.oversized = False
         if self.room > KEPT_ARGUMENTS:
             free(self.arguments)
             self.arguments = NULL
@@ -122,7 +126,7 @@ cdef class RequestReader(Received):
         cdef Py_ssize_t line = self.read_number(&count, "mbulk")
         if not line:
             return False
-        if count == -2 or count > MOST_ARGUMENTS:
+        if count == -2 or count > MOST_ARGUMENTS and not self.skips:
             raise ProtocolBroken("invalid multibulk length")
         if self.stranger and count > STRANGERS_ARGUMENTS:
             raise ProtocolBroken("unauthenticated multibulk length")
@@ -141,10 +145,19 @@ cdef class RequestReader(Received):
         line = self.read_number(&nbytes, "bulk")
         if not line:
             return False
-        if nbytes < 0 or self.seen + line + nbytes > self.limit_bytes:
+        if not self.oversized and (
+                self.seen + line + nbytes > self.limit_bytes or self.count and self.announced > MOST_ARGUMENTS):
+            self.oversized = True
+            self.oversized_name = self.argument(0) if self.count else b""
+        if nbytes < 0 or self.oversized and (not self.skips or nbytes > LONGEST_SKIPPED):
             raise ProtocolBroken("invalid bulk length")
         if self.stranger and nbytes > STRANGERS_BYTES:
             raise ProtocolBroken("unauthenticated bulk length")
+        if self.oversized:
+            self.start += self.seen
+            self.seen = self.awaited = 0
+            self.skip_bytes = line + nbytes + 2
+            return True
         self.awaited = self.seen + line + nbytes + 2
         if self.start + self.awaited > self.end:
             return False
@@ -152,6 +165,15 @@ cdef class RequestReader(Received):
         self.seen = self.awaited
         self.whole = self.count == self.announced
         return True
+
+    cdef void skip(self) noexcept:
+        """Discard what has arrived of an argument of an oversized request."""
+        cdef Py_ssize_t nbytes = min(self.skip_bytes, self.end - self.start)
+        self.start += nbytes
+        self.skip_bytes -= nbytes
+        if not self.skip_bytes:
+            self.count += 1
+            self.whole = self.count == self.announced
 
     # -- what somebody types -----------------------------------------------------------------------------------------
 
@@ -200,13 +222,15 @@ cdef class RequestReader(Received):
     # -- from Python -------------------------------------------------------------------------------------------------
 
     cdef list taken(self):
-        """The arguments of the whole request, as Python's."""
-        cdef const char* start = <const char*>self.data + self.start
+        """The arguments of the whole request, as Python's. Of an oversized request, only the first."""
         cdef Py_ssize_t i
-        return [
-            PyBytes_FromStringAndSize(start + self.arguments[i].at, self.arguments[i].nbytes)
-            for i in range(self.count)
-        ]
+        if self.oversized:
+            return [self.oversized_name]
+        return [self.argument(i) for i in range(self.count)]
+
+    cdef bytes argument(self, Py_ssize_t i):
+        return PyBytes_FromStringAndSize(
+            <const char*>self.data + self.start + self.arguments[i].at, self.arguments[i].nbytes)
 
     def frames(self):
         """Every whole request, as the list of its arguments.

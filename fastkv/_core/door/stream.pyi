@@ -3,6 +3,9 @@ from typing import Any
 
 from fastkv._core.door.replies import Outbox, Sink
 
+STALL_TIMEOUT_S: float
+STALL_CHECK_S: float
+
 class Stream(Sink):
     def __init__(self, outbox: Outbox, output_limit_bytes: int) -> None: ...
     @property
@@ -10,3 +13,6 @@ class Stream(Sink):
     def about(self, name: str) -> Any: ...
     @property
     def unread(self) -> int: ...
+    @property
+    def congested(self) -> bool: ...
+    def abort(self) -> None: ...

@@ -2,9 +2,15 @@
 
 That goes directly to the socket while the transport has nothing queued, and through the transport when the kernel's
 buffer is full or the connection is encrypted.
+
+A client that reads nothing for `STALL_TIMEOUT_S` is disconnected if more than the output limit waits for it, or if the
+connection is closing: a transport would wait for such a client for ever.
 """
 
+from asyncio import get_running_loop
+
 from libc.errno cimport EAGAIN, EINTR, errno
+from libc.stdint cimport uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.door.allowance cimport Allowance
@@ -14,6 +20,13 @@ cdef extern from "<sys/socket.h>" nogil:
     ssize_t c_send "send"(int fd, const void* data, size_t nbytes, int flags)
     int MSG_DONTWAIT
     int MSG_NOSIGNAL
+
+STALL_TIMEOUT_S = 30.0
+STALL_CHECK_S = 1.0
+
+# Short requests can have long replies, so one read of the socket can ask for gigabytes. Reads are refused once this
+# multiple of `output_limit_bytes` is unread.
+cdef Py_ssize_t UNREAD_FACTOR = 4
 
 
 cdef class Stream(Sink):
@@ -25,7 +38,7 @@ cdef class Stream(Sink):
         self.transport = None
         self.fd = -1
         self.direct = True
-        self.queued = False
+        self.queued = self.full = False
         self.reading = True
         self.output_limit_bytes = output_limit_bytes
         self.limited = False
@@ -44,6 +57,9 @@ cdef class Stream(Sink):
         self.transport = None
         self.fd = -1
         self.out.clear()
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
         while self.in_flight:
             self.count_answered()
         return 0
@@ -88,6 +104,15 @@ cdef class Stream(Sink):
         """How much is answered that the kernel has not taken yet, in bytes."""
         return self.unread_bytes()
 
+    @property
+    def congested(self):
+        """Whether so many replies are unread that reads must be refused."""
+        return self.is_congested(0)
+
+    cdef bint is_congested(self, Py_ssize_t extra_bytes) except -1:
+        return self.transport is not None and (
+            self.unread_bytes() + extra_bytes > UNREAD_FACTOR * self.output_limit_bytes)
+
     cdef Py_ssize_t unread_bytes(self) except -1:
         cdef Py_ssize_t nbytes = self.out.length
         if self.queued:
@@ -113,12 +138,41 @@ cdef class Stream(Sink):
                     return 0
                 sent = 0
         if sent < self.out.length:
-            self.queued = True
-            self.transport.write((<char*>self.out.data)[sent:self.out.length])
-            # One that encrypts has mostly passed it all on. Else it would be asked again for each answer.
-            self.queued = self.direct or self.transport.get_write_buffer_size() != 0
+            self.enqueue((<char*>self.out.data)[sent:self.out.length])
         self.out.clear()
         return 0
+
+    cdef int enqueue(self, bytes data) except -1:
+        if self.transport.is_closing():
+            return 0
+        self.queued = True
+        self.queued_bytes += len(data)
+        self.transport.write(data)
+        # One that encrypts has mostly passed it all on. Else it would be asked again for each answer.
+        self.queued = self.direct or self.transport.get_write_buffer_size() != 0
+        if self.queued and self.timer is None:
+            self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output)
+        return 0
+
+    def _check_output(self):
+        """Disconnect a client that has stopped reading."""
+        cdef uint64_t held_bytes = self.transport.get_write_buffer_size()
+        cdef uint64_t drained_bytes = self.queued_bytes - held_bytes
+        self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output) if held_bytes else None
+        if drained_bytes != self.drained_bytes or not (self.full or self.transport.is_closing()):
+            self.drained_bytes, self.stalled_checks = drained_bytes, 0
+        elif self.on_stall():
+            self.stalled_checks += 1
+            if self.stalled_checks * STALL_CHECK_S >= STALL_TIMEOUT_S:
+                self.abort()
+
+    cdef bint on_stall(self) except -1:
+        return True
+
+    def abort(self):
+        """Close immediately, and drop what was not sent."""
+        if self.transport is not None:
+            self.transport.abort()
 
     cdef int set_reading(self, bint reading) except -1:
         if self.transport is None or reading == self.reading:

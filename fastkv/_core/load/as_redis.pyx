@@ -20,7 +20,7 @@ cdef enum:
 
 # The statuses that `status_of` counts errors under, and what Redis' clients call them.
 cdef dict WORDS = {
-    "NO_LEADER": "LOADING", "OVERLOADED": "TRYAGAIN", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM",
+    "NO_LEADER": "LOADING", "OVERLOADED": "NOTDONE", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM",
     "INVALID_REQUEST": "ERR",
 }
 
@@ -170,7 +170,7 @@ cdef uint16_t status_of(const uint8_t* line) noexcept nogil:
         return Status.KEY_NOT_FOUND
     if not memcmp(line, b"-LOADING", 8):
         return Status.NO_LEADER
-    if not memcmp(line, b"-TRYAGAIN", 9):
+    if not memcmp(line, b"-NOTDONE", 8) or not memcmp(line, b"-TRYAGAIN", 9):      # the latter from older nodes
         return Status.OVERLOADED
     if not memcmp(line, b"-UNCERTAIN", 10):
         return Status.OUTCOME_UNKNOWN

@@ -69,6 +69,8 @@ class Refused(Exception):
 
 SYNTAX = "ERR syntax error"
 NOT_AN_INTEGER = "ERR value is not an integer or out of range"
+COPIED_BYTES = 1024
+"""Longer values are copied only once, into the finished reply."""
 
 
 def encode(answer: Answer, protocol: int) -> bytes:
@@ -86,12 +88,14 @@ def _write(answer: Answer, protocol: int, parts: list[bytes]) -> None:
             parts.append(b"_\r\n" if protocol == 3 else b"*-1\r\n")
         case Encoded():
             parts.append(answer)
+        case bytes() if len(answer) > COPIED_BYTES:
+            parts += b"$%d\r\n" % len(answer), answer, b"\r\n"
         case bytes():
             parts.append(b"$%d\r\n%b\r\n" % (len(answer), answer))
         case Status():
-            parts.append(b"+%b\r\n" % answer.encode())
+            parts.append(b"+%b\r\n" % _one_line(answer))
         case Refused():
-            parts.append(b"-%b\r\n" % _one_line(str(answer)))
+            parts.append(b"-%b\r\n" % _one_line(str(answer).strip("\r\n")))
         case bool() if protocol == 3:
             parts.append(b"#t\r\n" if answer else b"#f\r\n")
         case int():
@@ -114,8 +118,8 @@ def _write(answer: Answer, protocol: int, parts: list[bytes]) -> None:
 
 
 def _one_line(text: str) -> bytes:
-    """An error's text, which ends with its line: what a client has sent may be in it."""
-    return text.strip("\r\n").replace("\r", " ").replace("\n", " ").encode(errors="surrogateescape")
+    """Encode a status or an error. A line break in it, from a client or a script, would be read as the next reply."""
+    return text.replace("\r", " ").replace("\n", " ").encode(errors="surrogateescape")
 
 
 def quoted(argument: bytes, most: int = 128) -> str:

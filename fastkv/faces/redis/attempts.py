@@ -52,11 +52,13 @@ class Attempts:
 
         With `stale`, a function that only reads sees what this node has, and keys that are due are left to the log.
         """
-        until_s = time.monotonic() + TRYING_SHARE * self._service.config.limits.request_timeout_ms / 1000
+        limits = self._service.config.limits
+        until_s = time.monotonic() + TRYING_SHARE * limits.request_timeout_ms / 1000
+        write_limit_bytes = max(limits.client_frame_bytes, limits.peer_frame_bytes // 2)    # the entry must fit a frame
         wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function refuses the others
         found = await read(self._service, self.caller, wanted, stale=stale) if wanted else {}
         while True:
-            keyspace = Keyspace(found, self._service.time_ms, self._service.config.limits.value_bytes)
+            keyspace = Keyspace(found, self._service.time_ms, limits.value_bytes, write_limit_bytes)
             refusal: Refused | None = None
             try:
                 answer = function(keyspace)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from fastkv.faces.redis.answers import SYNTAX, Answer, Refused
-from fastkv.faces.redis.keyspace import TOO_LONG, Keyspace, Value
+from fastkv.faces.redis.keyspace import TOO_LONG, Keyspace, Unstorable, Value
 from fastkv.faces.redis.numbers import whole
 from fastkv.faces.redis.table import ONE, Command
 
@@ -29,7 +29,7 @@ def setbit(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
         raise Refused(refusal)
     value = keys.get(key) or Value(b"")
     if place >= keys.value_limit_bytes:
-        raise Refused(TOO_LONG)
+        raise Unstorable(TOO_LONG)
     data = bytearray(value.data.ljust(place + 1, b"\0"))
     mask = 0x80 >> shift
     former = bool(data[place] & mask)

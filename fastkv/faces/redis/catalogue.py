@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from fastkv.faces.redis.answers import SYNTAX, Answer, Refused, Status
 from fastkv.faces.redis.globs import glob
+from fastkv.faces.redis.limits import check_lookups
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command, find
 
@@ -17,6 +18,7 @@ def about(table: Table) -> Sequence[Command]:
 
     async def describe(session: Session, arguments: Sequence[bytes]) -> Answer:
         """COMMAND, and COMMAND INFO [name …]."""
+        check_lookups(arguments)
         names = [argument.lower() for argument in arguments] or _main(table)
         return [_entry(table, table[name]) if name in table else None for name in names]
 
@@ -26,6 +28,7 @@ def about(table: Table) -> Sequence[Command]:
 
     async def docs(session: Session, arguments: Sequence[bytes]) -> Answer:
         """COMMAND DOCS [name …]."""
+        check_lookups(arguments)
         names = [argument.lower() for argument in arguments] or _main(table)
         return {name: _documented(table, table[name]) for name in names if name in table}
 

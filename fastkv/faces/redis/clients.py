@@ -204,7 +204,7 @@ COMMANDS = (
     Command("client|kill", -3, on_session=kill),
     Command("client|list", -2, on_session=list_clients),
     Command("client|no-evict", 3, on_session=no_evict),
-    Command("client|reply", 3, on_session=reply),
+    Command("client|reply", 3, on_session=reply, alone=True),
     Command("client|setinfo", 4, on_session=set_info),
     Command("client|setname", 3, on_session=set_name),
 )

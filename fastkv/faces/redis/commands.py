@@ -28,7 +28,8 @@ from fastkv.faces.redis import (
     settings,
     strings,
 )
-from fastkv.faces.redis.answers import SILENCE, Answer, Refused
+from fastkv.faces.redis.answers import SILENCE, Answer, Refused, Several
+from fastkv.faces.redis.limits import ReplyBudget
 from fastkv.faces.redis.session import Ready, Session
 from fastkv.faces.redis.table import Command, find
 from fastkv.service.caller import STRANGER
@@ -46,32 +47,44 @@ COMMANDS |= {command.name.encode(): command for command in scripts.about(SCRIPTS
 COMMANDS |= {command.name.encode(): command for command in catalogue.about(COMMANDS)}
 
 ONLY_LISTENS = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+NEVER_LIMITED = frozenset({b"multi", b"discard", b"unwatch", b"reset", b"quit"})
+"""Commands that rate limits count but do not refuse, because that would change what the following commands mean."""
 
 
-async def answer(session: Session, arguments: Sequence[bytes]) -> Answer:
-    """Do a command, or queue it behind MULTI. The first argument is its name, in any case. A `Refused` is an answer."""
+async def answer(session: Session, arguments: Sequence[bytes], over_limit: Refused | None = None) -> Answer:
+    """Execute a command, or queue it after MULTI, and return its reply, which may be a `Refused`.
+
+    The first argument is the command's name, in any case. `over_limit` is the error if the command exceeds a limit.
+    """
     skipped, session.skipping = session.skipping, False
     try:
-        told = await _do(session, arguments)
+        told = await _do(session, arguments, over_limit)
     except Refused as refusal:
         told = refusal
     return SILENCE if skipped or session.silent else told
 
 
-async def _do(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def _do(session: Session, arguments: Sequence[bytes], over_limit: Refused | None) -> Answer:
     try:
+        if over_limit is not None and arguments[0].lower() not in NEVER_LIMITED:
+            raise over_limit
         command = _found(session, arguments)
         ready = _ready(session, command, arguments)
         if session.queue is not None and command.in_multi:
             return multi.queue(session, ready, arguments)
     except Refused as refusal:
-        raise multi.spoil(session, arguments[0], refusal) from None
+        raise multi.spoil(session, arguments, refusal) from None
     if ready.on_session is not None:
-        return await ready.on_session()
-    assert ready.on_keys is not None, "a command is about the connection or about keys"
-    if ready.writes:
-        return await session.carry_out(ready.on_keys, ready.keys, writes=True)
-    return await session.look(ready.on_keys, ready.keys)
+        reply = await ready.on_session()
+    else:
+        assert ready.on_keys is not None, "a command is about the connection or about keys"
+        if ready.writes:
+            return await session.carry_out(ready.on_keys, ready.keys, writes=True)
+        reply = await session.look(ready.on_keys, ready.keys)
+    # Whatever has an effect is bounded before the effect: this error would wrongly say that nothing was done.
+    if command.name != "exec" and not isinstance(reply, Several):
+        ReplyBudget().add(reply)
+    return reply
 
 
 def _found(session: Session, arguments: Sequence[bytes]) -> Command:

@@ -6,6 +6,7 @@ from base64 import b64encode
 from collections.abc import Sequence
 
 from fastkv.faces.redis.answers import OK, SYNTAX, Answer, Refused, Status, quoted
+from fastkv.faces.redis.limits import MAX_NAME_BYTES
 from fastkv.faces.redis.numbers import whole
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command
@@ -98,6 +99,8 @@ def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None
 
 def as_name(text: bytes, what: str) -> bytes:
     """What a client calls itself. Refused if it would break the lines of CLIENT LIST."""
+    if len(text) > MAX_NAME_BYTES:
+        raise Refused(f"ERR {what} cannot be longer than {MAX_NAME_BYTES} bytes.")
     if all(0x21 <= byte <= 0x7E for byte in text):
         return text
     raise Refused(f"ERR {what} cannot contain spaces, newlines or special characters.")

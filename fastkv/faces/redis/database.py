@@ -23,7 +23,8 @@ EMBEDDED_BYTES = 44
 
 async def size(session: Session, arguments: Sequence[bytes]) -> Answer:
     """DBSIZE."""
-    await told(session.service.confirm)
+    async with session.in_time(Code.TIMEOUT):
+        await told(session.service.confirm)
     return session.service.status().keys
 
 
@@ -32,7 +33,12 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Answer:
     if not is_flush_mode(arguments):
         raise Refused(SYNTAX)
     session.connection.wrote = True
-    await _delete(session, FIRST_KEY, b"")
+    if not await _delete_at_once(session, FIRST_KEY, b""):
+        try:
+            await _delete_in_parts(session, FIRST_KEY, b"", KEYS_AT_ONCE)
+        except Refused as refusal:
+            reason = str(refusal).partition(" ")[2]
+            raise Refused(f"UNCERTAIN only some keys may have been deleted: {reason}", refusal.code) from None
     return OK
 
 
@@ -41,20 +47,25 @@ def is_flush_mode(arguments: Sequence[bytes]) -> bool:
     return [argument.lower() for argument in arguments] in ([], [b"async"], [b"sync"])
 
 
-async def _delete(session: Session, start: bytes, end: bytes, together: int = KEYS_AT_ONCE) -> None:
-    """Delete the keys from one up to another. If they are too much for one command, in parts."""
-    answer = await told(
-        lambda deliver: session.service.write(session.caller, Opcode.DELETE_RANGE, start, end, deliver),
-        taken=frozenset({Code.OK, Code.TOO_MANY_KEYS}),
-    )
-    if answer.status == Code.OK:
-        return
+async def _delete_at_once(session: Session, start: bytes, end: bytes) -> bool:
+    """Delete the keys from `start` up to `end`. Return False, and delete none, if they are too many for one entry."""
+    async with session.in_time(Code.OUTCOME_UNKNOWN):
+        answer = await told(
+            lambda deliver: session.service.write(session.caller, Opcode.DELETE_RANGE, start, end, deliver),
+            taken=frozenset({Code.OK, Code.TOO_MANY_KEYS}),
+        )
+    return answer.status == Code.OK
+
+
+async def _delete_in_parts(session: Session, start: bytes, end: bytes, together: int) -> None:
+    """Delete the keys from `start` up to `end`, at most `together` with each entry."""
     cursor = b""
     while True:
         request = ScanRequest(start, end, limit=together, keys_only=True, cursor=cursor)
         page = await read_page(session, request)
         upto = page.items[-1][0] + b"\0" if page.cursor else end
-        await _delete(session, start, upto, max(1, together // 2))
+        if not await _delete_at_once(session, start, upto):
+            await _delete_in_parts(session, start, upto, max(1, together // 2))
         start, cursor = upto, page.cursor
         if not cursor:
             return
@@ -63,7 +74,8 @@ async def _delete(session: Session, start: bytes, end: bytes, together: int = KE
 async def read_page(session: Session, request: ScanRequest) -> ScanPage:
     """A page of a listing."""
     body = encode_scan_request(request)
-    answer = await told(lambda deliver: session.service.scan(session.caller, body, deliver))
+    async with session.in_time(Code.TIMEOUT):
+        answer = await told(lambda deliver: session.service.scan(session.caller, body, deliver))
     return decode_scan_page(answer.payload)
 
 

@@ -7,10 +7,21 @@ it and the key are, and no client can hold up a node with one.
 from __future__ import annotations
 
 import re
+from itertools import groupby
+
+from fastkv.faces.redis.answers import Refused
+from fastkv.faces.redis.limits import MAX_PATTERN_BYTES
+
+
+def check_pattern(pattern: bytes) -> None:
+    """Raise Refused if a pattern is too long to compile."""
+    if len(pattern) > MAX_PATTERN_BYTES:
+        raise Refused(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
 
 
 def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
     """What `fullmatch`es if a text is like the pattern."""
+    check_pattern(pattern)
     first, *others = _parts(pattern)
     last = others.pop() if others else None
     text = first + b"".join(b"(?>.*?%b)" % part for part in others if part)
@@ -64,4 +75,5 @@ def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
             at += 1
     if negated:
         meant = set(range(256)) - meant
-    return b"[%b]" % b"".join(b"\\x%02x" % byte for byte in sorted(meant)) if meant else b"(?!)", at + 1
+    runs = [[byte for _, byte in run] for _, run in groupby(enumerate(sorted(meant)), lambda pair: pair[1] - pair[0])]
+    return b"[%b]" % b"".join(b"\\x%02x-\\x%02x" % (run[0], run[-1]) for run in runs) if meant else b"(?!)", at + 1

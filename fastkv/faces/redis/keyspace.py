@@ -6,11 +6,13 @@ one transaction of it, so the function may run several times, and must do nothin
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.faces.redis.answers import Refused
+from fastkv.faces.redis.limits import TooLarge
 from fastkv.wire.client import Record
 from fastkv.wire.transactions import LAST_DEADLINE_MS, LONGEST_TTL_MS, OWN_TIME, UNTIL
 
@@ -27,6 +29,10 @@ class Missing(Exception):
 
 class Changed(Exception):
     """A key that had to have a certain revision has another one."""
+
+
+class Unstorable(Refused):
+    """A key or a value that Redis would accept exceeds fastkv's limits. A write of it aborts its transaction."""
 
 
 class Value(NamedTuple):
@@ -50,13 +56,19 @@ def until(deadline_ms: int) -> int:
 def check_key(key: bytes) -> None:
     """Refused if no key can be called so."""
     if not 1 <= len(key) <= MAX_KEY_BYTES:
-        raise Refused(f"ERR a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
+        raise Unstorable(f"ERR a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
 
 
 class Keyspace:
     """One attempt. `found` has the records that were read, None for keys that are not there."""
 
-    def __init__(self, found: Mapping[bytes, Record | None], now_ms: int, value_limit_bytes: int) -> None:
+    def __init__(
+        self,
+        found: Mapping[bytes, Record | None],
+        now_ms: int,
+        value_limit_bytes: int,
+        write_limit_bytes: int = 32 << 20,
+    ) -> None:
         self.now_ms = now_ms
         """The cluster's time."""
         self.value_limit_bytes = value_limit_bytes
@@ -68,7 +80,26 @@ class Keyspace:
         """What becomes of keys; None for those that are deleted."""
         self.due: set[bytes] = set()
         """The keys among them whose time had come, and that the log had not ended yet."""
+        self.written_bytes = 0
+        """The keys and values that `changes` stores."""
+        self._write_limit_bytes = write_limit_bytes
         self._found = found
+        self._guarded = False
+
+    @contextmanager
+    def rolled_back_if_too_large(self) -> Iterator[None]:
+        """Undo the changes made in the block if it raises TooLarge. Other commands may share this keyspace."""
+        if self._guarded:       # a script within a transaction: the outer block undoes both
+            yield
+            return
+        before, self._guarded = (dict(self.changes), self.written_bytes), True
+        try:
+            yield
+        except TooLarge:
+            self.changes, self.written_bytes = before
+            raise
+        finally:
+            self._guarded = False
 
     def get(self, key: bytes) -> Value | None:
         """What a key holds now, behind all that was done before."""
@@ -118,15 +149,25 @@ class Keyspace:
 
     def put_all(self, values: Mapping[bytes, Value]) -> None:
         """Store several values, or none if one is refused."""
+        written_bytes = self.written_bytes
         for key, value in values.items():
             check_key(key)
             if len(value.data) > self.value_limit_bytes:
-                raise Refused(TOO_LONG)
+                raise Unstorable(TOO_LONG)
+            written_bytes += len(key) + len(value.data) - self._written_to(key)
+        if written_bytes > self._write_limit_bytes:
+            raise TooLarge(f"ERR the transaction would write more than {self._write_limit_bytes} bytes; split it")
         self.changes.update(values)
+        self.written_bytes = written_bytes
+
+    def _written_to(self, key: bytes) -> int:
+        value = self.changes.get(key)
+        return 0 if value is None else len(key) + len(value.data)
 
     def delete(self, key: bytes) -> bool:
         """Delete a key. False if there was none."""
         there = self.get(key) is not None
         if there:
+            self.written_bytes -= self._written_to(key)
             self.changes[key] = None
         return there

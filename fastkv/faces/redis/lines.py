@@ -24,6 +24,8 @@ MOST_TOGETHER = 1000
 """Functions that share a transaction."""
 LONGEST_S = 0.02
 """Processor time after which no further one is begun: scripts can take long."""
+SHARED_BYTES = 1 << 20
+"""Likewise for written bytes, so that no function reaches the limit of a transaction because of the others."""
 
 
 class Turn(NamedTuple):
@@ -70,7 +72,7 @@ async def _together(attempts: Attempts, turns: list[Turn], keys: frozenset[bytes
         answers: list[Any] = []
         until_s = time.thread_time() + LONGEST_S
         for turn in turns:
-            if answers and time.thread_time() > until_s:
+            if answers and (time.thread_time() > until_s or keyspace.written_bytes > SHARED_BYTES):
                 break
             answers.append(_attempt(turn, keyspace))
         return answers

@@ -13,6 +13,7 @@ from typing import Any
 from lupa import lua51
 
 from fastkv.faces.redis.answers import Answer, Refused, Status
+from fastkv.faces.redis.limits import ReplyBudget, TooLarge
 
 log = logging.getLogger(__name__)
 
@@ -50,6 +51,7 @@ class Interpreter:
             b"call": self._called,
             b"is_late": lambda: time.thread_time() > self._until_s,
             b"too_long": f"ERR the script ran for more than {LONGEST_S * 1000:.0f} ms, and was ended".encode(),
+            b"max_arguments_bytes": 2 * MEMORY_BYTES,
             b"sha1hex": lambda text: hashlib.sha1(text).hexdigest().encode(),
             b"log": _log,
             b"encode_json": self._encode_json,
@@ -82,7 +84,7 @@ class Interpreter:
         if self._ended is not None:
             raise self._ended
         if fine:
-            return _answer(answer), None
+            return _answer(answer, ReplyBudget()), None
         if isinstance(answer, bytes):       # then there was none left to say where
             self.is_full = True
             return Refused(f"ERR {answer.decode()}"), 0
@@ -103,6 +105,8 @@ class Interpreter:
                         return None, self._lua.table_from(
                             False if each is None else each for each in answer  # type: ignore[union-attr]
                         )
+            except TooLarge as error:
+                self._ended = error
             except Refused as refusal:
                 return b"err", str(refusal).encode(errors="surrogateescape")
             except Exception as error:
@@ -113,12 +117,15 @@ class Interpreter:
 
     def _encode_json(self, value: Any) -> tuple[bool, bytes]:
         try:
-            text = json.dumps(self._from_lua(value), ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+            plain = self._from_lua(value, ReplyBudget(MEMORY_BYTES))
+            text = json.dumps(plain, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+        except TooLarge:
+            return False, f"Cannot serialise more than {MEMORY_BYTES >> 20} MiB".encode()
         except (ValueError, RecursionError) as error:
             return False, f"Cannot serialise {error}".encode()
         return True, text.replace("/", "\\/").replace("\x7f", "\\u007f").encode(errors="surrogateescape")
 
-    def _from_lua(self, value: Any) -> Any:
+    def _from_lua(self, value: Any, budget: ReplyBudget) -> Any:
         """A Lua value as one of Python's, of which `json` makes the same text as cjson."""
         if isinstance(value, bytes):
             return value.decode(errors="surrogateescape")
@@ -129,14 +136,19 @@ class Interpreter:
             return None if kind else value
         if kind != "table":
             raise ValueError(f"{kind}: type not supported")
-        items = dict(value.items())
+        if time.thread_time() > self._until_s:      # tables that share tables can take exponential time
+            raise ValueError("table: the script has no time left")
+        items = {}
+        for name, item in value.items():            # each use of a Lua string becomes a copy here
+            budget.spend(sum(len(part) for part in (name, item) if isinstance(part, bytes)))
+            items[name] = item
         if items and all(isinstance(name, int) and name > 0 for name in items):
             if max(items) > max(10, 2 * len(items)):
                 raise ValueError("table: excessively sparse array")
-            return [self._from_lua(items.get(place)) for place in range(1, max(items) + 1)]
+            return [self._from_lua(items.get(place), budget) for place in range(1, max(items) + 1)]
         names = [name if isinstance(name, bytes) else b"%.14g" % name for name in items]
         return {
-            name.decode(errors="surrogateescape"): self._from_lua(item)
+            name.decode(errors="surrogateescape"): self._from_lua(item, budget)
             for name, item in zip(names, items.values(), strict=True)
         }
 
@@ -161,8 +173,9 @@ class Interpreter:
         return float(value)     # all numbers are such
 
 
-def _answer(value: Any) -> Answer:
+def _answer(value: Any, budget: ReplyBudget) -> Answer:
     """What a script has answered, out of the plain tables that `sandbox.lua` makes."""
+    budget.spend(len(value) if isinstance(value, bytes) else 0)     # each use of a Lua string becomes a copy here
     if value is False:
         return None
     if isinstance(value, float):
@@ -170,10 +183,12 @@ def _answer(value: Any) -> Answer:
     if isinstance(value, (int, bytes)):
         return value
     if (text := value[b"err"]) is not None:
+        budget.spend(len(text))
         return Refused(text.decode(errors="surrogateescape"))
     if (text := value[b"ok"]) is not None:
+        budget.spend(len(text))
         return Status(text.decode(errors="surrogateescape"))
-    return [_answer(value[place]) for place in range(1, len(value) + 1)]
+    return [_answer(value[place], budget) for place in range(1, len(value) + 1)]
 
 
 def _no_attributes(of: object, name: object, setting: bool) -> Any:

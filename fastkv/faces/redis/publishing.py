@@ -66,6 +66,7 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
 async def _listen(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Answer:
     listened = session.patterns if by_pattern else session.channels
     new = [name for name in dict.fromkeys(names) if name not in listened]
+    session.check_room(new, by_pattern=by_pattern)
     prepared = await _prepare(session, new, by_pattern=by_pattern)
     word = b"psubscribe" if by_pattern else b"subscribe"
     confirmed = []

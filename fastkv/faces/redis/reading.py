@@ -55,8 +55,9 @@ async def _read_apart(service: Service, caller: Caller, keys: Sequence[bytes]) -
     now = await told(lambda deliver: service.write(caller, Opcode.TXN, b"", encode_reads([]), deliver))
     found: Found = {}
     nbytes = 0
-    for start in range(0, len(keys), AT_A_TIME):
-        some = keys[start : start + AT_A_TIME]
+    at_a_time = min(AT_A_TIME, MOST_BYTES // service.config.limits.value_bytes)
+    for start in range(0, len(keys), at_a_time):
+        some = keys[start : start + at_a_time]
         answers = await asyncio.gather(*(_read_as_of(service, caller, key, now.revision) for key in some))
         for key, answer in zip(some, answers, strict=True):
             if answer.status == Status.COMPACTED:

@@ -30,12 +30,17 @@ local function command(...)
     if count == 0 then
         return {err = "ERR Please specify at least one argument for this redis lib call"}
     end
+    local bytes = 0
     for i = 1, count do
         if type(arguments[i]) == "number" then
             arguments[i] = format("%.17g", arguments[i])
         elseif type(arguments[i]) ~= "string" then
             return {err = "ERR Lua redis lib command arguments must be strings or integers"}
         end
+        bytes = bytes + #arguments[i]
+    end
+    if bytes > python.max_arguments_bytes then      -- Python copies a string each time that it is passed
+        return {err = format("ERR the arguments of a command exceed %d bytes", python.max_arguments_bytes)}
     end
     local kind, answer = python.call(unpack(arguments, 1, count))
     return kind and {[kind] = answer} or answer

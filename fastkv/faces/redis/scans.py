@@ -20,6 +20,7 @@ from fastkv._core.log.command import prefix_end
 from fastkv.faces.redis.answers import SYNTAX, Answer, Encoded, Refused, encode
 from fastkv.faces.redis.database import FIRST_KEY, read_page
 from fastkv.faces.redis.globs import fixed_part, glob
+from fastkv.faces.redis.limits import ReplyBudget
 from fastkv.faces.redis.numbers import whole
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command
@@ -117,9 +118,11 @@ async def keys(session: Session, arguments: Sequence[bytes]) -> Answer:
     """KEYS pattern: all keys that are like it, as of one moment."""
     is_like: Callable[[bytes], object] = glob(arguments[0]).fullmatch
     found, count = [b""], 0
+    budget = ReplyBudget()
     async for page in _pages(session, _range_of(arguments[0])):
         alike = [key for key in page if is_like(key)]
-        found += [encode(key, 2) for key in alike]
+        budget.add(alike)
+        found.append(b"".join(encode(key, 2) for key in alike))
         count += len(alike)
     found[0] = b"*%d\r\n" % count
     return Encoded(b"".join(found))

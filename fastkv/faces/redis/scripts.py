@@ -15,6 +15,7 @@ from typing import Any
 from fastkv.faces.redis.answers import OK, Answer, Refused
 from fastkv.faces.redis.database import is_flush_mode
 from fastkv.faces.redis.keyspace import Keyspace
+from fastkv.faces.redis.limits import ReplyBudget
 from fastkv.faces.redis.lua import Interpreter
 from fastkv.faces.redis.numbers import whole
 from fastkv.faces.redis.session import Session
@@ -110,7 +111,8 @@ class Scripts:
 
         compiled = self._compile(name, text)
         assert self._interpreter is not None, "it has just compiled this"
-        answer, line = self._interpreter.run(compiled, arguments[1 : 1 + count], arguments[1 + count :], call)
+        with keys.rolled_back_if_too_large():
+            answer, line = self._interpreter.run(compiled, arguments[1 : 1 + count], arguments[1 + count :], call)
         if line is None or not isinstance(answer, Refused):
             return answer
         if self._interpreter.is_full:
@@ -132,7 +134,9 @@ class Scripts:
             raise Refused("ERR This Redis command is not allowed from script")
         if command.writes and not may_write:
             raise Refused("ERR Write commands are not allowed from read-only scripts.")
-        return command.on_keys(keys, words[2 if "|" in command.name else 1 :])
+        answer = command.on_keys(keys, words[2 if "|" in command.name else 1 :])
+        ReplyBudget().add(answer)
+        return answer
 
 
 def _count(arguments: Sequence[bytes]) -> int:

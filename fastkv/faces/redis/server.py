@@ -6,15 +6,16 @@ import asyncio
 import logging
 from collections.abc import Callable, Sequence
 
+from fastkv._core.codes import Status
 from fastkv._core.door.redis import RedisConnection
 from fastkv._core.door.resp import SPEAKS_HTTP
 from fastkv.config import NodeConfig, interfaces
-from fastkv.faces.redis import scripts
+from fastkv.faces.redis import multi, scripts
 from fastkv.faces.redis.answers import Refused, encode
 from fastkv.faces.redis.commands import SCRIPTS
 from fastkv.faces.redis.commands import answer as answer_to
 from fastkv.faces.redis.counts import op_of
-from fastkv.faces.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, refused
+from fastkv.faces.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, over_limit, refused
 from fastkv.faces.redis.session import Clients, Session
 from fastkv.net.encryption import Encryption
 from fastkv.net.listening import Listening, listen
@@ -110,6 +111,7 @@ class RedisServer:
             self,
             request_limit_bytes=limits.client_frame_bytes,
             output_limit_bytes=limits.output_bytes,
+            pipeline_limit_bytes=limits.pipeline_bytes,
         )
 
     # -- what a connection tells its owner ---------------------------------------------------------------------------
@@ -140,11 +142,19 @@ class RedisServer:
         self._clients.leave(self.connections.pop(connection))
         self._forget_timer(connection)
 
-    def command(self, connection: RedisConnection, arguments: Sequence[bytes]) -> None:
-        """Do one command; the next one waits."""
-        task = asyncio.get_running_loop().create_task(self._do(connection, self.connections[connection], arguments))
+    def command(self, connection: RedisConnection, arguments: Sequence[bytes], status: int = Status.OK) -> None:
+        """Execute one command, or refuse it if `status` names a limit that it exceeds. The next command waits."""
+        error = None if status == Status.OK else over_limit(status)
+        session = self.connections[connection]
+        task = asyncio.get_running_loop().create_task(self._do(connection, session, arguments, error))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+
+    def rejected(self, connection: RedisConnection, name: bytes) -> None:
+        """Update the session after the connection has rejected commands; see `multi.after_rejection`."""
+        session = self.connections[connection]
+        multi.after_rejection(session, name)
+        self._follow(connection, session)
 
     def refusal(self, status: int, text: bytes) -> bytes:
         """The error for a status of the cluster's."""
@@ -160,22 +170,23 @@ class RedisServer:
 
     # -- helpers -----------------------------------------------------------------------------------------------------
 
-    async def _do(self, connection: RedisConnection, session: Session, arguments: Sequence[bytes]) -> None:
+    async def _do(
+        self, connection: RedisConnection, session: Session, arguments: Sequence[bytes], error: Refused | None
+    ) -> None:
         loop = asyncio.get_running_loop()
         began, code = loop.time(), "OK"
         try:
-            told = await answer_to(session, arguments)
+            told = await answer_to(session, arguments, error)
             answer = encode(told, session.protocol)
             if isinstance(told, Refused):
                 code = told.code
         except Exception:
             log.exception("a command of a Redis client failed")
+            session.spoilt = session.queue is not None
             answer, code = encode(Refused(FAILED), session.protocol), "INTERNAL_ERROR"
         self.requests.observe(op_of(arguments[0]), code, loop.time() - began)
         self._follow(connection, session)
-        connection.done(answer)
-        if session.leaving:
-            connection.finish()
+        connection.done(answer, session.leaving)
 
     def _tick(self) -> None:
         """Have the connections count how long their commands take, for as long as there are any."""

@@ -10,10 +10,12 @@ from contextlib import asynccontextmanager
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from fastkv._core.codes import Status
-from fastkv.faces.redis.answers import Answer
+from fastkv.faces.redis.answers import Answer, Refused
 from fastkv.faces.redis.attempts import Attempts
 from fastkv.faces.redis.channels import Channels
+from fastkv.faces.redis.globs import check_pattern
 from fastkv.faces.redis.keyspace import Keyspace
+from fastkv.faces.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
 from fastkv.faces.redis.lines import Lines
 from fastkv.faces.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, refused
 from fastkv.faces.redis.told import told
@@ -134,6 +136,8 @@ class Session:
         self.channels: dict[bytes, End] = {}
         self.patterns: dict[bytes, End] = {}
         """What it listens to, by name and by pattern; see `channels` and `notices`."""
+        self._subscribed_bytes = {False: 0, True: 0}
+        """What its channels (False) and its patterns (True) count towards their limits."""
         self.begin()
 
     def begin(self) -> None:
@@ -158,21 +162,21 @@ class Session:
     async def carry_out(self, function: Callable[[Keyspace], T], keys: Sequence[bytes], *, writes: bool) -> T:
         """Do something to keys: see `Attempts.carry_out`."""
         self.connection.wrote |= writes
-        async with self._in_time(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
+        async with self.in_time(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
             if writes and keys:
                 return await self.clients.lines.carry_out(self.attempts, function, keys)
             return await self.attempts.carry_out(function, keys)
 
     async def look(self, function: Callable[[Keyspace], T], keys: Sequence[bytes]) -> T:
         """Carry out a command that only reads, as strictly as the client has chosen."""
-        async with self._in_time(Status.TIMEOUT):
+        async with self.in_time(Status.TIMEOUT):
             if self.stale and self.connection.wrote:
                 await told(self.service.confirm)
                 self.connection.wrote = False
             return await self.attempts.carry_out(function, keys, stale=self.stale)
 
     @asynccontextmanager
-    async def _in_time(self, status: int) -> AsyncIterator[None]:
+    async def in_time(self, status: int) -> AsyncIterator[None]:
         """Refuse with this status before the client would send the command again: see `refusals`."""
         timeout_s = self.service.config.limits.request_timeout_ms / 1000
         try:
@@ -185,13 +189,15 @@ class Session:
         """Begin without MULTI and WATCH."""
         self.queue: list[Ready] | None = None
         """The commands since MULTI."""
-        self.queued_bytes = 0
+        self.queued_bytes = self.queued_arguments = 0
         self.spoilt = False
         """Whether one of them was refused, so that EXEC does nothing."""
         self.watched: dict[bytes, int] = {}
         """The keys that must not change until EXEC, with the revisions that WATCH has seen."""
         self.missed: dict[bytes, int] = {}
         """Those of them that were not there, with the revision of the cluster at that time."""
+        self.unwatched: set[bytes] = set()
+        """Keys whose WATCH failed and has not succeeded since. EXEC does nothing while there are any."""
 
     @property
     def plain(self) -> bool:
@@ -214,15 +220,27 @@ class Session:
         """Whether it may do nothing else: in RESP2, nobody could tell answers from messages."""
         return self.protocol == 2 and self.listens_to > 0
 
+    def check_room(self, names: Sequence[bytes], *, by_pattern: bool) -> None:
+        """Raise Refused if these new subscriptions would exceed the connection's limit."""
+        limit_bytes = MAX_PATTERNS_BYTES if by_pattern else MAX_CHANNELS_BYTES
+        if self._subscribed_bytes[by_pattern] + sum(len(name) + SUBSCRIPTION_BYTES for name in names) > limit_bytes:
+            kind = "patterns" if by_pattern else "channels"
+            raise Refused(f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first")
+        if by_pattern:
+            for name in names:
+                check_pattern(name)
+
     def listen(self, name: bytes, *, by_pattern: bool, end: End = None) -> None:
         """Hear what is said on a channel, or on all that are like a pattern. `end` is called when it no longer does."""
         (self.patterns if by_pattern else self.channels)[name] = end
+        self._subscribed_bytes[by_pattern] += len(name) + SUBSCRIPTION_BYTES
         self.clients.channels.listen(self, name, by_pattern=by_pattern)
 
     def forget(self, name: bytes, *, by_pattern: bool) -> None:
         """Hear no more of that. Nothing happens if it did not listen to it."""
         listened = self.patterns if by_pattern else self.channels
         if name in listened:
+            self._subscribed_bytes[by_pattern] -= len(name) + SUBSCRIPTION_BYTES
             self.clients.channels.forget(self, name, by_pattern=by_pattern)
             if (end := listened.pop(name)) is not None:
                 end()

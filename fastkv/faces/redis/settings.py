@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from fastkv.faces.redis.answers import OK, SYNTAX, Answer, Refused, quoted
 from fastkv.faces.redis.globs import glob
+from fastkv.faces.redis.limits import check_lookups
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command
 
@@ -28,6 +29,7 @@ def _values(session: Session) -> Mapping[str, object]:
 
 async def get(session: Session, arguments: Sequence[bytes]) -> Answer:
     """CONFIG GET pattern …: the settings of these names."""
+    check_lookups(arguments)
     patterns = [glob(argument, ignore_case=True) for argument in arguments]
     shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
     return {name: value for name, value in shown.items() if any(pattern.fullmatch(name) for pattern in patterns)}

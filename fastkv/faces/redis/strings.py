@@ -6,9 +6,12 @@ from collections.abc import Sequence
 
 from fastkv.faces.redis.answers import OK, SYNTAX, Answer, Refused
 from fastkv.faces.redis.expiry import UNITS, lease_for, put_or_end
-from fastkv.faces.redis.keyspace import TOO_LONG, Keyspace, Value
+from fastkv.faces.redis.keyspace import TOO_LONG, Keyspace, Unstorable, Value
 from fastkv.faces.redis.numbers import whole
 from fastkv.faces.redis.table import ALL, ONE, PAIRS, Command, OnKeys
+
+REDIS_VALUE_BYTES = 512 << 20
+"""Redis' own limit. Exceeding it is an ordinary error, which does not abort a transaction."""
 
 # -- one string --------------------------------------------------------------------------------------------------------
 
@@ -131,8 +134,10 @@ def setrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
     value = keys.get(key) or Value(b"")
     if not part:
         return len(value.data)
-    if offset + len(part) > keys.value_limit_bytes:
+    if offset + len(part) > REDIS_VALUE_BYTES:
         raise Refused(TOO_LONG)
+    if offset + len(part) > keys.value_limit_bytes:
+        raise Unstorable(TOO_LONG)
     data = value.data[:offset].ljust(offset, b"\0") + part + value.data[offset + len(part) :]
     keys.put(key, data, value.lease)
     return len(data)

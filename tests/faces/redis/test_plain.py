@@ -175,7 +175,7 @@ def test_answers_wait_for_those_before_them(monkeypatch):
             first = await client.answers(3)
             refused, last = await client.answers(2)
             assert first == [None, b"PONG", None]
-            assert str(refused).startswith("TRYAGAIN")
+            assert str(refused).startswith("NOTDONE")
             assert last == b"PONG"
 
     run(scenario)
@@ -205,7 +205,7 @@ def test_values_longer_than_those_before_do_not_fill_the_memory():
             answers = await client.answers(1000)
             refused = [str(answer) for answer in answers if answer != value]
             assert 40 <= 1000 - len(refused) < 1000
-            assert all(text.startswith("TRYAGAIN") for text in refused)
+            assert all(text.startswith("NOTDONE") for text in refused)
 
     run(scenario)
 

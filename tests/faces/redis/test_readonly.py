@@ -26,7 +26,7 @@ def lose_the_majority(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(served.bench, "_run", fail_reads)
 
 
-async def said(client: Conversation, *commands: str) -> list[object]:
+async def said(client: Conversation, *commands: str | bytes) -> list[object]:
     """The answers; of an error only its code."""
     client.send(*commands)
     answers = await client.answers(len(commands))
@@ -42,8 +42,8 @@ def test_the_setting_and_the_connection_choose(monkeypatch: pytest.MonkeyPatch, 
             await said(await served.connect(), "SET k v")
             lose_the_majority(served, monkeypatch)
             answers = await said(await served.connect(), read, "READWRITE", read, "READONLY", read, "RESET", read)
-            at_first = READS[read] if setting == "stale" else "TRYAGAIN"
-            assert answers == [at_first, b"OK", "TRYAGAIN", b"OK", READS[read], b"RESET", at_first]
+            at_first = READS[read] if setting == "stale" else "NOTDONE"
+            assert answers == [at_first, b"OK", "NOTDONE", b"OK", READS[read], b"RESET", at_first]
 
     run(scenario)
 
@@ -62,7 +62,7 @@ def test_the_first_read_behind_a_write_is_confirmed(
             *_, found = await said(has_read, "READONLY", *write, read)
             lose_the_majority(served, monkeypatch)
             assert await said(has_read, read) == [found]
-            assert await said(has_not, read, read) == ["TRYAGAIN"] * 2
+            assert await said(has_not, read, read) == ["NOTDONE"] * 2
 
     run(scenario)
 

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
+from types import SimpleNamespace
 
+import hiredis
 import pytest
 import redis
 
 from fastkv._core.codes import Status
+from fastkv._core.door import redis as door
 from fastkv.config import Limits
+from fastkv.faces.redis.refusals import CODES
+from tests.faces.redis.test_plain import turns
 from tests.faces.redis.test_readonly import said
 from tests.faces.redis.test_server import run, serving
 
@@ -27,9 +34,9 @@ def test_a_pipeline_that_was_done_in_part_is_not_sent_again(commands: tuple[str,
             with pytest.raises(redis.RedisError) as raised:
                 await asyncio.to_thread(ask, served.port)
             client = await served.connect()
-            assert await said(client, "INCRBY n 0", "GET n") == [1, "TRYAGAIN"]
+            assert await said(client, "INCRBY n 0", "GET n") == [1, "NOTDONE"]
             assert await said(client, "GET n") == ["LOADING"], "a command that came alone may be repeated"
-            assert isinstance(raised.value, redis.exceptions.TryAgainError)
+            assert "NOTDONE" in str(raised.value)
 
     run(scenario)
 
@@ -52,5 +59,60 @@ def test_a_client_does_not_wait_until_the_node_gives_up(commands: list[str], ans
             served.bench._runs = True
             served.bench._run()
             assert await said(client, "ECHO next") == [b"next"], "the late answers are dropped"
+
+    run(scenario)
+
+
+RETRIED = {"LOADING", "TRYAGAIN", "READONLY", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS", "NOAUTH", "WRONGPASS"}
+"""The codes after which go-redis or redis-py resends a pipeline. The other clients in docs/redis.md retry none."""
+
+
+@pytest.mark.parametrize("status", [*CODES], ids=lambda status: status.name)
+def test_no_error_in_a_pipeline_or_a_transaction_has_a_code_that_clients_retry(status: Status) -> None:
+    async def scenario() -> None:
+        async with serving() as served:
+            served.bench.node.ingress.refuse_reads = status
+            client = await served.connect()
+            plain, slow, count = await said(client, "GET k", "STRLEN k", "INCR n")
+            assert count == 1
+            assert await said(client, "MULTI", "GET k") == [b"OK", b"QUEUED"]
+            (executed,) = await said(client, "EXEC")
+            assert all(isinstance(code, str) and code not in RETRIED for code in (plain, slow, executed))
+
+    run(scenario)
+
+
+def test_the_parts_of_a_pipeline_around_a_long_value_are_not_taken_for_single_commands() -> None:
+    """redis-py writes a long value separately from the commands before and after it."""
+
+    async def scenario() -> None:
+        async with serving() as served:
+            ingress, client = served.bench.node.ingress, await served.connect()
+            long = hiredis.pack_command(("SET", "k", bytes(7000)))
+            assert await said(client, "INCR n") == [1]
+            ingress.refuse_writes = Status.NO_LEADER
+            assert await said(client, long) == ["NOTDONE"]
+            assert await said(client, "INCR n") == ["NOTDONE"]
+            assert await said(client, "INCR n") == ["LOADING"]
+
+    run(scenario)
+
+
+def test_loading_waits_for_the_rest_of_a_pipeline(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def scenario() -> None:
+        async with serving() as served:
+            client, loop = await served.connect(), asyncio.get_running_loop()
+            await said(client, "PING")
+            served.bench.node.ingress.refuse_reads = Status.NO_LEADER
+            held: list[Callable[[], None]] = []
+            stopped = SimpleNamespace(call_later=lambda _, *call: held.append(partial(*call)), call_soon=loop.call_soon)
+            monkeypatch.setattr(door, "get_running_loop", lambda: stopped)
+            client.send("GET k")
+            while not held:
+                await turns()
+            client.send("INCR n")
+            await turns()
+            held.pop()()
+            assert [str(answer).split()[0] for answer in await client.answers(2)] == ["NOTDONE", "1"]
 
     run(scenario)

@@ -157,7 +157,7 @@ def test_connections_over_the_limit_are_told_so():
     run(scenario)
 
 
-def test_a_stop_answers_what_was_taken_and_closes(monkeypatch):
+def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
     async def scenario():
         async with serving() as served:
 
@@ -169,6 +169,7 @@ def test_a_stop_answers_what_was_taken_and_closes(monkeypatch):
             busy, idle = await served.connect(), await served.connect()
             busy.send("EXISTS k", "EXISTS l")
             assert await busy.answer() == 0
+            assert str(await busy.answer()).startswith("NOTDONE the node is shutting down")
             assert await busy.ended()
             assert await idle.ended()
 
@@ -186,7 +187,7 @@ def test_who_reads_nothing_is_not_listened_to(monkeypatch):
     monkeypatch.setattr(module, "RedisConnection", Observed)
 
     async def scenario():
-        async with serving(Limits(output_bytes=64 << 10)) as served:
+        async with serving(Limits(output_bytes=64 << 10, pipeline_bytes=64 << 10)) as served:
             slow, other = await served.connect(), await served.connect()
             command = hiredis.pack_command(("x" * 100, "y" * 100))
             count = 200_000
