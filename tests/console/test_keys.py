@@ -85,6 +85,30 @@ def test_by_itself_it_only_reads(node: Node, page: Page) -> None:
     assert {"Edit", "Delete", "New key"}.isdisjoint(page.texts("button"))
 
 
+HOLD_NEXT_PAGE = """{
+  const real = window.fetch;
+  window.fetch = async (url, options) => {
+    const response = await real(url, options);
+    if (String(url).includes('&start=')) await new Promise((resolve) => { window.release = resolve; });
+    return response;
+  };
+}"""
+
+
+def test_a_change_that_overtakes_the_next_page_is_shown(node: Node, page: Page) -> None:
+    store_many(node, "late/", 110)
+    opened(page, node)
+    search(page, "late/", "The first 100 keys")
+    page.js(HOLD_NEXT_PAGE + "; true")
+    page.click("#more")
+    page.until("Boolean(window.release)")
+    store(node, b"late/105a", b"in the page that is held")
+    store(node, b"late/000a", b"in the range that is watched")
+    page.until_text("#list", "late/000a")
+    page.js("window.release()")
+    page.until_text("#list", "late/105a")
+
+
 def test_searching_and_walking(node: Node, page: Page) -> None:
     store_many(node, "walk/", 250)
     store(node, b"wall", b"w")
