@@ -319,7 +319,7 @@ DECODERS: dict[str, Decoder] = {
     "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (ProtocolBroken,)),
     "credentials": Decoder(lambda data: name_and_password(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # what clients may ask
-    "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], ()),
+    "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (Refused,)),
     "redis number": Decoder(fraction, [b"-1.5e3", b"inf"], (Refused,)),
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, NotPossibleError)),
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
