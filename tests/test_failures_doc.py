@@ -38,7 +38,8 @@ def test_what_may_be_seen_has_a_row_that_says_what_to_do(name: str) -> None:
 
 
 def test_a_code_has_one_row_but_for_those_of_a_start_that_has_several_causes() -> None:
-    assert {name for name in [*ALERTS, *CODES] if len(rows(name)) > 1} == {"INVALID_CONFIG", "STORAGE_ERROR"}
+    several = {"DATA_ELSEWHERE", "INVALID_CONFIG", "STORAGE_ERROR"}
+    assert {name for name in [*ALERTS, *CODES] if len(rows(name)) > 1} == several
 
 
 def test_no_row_is_about_what_there_is_not() -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import sys
 import tempfile
 import urllib.error
 import urllib.request
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -106,6 +107,15 @@ class Nodes:
             environ["KV_JOIN"] = "true"
         self.servers.start(name, [sys.executable, "-m", "fastkv", "serve"], environ)
 
+    def discard_rows(self) -> None:
+        """Delete the stopped nodes' rows in PostgreSQL, if any: the next cluster would refuse to replace them."""
+        if self._settings.get("storage", {}).get("engine") == "postgres":
+            from fastkv.config import load_config
+            from fastkv.offline.postgres import discard
+
+            for name in self.names:
+                discard(load_config(self._config(name), os.environ, {"node_id": name}))
+
     def wipe(self, name: str) -> None:
         """Empty the data directory of a node that does not run."""
         shutil.rmtree(self._data / name)
@@ -187,11 +197,13 @@ def running(
     parent.mkdir(parents=True, exist_ok=True)
     with (
         tempfile.TemporaryDirectory(prefix=f"{purpose}-", dir=parent.resolve()) as directory,
+        ExitStack() as after_stop,
         Servers(Path(directory)) as servers,
     ):
         nodes = Nodes(
             Path(directory), servers, count=count, settings=settings, delay_ms=delay_ms, checkout=checkout,
             credentials=credentials,
         )  # fmt: skip
+        after_stop.callback(nodes.discard_rows)
         nodes.start()
         yield nodes

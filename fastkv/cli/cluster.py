@@ -11,7 +11,7 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.local import detached
-from fastkv.cli.local.plan import DEFAULT_CLUSTER, Plan, check_members, check_ports, clean, make_plan
+from fastkv.cli.local.plan import DEFAULT_CLUSTER, Plan, check_members, check_ports, clean, clean_postgres, make_plan
 from fastkv.cli.local.running import running_nodes
 from fastkv.cli.local.supervisor import supervise
 from fastkv.cli.options import (
@@ -45,7 +45,7 @@ def cluster() -> None:
     """
 
 
-@cluster.command()
+@cluster.command(context_settings={"allow_extra_args": True})
 @config_option
 @click.option("--nodes", type=click.IntRange(1, 99), help="How many nodes. [default: those of the configuration]")
 @data_dir_option
@@ -90,6 +90,8 @@ def up(
       fastkv cluster up --nodes 5 --base-http-port 8181 --base-raft-port 9101 --data-dir /tmp/five --detach
     """
     require_server()
+    if click.get_current_context().args:        # click would quote them, and they may be part of a connection string
+        raise click.UsageError("unexpected extra arguments: put a value that contains spaces in quotes")
     if as_json and not detach:
         raise click.UsageError("--json needs --detach: in the foreground there are the nodes' logs")
     levels = (("--log-level", log_level), ("--log-format", log_format))
@@ -108,9 +110,9 @@ def up(
         detached.check_not_running(plan.data_dir)
         check_ports(plan)
         if clean_first:
-            for path in clean(plan):
+            for removed in (*clean_postgres(plan), *clean(plan)):
                 if not as_json:
-                    _say(f"removed {path}")
+                    _say(f"removed {removed}")
         check_members(plan)
         if not detach:
             status = supervise(plan, say=_say, ready=lambda leader: _introduce(plan, leader), deadline_s=deadline_s)

@@ -169,7 +169,13 @@ def _moment(context: click.Context, parameter: click.Parameter, value: str | Non
 
 
 @snapshot.command()
-@click.argument("file", type=GivenPath())
+@click.argument("file", type=GivenPath(), required=False)
+@click.option(
+    "--from-postgres",
+    "schema",
+    metavar="SCHEMA",
+    help="Instead of FILE: restore from a node's schema, in the database that storage.postgres names.",
+)
 @config_option
 @click.option("--node-id", help="Which of the new cluster's nodes this is. Also RAFT_NODE_ID.")
 @data_dir_option
@@ -198,7 +204,8 @@ def _moment(context: click.Context, parameter: click.Parameter, value: str | Non
 @click.option("--yes", is_flag=True, help="From a node's data directory: do it without asking.")
 @json_option
 def restore(
-    file: Path,
+    file: Path | None,
+    schema: str | None,
     config: Path | None,
     node_id: str | None,
     data_dir: Path | None,
@@ -220,16 +227,26 @@ def restore(
     If a majority of the nodes is lost for good, FILE may be the data directory of a stopped node that is left: the new
     cluster gets all its data, the whole log included. Writes that only the other nodes had are lost.
 
+    If only PostgreSQL is left, --from-postgres restores the last checkpoint in a node's schema, with TTLs, leases and
+    users. Restore every node from the same schema before you start any of them.
+
     \b
     Example:
       fastkv snapshot restore cluster.fkvbackup --config new-cluster.yaml --node-id node-1
       fastkv snapshot restore cluster.fkvbackup --node-id node-1 --archive /archive --to-time 2026-11-27T19:30:00Z
       fastkv snapshot restore data/cluster/node-1 --config new-cluster.yaml --node-id node-1
+      fastkv snapshot restore --from-postgres node_1 --keep-name --config cluster.yaml --node-id node-1
     """
     require_server()
     from fastkv.config import load_config
-    from fastkv.offline.restore import Plan, Target, restore
+    from fastkv.config.postgres import may_contain_password
+    from fastkv.offline.restore import Plan, Schema, Target, restore
 
+    source = Schema(schema) if schema else file
+    if source is None or (schema and file):
+        raise click.UsageError("give either FILE or --from-postgres SCHEMA")
+    if may_contain_password("schema", schema or "") or str(file).startswith(("postgres:", "postgresql:")):
+        raise click.UsageError("pass --from-postgres a schema's name, and set the connection in storage.postgres")
     if sum(one is not None for one in (to_index, to_revision, to_time)) > 1:
         raise click.UsageError("--to-index, --to-revision and --to-time exclude each other")
     if archive is None and (to_index or to_revision or to_time):
@@ -237,7 +254,7 @@ def restore(
     with _reported(as_json):
         settings = load_config(config, os.environ, {"node_id": node_id, "data_dir": data_dir})
         target = Target(to_index, to_revision, to_time)
-        plan = Plan(file, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
+        plan = Plan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
         with contextlib.ExitStack() as shown:
             bar = cache(lambda: shown.enter_context(progress("restore", quiet=as_json)))     # not before the question
             done = restore(

@@ -16,6 +16,7 @@ from typing import Any
 
 from fastkv.config.document import Element, read_document, suggestion
 from fastkv.config.fields import rules
+from fastkv.config.postgres import CONNECTION_STRING_ERROR, may_contain_password
 from fastkv.config.settings import (
     HTTP_PORT_BELOW_RAFT,
     SECTIONS,
@@ -56,6 +57,13 @@ VARIABLES = {
     "KV_DB_SCHEMA": "storage.postgres.schema",
 }
 """Settings that a variable overrides, without a flag."""
+LIBPQ_VARIABLES = {
+    "PGHOST": "storage.postgres.host",
+    "PGPORT": "storage.postgres.port",
+    "PGDATABASE": "storage.postgres.database",
+    "PGUSER": "storage.postgres.user",
+}
+"""Variables of libpq that take the place of a default. libpq reads its other variables itself."""
 PASSWORD = "KV_DB_PASSWORD"
 
 SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://")
@@ -180,6 +188,9 @@ def _value(element: Element, rule: Rule, origins: Origins) -> Any:
     if element.is_empty:
         raise element.error(f"nothing is written here: must be {rule.allowed}")
     text = element.text()
+    section, _, key = element.path.rpartition(".")
+    if (section == "storage.postgres" or key == "engine") and not rule.secret and may_contain_password(key, text):
+        raise element.error(CONNECTION_STRING_ERROR)
     origins.note(element)
     try:
         return rule.parse(text)
@@ -356,12 +367,22 @@ def _own_server(
 
 def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Origins) -> StorageSettings:
     given: dict[str, dict[str, Any]] = {"storage": {}, "storage.postgres": {}}
-    for variable, name in VARIABLES.items():
+
+    def read(variable: str, name: str) -> None:
         text = environ.get(variable)
         if text and not SERVICE_LINK.match(text):
             section, _, key = name.rpartition(".")
+            if may_contain_password(key, text):
+                raise ConfigError(f"{variable}: {CONNECTION_STRING_ERROR}")
             given[section][key] = Override(text, variable).checked(rules(SECTIONS[section])[key])
             origins.places[name] = variable
+
+    for variable, name in VARIABLES.items():
+        read(variable, name)
+    if given["storage"].get("engine", base.engine) == "postgres":
+        for variable, name in LIBPQ_VARIABLES.items():
+            if name not in origins:
+                read(variable, name)
     password = environ.get(PASSWORD, base.postgres.password)
     postgres = dataclasses.replace(base.postgres, password=password, **given["storage.postgres"])
     return dataclasses.replace(base, postgres=postgres, **given["storage"])

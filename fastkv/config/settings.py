@@ -196,11 +196,12 @@ class PostgresSettings:
         secret=True,
     )
     ssl_mode: str = setting(
-        "prefer",
+        AUTO,
         Rule(
             str,
-            "Whether the connection is encrypted, and the server's certificate checked.",
-            choices=("disable", "allow", "prefer", "require", "verify-ca", "verify-full"),
+            "Whether the connection is encrypted, and the server's certificate checked. `auto`: as `PGSSLMODE` or "
+            "libpq's other settings specify, otherwise `prefer`.",
+            choices=(AUTO, "disable", "allow", "prefer", "require", "verify-ca", "verify-full"),
         ),
     )
     schema: str = setting(

@@ -324,7 +324,8 @@ class StateMachine:
         if self.table.is_flushing:
             return False            # the cache still takes over the last one
         if self.applied_index == self.durable_applied_index:
-            return self._copy_due
+            # An empty checkpoint compares the copy with the store: it may have been restored to an older state.
+            return self._copy_due or (self._has_copy and self._writing_ticks >= self._checkpoint_age_ticks)
         return (
             bool(self._wanted)
             or self._copy_due

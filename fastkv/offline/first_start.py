@@ -44,6 +44,11 @@ def look_for_data(config: NodeConfig) -> str:
     if cluster.join:
         return f"there is no data in {path} yet: the node waits to be added to its cluster"
     _refuse_to_found_beside(config)
+    if config.storage.engine == "postgres":
+        from fastkv.offline import postgres  # imports the store, which `cluster up` does not need otherwise
+
+        if postgres.must_join(config, postgres.copy_of(config, disk=0)):
+            return f"there is no data in {path}, but there is in PostgreSQL: the node waits to be added to its cluster"
     others = ", ".join(name for name in cluster.nodes if name != config.node_id)
     role = f"as a founder of cluster {cluster.name!r}, with {others}" if others else f"cluster {cluster.name!r} alone"
     return f"there is no data in {path} yet: {config.node_id} begins {role}"

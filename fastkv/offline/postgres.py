@@ -1,15 +1,20 @@
-"""The tables in PostgreSQL of a node that does not serve: whether they are whole, and a lost store made from them."""
+"""The tables in PostgreSQL of a node that is stopped or starting: checks them, and rebuilds a lost store from them."""
 
 from __future__ import annotations
 
 import logging
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 from fastkv.config import NodeConfig
-from fastkv.errors import ConfigError, StorageError
-from fastkv.kv.store import StoreAway
+from fastkv.errors import ConfigError, DataElsewhere, StorageError
+from fastkv.kv.store import StoreAway, StoreMeta
 from fastkv.storage.directory import DataDirectory
+from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.restore_origin import read_origin
 from fastkv.storage.wal.recovery import find_segments
 
 if TYPE_CHECKING:
@@ -17,15 +22,81 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
+PEER_TIMEOUT_S = 2
 
-def copy_of(config: NodeConfig, disk: int) -> PostgresCopy:
-    """The schema of a node with that data directory. ConfigError where psycopg is not installed."""
+
+@contextmanager
+def importing_psycopg() -> Iterator[None]:
+    """Raise ConfigError if the imports in the block fail because psycopg is not installed."""
     try:
-        from fastkv.storage.postgres.copy import PostgresCopy
+        yield
     except ImportError as error:
         missing = f"storage.engine needs more than there is: pip install 'fastkv-raft[postgres]' ({error})"
         raise ConfigError(missing) from None
+
+
+def copy_of(config: NodeConfig, disk: int) -> PostgresCopy:
+    """The schema of a node with that data directory. ConfigError where psycopg is not installed."""
+    with importing_psycopg():
+        from fastkv.storage.postgres.copy import PostgresCopy
     return PostgresCopy(config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=disk)
+
+
+def must_join(config: NodeConfig, copy: PostgresCopy) -> bool:
+    """Return whether a node without data has to get it from the other members, because its tables have rows.
+
+    Raises DataElsewhere if no other member is running: then the rows may be the only copy.
+    """
+    try:
+        copy.check_at_start(StoreMeta(), last_index=0, joins=config.cluster.join, origin=None)
+    except DataElsewhere:
+        if not _any_peer_listens(config):
+            raise
+        return True
+    return False
+
+
+def _any_peer_listens(config: NodeConfig) -> bool:
+    for node_id, address in config.cluster.nodes.items():
+        if node_id != config.node_id:
+            try:
+                socket.create_connection(address.raft, PEER_TIMEOUT_S).close()
+            except OSError:
+                continue
+            return True
+    return False
+
+
+def check_at_start(
+    config: NodeConfig, copy: PostgresCopy, directory: DataDirectory, meta: StoreMeta, last_index: int
+) -> None:
+    """Raise DataElsewhere if the tables have data that the node lacks, and cannot get from other members.
+
+    `meta` is that of the store, with the newest membership in the log. `last_index` is the log's last entry.
+    """
+    if not last_index and not directory.joins:
+        if not must_join(config, copy):
+            return
+        directory.note_joins()      # it must never bootstrap an empty cluster in the place of the old one
+    joins = config.cluster.join or directory.joins
+    copy.check_at_start(meta, last_index=last_index, joins=joins, origin=read_origin(directory.path))
+
+
+def discard(config: NodeConfig) -> bool:
+    """Delete the rows that a stopped node's data directory wrote, and return whether there were any.
+
+    Raises StorageError if the server is unreachable.
+    """
+    identity = config.data_dir / IDENTITY_FILE
+    if config.storage.engine != "postgres" or not identity.exists():
+        return False
+    copy = copy_of(config, int(str(read_identity(identity).get("disk", 0))))
+    try:
+        return copy.discard()
+    except StoreAway as away:
+        raise StorageError(f"cannot delete the rows of {config.node_id}: {away}") from None
+    finally:
+        copy.close()
 
 
 def examine(config: NodeConfig, disk: int) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Restoring: the data directory of one node of a new cluster, made from a backup, or from what a stopped node has.
+"""Restoring: the data directory of a new cluster's node, from a backup, a stopped node or its PostgreSQL schema.
 
 Every node of the new cluster is restored from the same file, in the same way, and so they agree before they have said
 a word. The new cluster has the old one's keys and a life of its own:
@@ -36,6 +36,7 @@ from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.descriptions import founders
 from fastkv.offline.check import locked
 from fastkv.offline.first_start import refuse_within_a_node
+from fastkv.offline.postgres_source import PostgresSource, open_source
 from fastkv.offline.remains import Remains
 from fastkv.raft import Membership
 from fastkv.storage.archive_read import ArchivedLog, find_runs
@@ -45,6 +46,7 @@ from fastkv.storage.lmdb.errors import has_room, is_input_output, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, identity_of
 from fastkv.storage.lmdb.snapshot import READERS, read_meta, reserve_lock_file, set_meta
 from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.sync import sync_directory, sync_file
 from fastkv.storage.wal.wal import Wal
 
@@ -70,11 +72,24 @@ class Target:
 
 
 @dataclass(frozen=True, slots=True)
+class Schema:
+    """A node's schema in the PostgreSQL database of the configuration."""
+
+    name: str
+
+    def __str__(self) -> str:
+        return f"schema {self.name}"
+
+
+Source = Backup | Remains | PostgresSource
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """What to restore, and how."""
 
-    file: Path
-    """A backup, or the data directory of a stopped node."""
+    file: Path | Schema
+    """A backup, the data directory of a stopped node, or a node's schema."""
     config: NodeConfig
     archive: Path | None = None
     target: Target = Target()
@@ -93,6 +108,9 @@ def restore(
     BadBackup, BadArchive; RestoreRefused where it is not to be done so; DirectoryInUse; NoSpace. Nothing is left then,
     and nothing was changed. OSError where a disk fails.
     """
+    if isinstance(plan.file, Schema):
+        with open_source(plan.config, plan.file.name) as source:
+            return _restore(plan, source, progress)
     if not plan.file.is_dir():
         return _restore(plan, read_backup(plan.file), progress)
     if plan.file.resolve() == plan.config.data_dir.resolve():
@@ -104,7 +122,7 @@ def restore(
         return _restore(plan, remains, progress)
 
 
-def _restore(plan: Plan, source: Backup | Remains, progress: Progress) -> dict[str, Any]:
+def _restore(plan: Plan, source: Source, progress: Progress) -> dict[str, Any]:
     target = plan.config.data_dir
     _check(plan, source, target)
     unfinished = target.with_name(f".{target.name}.restoring")
@@ -129,11 +147,13 @@ def _restore(plan: Plan, source: Backup | Remains, progress: Progress) -> dict[s
         raise
 
 
-def _check(plan: Plan, source: Backup | Remains, target: Path) -> None:
+def _check(plan: Plan, source: Source, target: Path) -> None:
     old, new = source.cluster, plan.config.cluster.name
     what = "is a backup" if isinstance(source, Backup) else "has the data"
     if isinstance(source, Remains) and plan.archive is not None:
         raise RestoreRefused(f"{plan.file} has its own log: an archive goes on from a backup")
+    if isinstance(source, PostgresSource) and plan.archive is not None:
+        raise RestoreRefused(f"an archive continues a backup, and cannot be applied to {plan.file}")
     if plan.from_cluster and old != plan.from_cluster:
         raise RestoreRefused(f"{plan.file} {what} of cluster {old!r}, not of {plan.from_cluster!r}")
     if plan.keep_name and old != new:
@@ -157,12 +177,11 @@ def _check_empty(target: Path) -> None:
         raise RestoreRefused(f"{target} is not empty: restore into a directory that is not there yet")
 
 
-def _make(
-    plan: Plan, source: Backup | Remains, directory: DataDirectory, target: Path, progress: Progress
-) -> dict[str, Any]:
+def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, progress: Progress) -> dict[str, Any]:
     config, store = plan.config, directory.store_path
     cluster, node_id = config.cluster.name, config.node_id
     if isinstance(source, Backup):
+        assert isinstance(plan.file, Path)
         _copy_store(plan.file, source, store, progress)
     else:
         source.copy_store(store)
@@ -170,8 +189,11 @@ def _make(
     set_meta(store, meta, identity_of(cluster, node_id))
     if isinstance(source, Remains):
         meta = _Replay(plan, store).run(source, meta.applied_index + 1, source.last_index, None, progress)
-    elif plan.archive is not None:
+    elif isinstance(source, Backup) and plan.archive is not None:
         meta = _replay(plan, source, meta, store, progress)
+    from_postgres = isinstance(source, PostgresSource)
+    disks = member_disks(meta) | ({source.disk} if isinstance(source, PostgresSource) else set())
+    write_origin(directory.path, RestoreOrigin(meta.applied_index, meta.applied_term, sorted(disks), from_postgres))
     members = _members(config, Membership.decode(meta.membership))
     index, revision = meta.applied_index, meta.revision
     meta = replace(

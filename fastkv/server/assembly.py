@@ -11,6 +11,7 @@ import os
 import random
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -116,6 +117,11 @@ class Assembly:
             has_copy=copy is not None,
         )
         self.log = self._open_log(self.machine.applied_index, lambda: self.machine.log_limit_bytes)
+        if copy is not None:
+            recovered, meta = self.log.recovered, self.store.meta
+            if recovered.configurations and recovered.configurations[-1][0] > meta.applied_index:
+                meta = replace(meta, membership=recovered.configurations[-1][1])
+            postgres.check_at_start(config, copy, directory, meta, max(recovered.last_index, meta.applied_index))
         self.archive = self._open_archive()
 
     def _open_log(

@@ -20,7 +20,7 @@ import uvloop
 
 from fastkv._core.door.connection import Role
 from fastkv.config import HostPort, NodeConfig, is_loopback
-from fastkv.errors import ConfigError, FastKVError
+from fastkv.errors import ConfigError, DataElsewhere, FastKVError
 from fastkv.faces.http import HttpServer
 from fastkv.faces.protocol.backup_sender import BackupServer
 from fastkv.faces.protocol.server import RawServer
@@ -303,10 +303,11 @@ class Runtime:
 
     def _broken(self, error: BaseException) -> None:
         """Stop at once: an invariant is broken or the disk has failed, so nothing more may be acknowledged."""
-        log.critical("stopping: %s", error or type(error).__name__, exc_info=error)
+        refused = isinstance(error, DataElsewhere)      # a start-up check that had to wait for PostgreSQL
+        log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
         write_last_words()
         # Not a clean shutdown: threads may hold the failed write, and nothing more may reach the disk or a client.
-        os._exit(EXIT_BROKEN)
+        os._exit(EXIT_FAILED if refused else EXIT_BROKEN)
 
     def _post(self, callback: Callable[..., object], *arguments: object) -> None:
         """Have the loop call a thread's callback. An exception in it stops the node, as in a turn."""

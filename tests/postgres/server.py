@@ -118,6 +118,15 @@ class Server:
         with self.connect() as connection:
             return connection.execute(query, values or None).fetchall()  # type: ignore[call-overload, no-any-return]
 
+    def execute(self, statements: str) -> None:
+        """Run statements in one transaction."""
+        with self.connect() as connection:
+            connection.execute(statements)
+
+    def client(self, program: str, *arguments: str) -> None:
+        """Run a client program, such as pg_dump, on the nodes' database."""
+        subprocess.run([programs() / program, f"--dbname={self.dsn}", *arguments], check=True)
+
     def remove(self) -> None:
         """Stop it, and delete what it had."""
         if self.running:

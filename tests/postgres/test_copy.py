@@ -6,16 +6,21 @@ import os
 import random
 import struct
 from collections.abc import Iterator
+from contextlib import closing, nullcontext
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from fastkv.config import PostgresSettings
+from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreAway, StoreMeta
-from fastkv.storage.postgres import copy as postgres_copy
+from fastkv.raft import Member, Membership
+from fastkv.storage.postgres import connection as postgres_connection
 from fastkv.storage.postgres import schema
 from fastkv.storage.postgres.copy import PostgresCopy
+from fastkv.storage.restore_origin import RestoreOrigin
+from tests.e2e.cluster import eventually
 from tests.postgres.server import PASSWORD, Server
 
 NOTHING = Changes(tuple)
@@ -62,7 +67,7 @@ def test_changes_and_progress_are_one_transaction(server: Server, copy: Postgres
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
     assert server.ask(f"SELECT applied_index FROM {schema_name}.about") == [(9,)]
     assert server.ask(f"SELECT (value::jsonb->'n')::int, revision FROM {schema_name}.kv WHERE key = 'b'") == [(1, 7)]
-    with pytest.raises(struct.error):
+    with pytest.raises(ValueError, match="a record has at least"):
         write(copy, 9, 12, {b"c": None, b"half": b"no record"})
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
 
@@ -103,14 +108,58 @@ def test_all_can_be_read_back(copy: PostgresCopy) -> None:
     assert found == [records, sessions, meta]
 
 
-def test_another_data_directory_begins_anew(server: Server, copy: PostgresCopy, schema_name: str) -> None:
-    write(copy, 0, 90, {b"a": record(1)})
+def state(index: int, *disks: int) -> StoreMeta:
+    members = Membership.of(Member(f"node-{disk}", disk=disk) for disk in disks)
+    return StoreMeta(index, 1, index, 1, 0, members.encode())
+
+
+@pytest.mark.parametrize(
+    ("meta", "joins", "origin", "outcome"),
+    [
+        pytest.param(state(0), False, None, "refused", id="empty"),
+        pytest.param(state(500, 8, 9), False, None, "refused", id="new_cluster"),
+        pytest.param(state(500, 8, 9), True, None, "refused", id="joined_a_new_cluster"),
+        pytest.param(state(0), True, None, "kept", id="joining"),
+        pytest.param(state(89, 2, 8), True, None, "kept", id="catching_up"),
+        pytest.param(state(90, 2, 8), True, None, "replaced", id="caught_up"),
+        pytest.param(state(999, 8), False, RestoreOrigin(89, 1, [2, 7], False), "refused", id="older_backup"),
+        pytest.param(state(999, 8), False, RestoreOrigin(95, 1, [3, 4], False), "refused", id="unrelated_backup"),
+        pytest.param(state(999, 8), False, RestoreOrigin(90, 1, [2, 7], False), "replaced", id="current_backup"),
+    ],
+)
+def test_rows_are_replaced_only_by_newer_data(
+    server: Server, copy: PostgresCopy, schema_name: str,
+    meta: StoreMeta, joins: bool, origin: RestoreOrigin | None, outcome: str,
+) -> None:  # fmt: skip
+    server.execute(f"DROP SCHEMA IF EXISTS {schema_name} CASCADE")
+    copy.write(StoreMeta(), NOTHING, Changes(lambda: [(b"old", record(1))]), state(90, 2, 7))
     copy.close()
-    other = opened(server, schema_name, disk=8)
-    other.read(lambda changes, there: pytest.fail("it is another node's data now"))
-    write(other, 0, 5, {b"b": record(1)})
+    until_released(server)
+    with closing(opened(server, schema_name, disk=8)) as other:
+        other.read(lambda changes, there: pytest.fail("these are another directory's rows"))
+        with pytest.raises(DataElsewhere, match="--from-postgres") if outcome == "refused" else nullcontext():
+            other.check_at_start(meta, last_index=meta.applied_index, joins=joins, origin=origin)
+        with pytest.raises(StoreAway, match="--from-postgres") if outcome == "refused" else nullcontext():
+            other.write(meta, Changes(lambda: [(b"new", record(2))]), NOTHING, meta)
+    until_released(server)
+    assert list(rows(server, schema_name)) == ["new" if outcome == "replaced" else "old"]
+
+
+def until_released(server: Server) -> None:
+    locks = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"
+    eventually(lambda: not server.ask(locks), within_s=60, what="the end of the nodes' sessions")
+
+
+def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    write(copy, 0, 9, {b"a": record(9)})
+    server.execute(f"DELETE FROM {schema_name}.about")
+    with pytest.raises(DataElsewhere, match="does not identify them"):
+        copy.check_at_start(StoreMeta(), last_index=0, joins=False, origin=None)
+    copy.check_at_start(StoreMeta(), last_index=9, joins=False, origin=None)        # as after `fastkv repair`
+    write(copy, 0, 0, {})
+    assert rows(server, schema_name) == {"a": "v"}
+    write(copy, 0, 12, {b"b": record(12)})
     assert rows(server, schema_name) == {"b": "v"}
-    other.close()
 
 
 def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresCopy, schema_name: str) -> None:
@@ -143,7 +192,7 @@ def test_an_older_schema_is_brought_up_to_date(
 def test_a_table_that_somebody_has_locked_is_no_silence(
     server: Server, copy: PostgresCopy, schema_name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(postgres_copy, "SERVER_OPTIONS", "-c lock_timeout=50ms")
+    monkeypatch.setattr(postgres_connection, "SERVER_OPTIONS", "-c lock_timeout=50ms")
     write(copy, 0, 1, {b"a": record(1)})
     with server.connect() as person:
         person.execute(f"LOCK TABLE {schema_name}.kv IN SHARE MODE")  # type: ignore[call-overload]

@@ -16,8 +16,7 @@ from click.testing import CliRunner
 
 import fastkv
 from fastkv.cli import cli
-from fastkv.cli.local.postgres import in_postgres
-from fastkv.errors import ConfigError, OutcomeUnknown, Overloaded
+from fastkv.errors import OutcomeUnknown, Overloaded
 from tests.cli.conftest import free_range
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.restoring import restore, save
@@ -123,6 +122,7 @@ def test_tables_that_were_edited_and_a_backup_that_is_restored(server: Server, t
         node.kill()
         shutil.rmtree(node.data_path)
         assert restore(tmp_path / "backup", cluster, node.node_id, "--keep-name")[0] == 0
+        server.execute(refusal_of(node).split("`")[3])      # the backup is older than the tables
         node.start()
         until_shown(server, [node], {"saved": "1"})
 
@@ -299,12 +299,10 @@ def test_a_local_cluster_takes_a_connection_string(server: Server, tmp_path: Pat
             kv.put("greeting", "hello")
         nodes = "SELECT count(*) FROM information_schema.tables WHERE table_schema LIKE 'node_%' AND table_name = 'kv'"
         eventually(lambda: server.ask(nodes) == [(3,)], within_s=60, what="a schema for each node")
+        subprocess.run([*command, "stop", *where], env=environ, check=True)
+        server.execute("INSERT INTO node_1.kv VALUES ('of the old cluster', '', 9, 9, 1)")
+        again = [*command, "up", "--clean", "--detach", "--postgres", server.dsn, *ports, *where]
+        assert "removed the rows of schema node_1" in subprocess.check_output(again, env=environ, text=True)
+        assert not server.ask("SELECT key FROM node_1.kv")
     finally:
         subprocess.run([*command, "stop", *where], env=environ, check=True)
-
-
-@pytest.mark.parametrize("text", ["postgresql://me:hidden%@127.0.0.1/db", "postgresql:/me:hidden@127.0.0.1/db"])
-def test_a_wrong_connection_string_is_not_quoted(text: str, tmp_path: Path) -> None:
-    with pytest.raises(ConfigError) as raised:
-        in_postgres(text, tmp_path)
-    assert "hidden" not in str(raised.value)

@@ -213,6 +213,17 @@ def clean(plan: Plan) -> list[Path]:
     return removed
 
 
+def clean_postgres(plan: Plan) -> list[str]:
+    """Delete the rows in PostgreSQL that the nodes' data directories wrote. Returns what was removed."""
+    from fastkv.offline.postgres import discard  # only who starts nodes needs what it imports
+
+    return [
+        f"the rows of schema {node.storage.postgres.schema_of(name)} at {node.storage.postgres.place}"
+        for name, node in plan.nodes.items()
+        if discard(node)
+    ]
+
+
 def _is_node_data(path: Path) -> bool:
     """Whether this directory is a node's, and not something of the user's that merely lies here."""
     return not path.is_symlink() and (path / "wal").is_dir()

@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import Any
 
+from fastkv.config.postgres import may_contain_password
 from fastkv.errors import ConfigError
 
 PASSWORD_FILE = "postgres.password"
+INVALID = (
+    "--postgres: invalid connection string, not shown because it may contain a password. Use the form that --help "
+    "shows, percent-encode special characters, and pass the password in KV_DB_PASSWORD"
+)
+_AT_IN_PATH = re.compile(r"postgres(ql)?://[^/?]*/[^?]*@")
+"""An unencoded `/` in a password ends the host, and libpq takes the rest of the password for the database."""
 
 
 def in_postgres(text: str, directory: Path) -> dict[str, Any]:
@@ -20,16 +28,20 @@ def in_postgres(text: str, directory: Path) -> dict[str, Any]:
         raise ConfigError(missing) from None
     try:
         said = conninfo_to_dict(text)
-    except ProgrammingError:        # its text quotes what it could not read, which may be the password
-        raise ConfigError("--postgres: no connection string of PostgreSQL, such as postgresql://USER@HOST/DB") from None
+    except (ProgrammingError, UnicodeError):        # their texts quote the input
+        raise ConfigError(INVALID) from None
     known = {"host": "host", "port": "port", "dbname": "database", "user": "user", "sslmode": "ssl_mode"}
     settings: dict[str, Any] = {key: str(said[name]) for name, key in known.items() if name in said}
+    # libpq accepts many malformed strings, and then has parts of the password in other fields, which errors show.
+    misread = _AT_IN_PATH.match(text) or not settings.get("port", "0").isdecimal()
+    if misread or any(may_contain_password(key, value) for key, value in settings.items()):
+        raise ConfigError(INVALID)
     if others := said.keys() - known.keys() - {"password"}:
         raise ConfigError(f"--postgres: {', '.join(sorted(others))} cannot be set here; use the settings of libpq")
     if "password" in said:
         directory.mkdir(parents=True, exist_ok=True)
         path = directory / PASSWORD_FILE
         path.touch(mode=0o600)
-        path.write_text(str(said["password"]))
+        path.write_text(str(said["password"]), encoding="utf-8")
         settings["password_file"] = str(path)
     return {"engine": "postgres", "postgres": settings}

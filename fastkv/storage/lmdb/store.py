@@ -256,7 +256,8 @@ class LmdbStore:
                 if self._copy is not None:
                     whole = Changes(self._all, lambda: self._all(sessions=True))
                     self._copy.write(self._meta, whole, changes, meta)
-                self._write(changes, meta)
+                if self._copy is None or meta != self._meta:    # else this checkpoint was only for the copy
+                    self._write(changes, meta)
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
             except Exception as failure:        # whatever it is, the loop has to hear of it

@@ -1,1 +1,1 @@
-"""A node's store in PostgreSQL: `rows` has the form of its tables, `schema` makes and migrates them, `copy` writes."""
+"""A node's store in PostgreSQL: `schema` and `rows` define the tables, `tables` reads them, `copy` writes them."""

@@ -10,55 +10,67 @@ from __future__ import annotations
 import logging
 import os
 import socket
-import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from pathlib import Path
+from dataclasses import replace
 from typing import Any
 
 import psycopg
-from xxhash import xxh3_64_intdigest
 
-from fastkv._core.state.state_hash import hash_of
-from fastkv.config import OFF, PostgresSettings
+from fastkv.config import PostgresSettings
+from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreAway, StoreMeta
 from fastkv.storage.lmdb.bursts import paced
-from fastkv.storage.postgres.rows import Row, from_row, to_row
+from fastkv.storage.postgres.connection import connect, explained, transaction
+from fastkv.storage.postgres.ownership import Claimant, Verdict, decide, describe_conflict
+from fastkv.storage.postgres.rows import Row, to_row
 from fastkv.storage.postgres.schema import prepare
+from fastkv.storage.postgres.tables import About, Tables, lock_number, read_tables
+from fastkv.storage.restore_origin import RestoreOrigin
 
 log = logging.getLogger(__name__)
 
-CONNECT_TIMEOUT_S = 5
-SILENCE_MS = 10_000
-"""A server that acknowledges nothing for so long is away."""
-SERVER_OPTIONS = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c lock_timeout=10s"
-"""So that the server soon lets go of the lock of a node that has vanished, and names the lock of somebody else."""
-ROWS_AT_ONCE = 1000
-
 
 class PostgresCopy:
-    """One node's schema. Its methods wait for the server, and are for one thread at a time. StoreAway where it is away.
+    """One node's schema. Its methods block, are for one thread at a time, and raise StoreAway if the server fails.
 
-    `disk` is the number of the node's data directory. Tables that another directory of the same node has left are
-    written anew; those of another node or cluster are refused.
+    `disk` is the number of the node's data directory. `ownership` decides about rows that another directory wrote.
     """
 
     def __init__(self, settings: PostgresSettings, *, cluster: str, node_id: str, disk: int) -> None:
         self._settings = settings
         self._schema = settings.schema_of(node_id)
-        self._whose = cluster, node_id
-        self._disk = disk
+        self._node = Claimant(cluster, node_id, disk)
         self._connection: psycopg.Connection | None = None
+        self._check_pending = False
+        self._waiting = False
+
+    def check_at_start(self, meta: StoreMeta, *, last_index: int, joins: bool, origin: RestoreOrigin | None) -> None:
+        """Raise DataElsewhere if the tables have data that the node lacks; see `Claimant` for the arguments.
+
+        If the server is unreachable, the first `write` that reaches it raises the error instead.
+        """
+        self._node = replace(self._node, last_index=last_index, joins=joins, origin=origin)
+        try:
+            with read_tables(self._settings, self._schema, self._node.node_id) as tables:
+                about = tables.about() if tables else None
+                if tables and decide(tables, about, self._node, meta) is Verdict.REFUSE:
+                    raise DataElsewhere(self._conflict(about))
+        except StoreAway:
+            self._check_pending = True      # the first checkpoint reports the cause
 
     def write(self, before: StoreMeta, whole: Changes, changes: Changes, meta: StoreMeta) -> None:
         """Bring the tables to `meta` by what has changed since `before`, and first by the `whole` if they lack that."""
-        with self._transaction() as connection:
-            there = self._about(connection)
+        with self._transaction() as (connection, tables):
+            about = tables.about()
+            verdict = self._claim(tables, about, meta)
+            if verdict is Verdict.WAIT:
+                return
+            there = about.meta if about is not None and verdict is Verdict.UPDATE else None
             if there is not None and there.applied_index >= meta.applied_index:
-                return          # a crash came between this transaction and that of the node's own file
+                return          # nothing has changed, or a crash came before the node's own file had this checkpoint
             if there is None or there.applied_index < before.applied_index:
-                if before.key_count:
-                    log.info("writing all %d keys into schema %s of PostgreSQL", before.key_count, self._schema)
+                self._log_rewrite(about, tables, before, meta)
                 connection.execute("DELETE FROM kv")
                 connection.execute("DELETE FROM state")
                 self._change(connection, whole)
@@ -71,30 +83,33 @@ class PostgresCopy:
             connection.execute(
                 "INSERT INTO about VALUES (%s, %s, %s, %s, %s, %s, %s, %s, %s)",
                 (
-                    *self._whose, self._disk, meta.applied_index, meta.applied_term, meta.revision, meta.key_count,
-                    meta.state_hash, meta.membership,
+                    self._node.cluster, self._node.node_id, self._node.disk, meta.applied_index, meta.applied_term,
+                    meta.revision, meta.key_count, meta.state_hash, meta.membership,
                 ),
             )  # fmt: skip
 
     def read(self, take: Callable[[Changes, StoreMeta], None]) -> None:
         """Give `take` all that the tables have, if they have anything of this data directory."""
-        with self._transaction() as connection:
-            there = self._about(connection)
-            if there is not None:
-                take(Changes(lambda: self._records(connection), lambda: self._state(connection)), there)
+        with self._transaction() as (_, tables):
+            if (there := self._own_meta(tables)) is not None:
+                take(tables.content, there)
 
     def survey(self) -> tuple[StoreMeta | None, str]:
         """How far the tables go, as `read` finds them, and what is wrong with their content. It changes nothing."""
-        with self._explained(), self._dial() as connection, connection.transaction(force_rollback=True):
-            prepare(connection, self._schema)
-            there = self._about(connection)
-            try:
-                found = there and hash_of(self._records(connection), self._state(connection))
-            except (ValueError, struct.error):      # a row that no node writes
-                found = None
-        if there is None or found == there.state_hash:
-            return there, ""
+        with read_tables(self._settings, self._schema, self._node.node_id) as tables:
+            there = self._own_meta(tables) if tables else None
+            if tables is None or there is None or tables.is_intact(there):
+                return there, ""
         return there, f"the tables of schema {self._schema} at {self._settings.place} are not as the node wrote them"
+
+    def discard(self) -> bool:
+        """Delete all rows if this data directory wrote them, and return whether it did."""
+        with self._transaction() as (connection, tables):
+            about = tables.about()
+            if about is None or about.disk != self._node.disk:
+                return False
+            connection.execute("DELETE FROM about; DELETE FROM kv; DELETE FROM state")
+        return True
 
     def interrupt(self) -> None:
         """End the connection under a call that waits for the server; that fails then."""
@@ -112,44 +127,20 @@ class PostgresCopy:
     # -- the server ----------------------------------------------------------------------------------------------------
 
     @contextmanager
-    def _transaction(self) -> Iterator[psycopg.Connection]:
-        """A transaction on the connection, which is opened where there is none."""
-        with self._explained():
-            if self._connection is None or self._connection.closed:
-                self._connection = self._connect()
-            with self._connection.transaction():
-                yield self._connection
-
-    @contextmanager
-    def _explained(self) -> Iterator[None]:
-        """Turn what goes wrong with the server into StoreAway."""
-        try:
-            yield
-        except (psycopg.Error, OSError) as error:
-            self.close()
-            said = str(error).strip().partition("\n")[0] or type(error).__name__
-            if isinstance(error, psycopg.Error) and error.diag.message_hint:
-                said += f" ({error.diag.message_hint})"     # of a full disk, this alone says so
-            raise StoreAway(f"PostgreSQL at {self._settings.place}: {said}") from error
-
-    def _dial(self) -> psycopg.Connection:
-        settings = self._settings
-        return psycopg.connect(
-            host=settings.host,
-            port=settings.port,
-            dbname=settings.database,
-            user=settings.user,
-            password=self._password(),
-            sslmode=settings.ssl_mode,
-            connect_timeout=CONNECT_TIMEOUT_S,
-            tcp_user_timeout=SILENCE_MS,
-            options=SERVER_OPTIONS,
-            client_encoding="UTF8",
-            application_name=f"fastkv {self._whose[1]}",
-        )
+    def _transaction(self) -> Iterator[tuple[psycopg.Connection, Tables]]:
+        """Run a transaction on the connection, which is opened if necessary."""
+        with explained(self._settings):
+            try:
+                if self._connection is None or self._connection.closed:
+                    self._connection = self._connect()
+                with transaction(self._connection, self._schema):
+                    yield self._connection, Tables(self._connection, self._schema)
+            except (psycopg.Error, OSError):
+                self.close()
+                raise
 
     def _connect(self) -> psycopg.Connection:
-        connection = self._dial()
+        connection = connect(self._settings, self._node.node_id)
         try:
             self._take_possession(connection)
         except BaseException:
@@ -157,42 +148,61 @@ class PostgresCopy:
             raise
         return connection
 
-    def _password(self) -> str | None:
-        """The password, read anew for each connection; None leaves it to libpq."""
-        if self._settings.password_file != OFF:
-            return Path(self._settings.password_file).read_text().rstrip("\r\n")
-        return self._settings.password or None
-
     def _take_possession(self, connection: psycopg.Connection) -> None:
         """Make sure that nobody else writes into the schema while this connection is open."""
         encoding = connection.info.parameter_status("server_encoding")
         if encoding != "UTF8":
             raise StoreAway(f"the database {self._settings.place} has the encoding {encoding}: make one with UTF8")
-        number = xxh3_64_intdigest(f"fastkv {self._schema}".encode()) - (1 << 63)
-        connection.autocommit = True
-        (taken,) = connection.execute("SELECT pg_try_advisory_lock(%s)", (number,)).fetchone() or (False,)
-        if not taken:
+        if connection.execute("SELECT pg_try_advisory_lock(%s)", (lock_number(self._schema),)).fetchone() != (True,):
             raise StoreAway(f"schema {self._schema} at {self._settings.place} is in use by another node")
-        with connection.transaction():
+        with transaction(connection, self._schema):
             prepare(connection, self._schema)
 
-    def _about(self, connection: psycopg.Connection) -> StoreMeta | None:
-        """How far the tables go; None where they have nothing of this data directory."""
-        found = connection.execute(
-            "SELECT cluster, node_id, disk, applied_index, applied_term, revision, key_count, state_hash, membership "
-            "FROM about"
-        ).fetchone()
-        if found is None:
-            return None
-        cluster, node_id, disk, index, term, revision, key_count, state_hash, membership = found
-        if (cluster, node_id) != self._whose:
-            raise StoreAway(
-                f"schema {self._schema} at {self._settings.place} has the data of {node_id} of cluster {cluster!r}: "
-                "set another storage.postgres.schema, or drop it"
-            )
-        if int(disk) != self._disk:
-            return None
-        return StoreMeta(index, term, revision, key_count, int(state_hash), membership)
+    # -- ownership -----------------------------------------------------------------------------------------------------
+
+    def _claim(self, tables: Tables, about: About | None, meta: StoreMeta) -> Verdict:
+        """Return UPDATE, REPLACE or WAIT; raise if the node must not write the tables."""
+        verdict = decide(tables, about, self._node, meta)
+        if verdict is Verdict.OTHER_NODE:
+            assert about is not None
+            raise self._other_node(about)
+        if verdict is Verdict.REFUSE:
+            # Once a node has passed the check, nothing that happens to the database stops it.
+            raise (DataElsewhere if self._check_pending else StoreAway)(self._conflict(about))
+        if verdict is not Verdict.WAIT:
+            self._check_pending = False
+            if self._node.last_index is not None:
+                self._node = replace(self._node, last_index=max(self._node.last_index, meta.applied_index))
+        elif not self._waiting:
+            log.warning("not writing to PostgreSQL until this node has caught up: %s", self._conflict(about))
+        self._waiting = verdict is Verdict.WAIT
+        return verdict
+
+    def _own_meta(self, tables: Tables) -> StoreMeta | None:
+        """Return how far the tables go; None if this data directory did not write them."""
+        about = tables.about()
+        if about is not None and (about.cluster, about.node_id) != (self._node.cluster, self._node.node_id):
+            raise self._other_node(about)
+        return about.meta if about is not None and about.disk == self._node.disk else None
+
+    def _other_node(self, about: About) -> StoreAway:
+        return StoreAway(
+            f"schema {self._schema} at {self._settings.place} has the data of {about.node_id} of cluster "
+            f"{about.cluster!r}: set another storage.postgres.schema, or drop it"
+        )
+
+    def _conflict(self, about: About | None) -> str:
+        return describe_conflict(about, self._schema, self._settings.place)
+
+    def _log_rewrite(self, about: About | None, tables: Tables, before: StoreMeta, meta: StoreMeta) -> None:
+        if tables.has_rows():
+            log.warning(
+                "replacing the rows of schema %s of PostgreSQL (%s) with this node's %d keys (entry %d)",
+                self._schema, f"entry {about.meta.applied_index}" if about else "unidentified", meta.key_count,
+                meta.applied_index,
+            )  # fmt: skip
+        elif before.key_count:
+            log.info("writing all %d keys into schema %s of PostgreSQL", before.key_count, self._schema)
 
     # -- tables --------------------------------------------------------------------------------------------------------
 
@@ -221,12 +231,3 @@ class PostgresCopy:
             f"ON CONFLICT (key) DO UPDATE SET {anew}"
         )
         connection.execute("DROP TABLE changed")
-
-    def _records(self, connection: psycopg.Connection) -> Iterator[tuple[bytes, bytes]]:
-        with connection.cursor(name="records") as cursor:
-            cursor.itersize = ROWS_AT_ONCE
-            for row in cursor.execute(f"SELECT {', '.join(Row._fields)} FROM kv ORDER BY key"):
-                yield from_row(Row(*row))
-
-    def _state(self, connection: psycopg.Connection) -> list[tuple[bytes, bytes]]:
-        return connection.execute("SELECT key, record FROM state ORDER BY key").fetchall()

@@ -43,13 +43,18 @@ def as_bytes(text: str) -> bytes:
     return bytes.fromhex(text[len(BYTES_MARK) :]) if text.startswith(BYTES_MARK) else text.encode()
 
 
+def time_of(epoch_ms: int) -> datetime:
+    """Convert milliseconds since 1970 to a time in UTC."""
+    return _EPOCH + epoch_ms * _MILLISECOND
+
+
 def to_row(key: bytes, record: bytes | None) -> Row:
     """The row of a key with this record; None to delete it."""
     if record is None:
         return Row(as_text(key))
     found = decode_record(record)
     revision, created, version, lease = found.mod_revision, found.create_revision, found.version, found.lease
-    ends_at = _EPOCH + (lease & ~OWN_TIME) * _MILLISECOND if lease & OWN_TIME else None
+    ends_at = time_of(lease & ~OWN_TIME) if lease & OWN_TIME else None
     value = as_text(found.value)
     return Row(as_text(key), value, revision, created, version, None if ends_at or not lease else lease, ends_at)
 

@@ -41,17 +41,24 @@ MIGRATIONS: tuple[str, ...] = (
 """Each makes one format of the one before; the first begins with nothing. Never change one that was released."""
 
 
+def stored_format(connection: psycopg.Connection, schema: str) -> int:
+    """Return the format of the schema's tables; 0 if there are none."""
+    # The catalog also lists tables that the role may not use: that must be an error, and not look like an empty schema.
+    query = "SELECT FROM pg_tables WHERE schemaname = %s::name AND tablename = 'format'"
+    if not connection.execute(query, (schema,)).rowcount:
+        return 0
+    found = connection.execute(sql.SQL("SELECT number FROM {}").format(sql.Identifier(schema, "format"))).fetchone()
+    return int(found[0]) if found else 0
+
+
 def prepare(connection: psycopg.Connection, schema: str) -> None:
-    """Choose the schema for this connection; make its tables, or bring them up to date. StoreAway for newer ones."""
-    name = sql.Identifier(schema)
-    connection.execute(sql.SQL("CREATE SCHEMA IF NOT EXISTS {}").format(name))
-    connection.execute(sql.SQL("SET search_path TO {}").format(name))
-    connection.execute("CREATE TABLE IF NOT EXISTS format (number integer NOT NULL)")
-    found = connection.execute("SELECT number FROM format").fetchone()
-    number = found[0] if found else 0
+    """Create or migrate the tables, within a `transaction` on the schema. Raises StoreAway for a newer format."""
+    number = stored_format(connection, schema)
     if number > len(MIGRATIONS):
         raise StoreAway(f"schema {schema} has format {number}, of a newer release; this one knows {len(MIGRATIONS)}")
     if number < len(MIGRATIONS):
+        connection.execute(sql.SQL("CREATE SCHEMA IF NOT EXISTS {}").format(sql.Identifier(schema)))
+        connection.execute("CREATE TABLE IF NOT EXISTS format (number integer NOT NULL)")
         for migration in MIGRATIONS[number:]:
             connection.execute(migration)
         connection.execute("DELETE FROM format")

@@ -1,0 +1,96 @@
+"""A node's schema in PostgreSQL as the source of a restore: the state of its last checkpoint."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from fastkv.config import NodeConfig
+from fastkv.errors import RestoreRefused, StorageError
+from fastkv.kv.store import StoreAway
+from fastkv.offline.postgres import importing_psycopg
+from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.restore_origin import member_disks
+
+if TYPE_CHECKING:
+    from fastkv.storage.postgres.tables import About, Tables
+
+
+class PostgresSource:
+    """One consistent view of verified tables, valid within `open_source`."""
+
+    def __init__(self, tables: Tables, about: About, config: NodeConfig) -> None:
+        self._tables, self._meta, self._config = tables, about.meta, config
+        self.cluster, self.disk = about.cluster, about.disk
+        self.index, self.revision = about.meta.applied_index, about.meta.revision
+
+    def copy_store(self, path: Path) -> None:
+        """Write all keys, users, leases and sessions into a new store."""
+        config = self._config
+        store = LmdbStore(
+            path,
+            cluster=config.cluster.name,
+            node_id=config.node_id,
+            map_bytes=config.storage.lmdb_map_bytes,
+            poster=lambda callback, *arguments: None,
+        )
+        try:
+            store.fill(self._tables.content, self._meta)
+        finally:
+            store.close()
+
+
+def describe_source(config: NodeConfig, schema: str) -> str:
+    """Return how messages name the schema."""
+    return f"schema {schema} at {config.storage.postgres.place}"
+
+
+@contextmanager
+def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
+    """Yield the schema of that name in the configuration's database.
+
+    Raises RestoreRefused if it is incomplete, corrupt, in use or outdated, and StorageError if it cannot be read.
+    """
+    with importing_psycopg():
+        from fastkv.storage.postgres.tables import read_tables
+    name = describe_source(config, schema)
+    try:
+        with read_tables(config.storage.postgres, schema, config.node_id) as tables:
+            about = tables.about() if tables else None
+            if tables is None or about is None or not about.meta.applied_index:
+                raise RestoreRefused(
+                    f"no checkpoint found in {name}: name a node's schema, such as node_1, with all four of its tables"
+                )
+            if tables.is_in_use():      # each node would be restored from a different checkpoint
+                raise RestoreRefused(f"{name} is in use by a running node: stop it, or restore from a dump of it")
+            _refuse_if_outdated(config, schema, about)
+            if not tables.is_intact(about.meta):
+                raise RestoreRefused(
+                    f"{name} is corrupt or incomplete: its rows do not match their hash. Use another node's schema"
+                )
+            yield PostgresSource(tables, about, config)
+    except StoreAway as away:
+        raise StorageError(f"cannot restore from schema {schema}: {away}") from None
+
+
+def _refuse_if_outdated(config: NodeConfig, schema: str, source: About) -> None:
+    """Raise RestoreRefused if a node of the new cluster would find newer data in its own schema, and not start."""
+    from fastkv.storage.postgres.tables import read_tables
+
+    settings = config.storage.postgres
+    if config.storage.engine != "postgres":
+        return
+    disks = member_disks(source.meta) | {source.disk}
+    newest, index = schema, source.meta.applied_index
+    for other in sorted({settings.schema_of(node_id) for node_id in config.cluster.nodes} - {schema}):
+        with read_tables(settings, other, config.node_id) as tables:
+            about = tables.about() if tables else None
+        if about and about.meta.applied_index > index and disks & (member_disks(about.meta) | {about.disk}):
+            newest, index = other, about.meta.applied_index
+    if newest != schema:
+        raise RestoreRefused(
+            f"schema {newest} has newer data (entry {index}) than {describe_source(config, schema)} (entry "
+            f"{source.meta.applied_index}): restore every node from {newest}, or rename or drop that schema"
+        )

@@ -1,0 +1,88 @@
+"""Decides whether a node may write over the rows that it finds in its schema.
+
+The rows may be the only copy of the data that is left. A node replaces them only with proof that it has the same data
+or newer data: the same Raft log up to the same index or a later one.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from enum import Enum, auto
+
+from fastkv.kv.store import StoreMeta
+from fastkv.storage.postgres.tables import About, Tables
+from fastkv.storage.restore_origin import RestoreOrigin, member_disks
+
+
+@dataclass(frozen=True, slots=True)
+class Claimant:
+    """The node that wants to write the tables, and the state of its data directory."""
+
+    cluster: str
+    node_id: str
+    disk: int
+    last_index: int | None = None
+    """The newest entry that the data directory is known to have; None if its log was not examined."""
+    joins: bool = False
+    """Whether the node gets its data from an existing cluster."""
+    origin: RestoreOrigin | None = None
+
+
+class Verdict(Enum):
+    """What a node does with the rows."""
+
+    UPDATE = auto()
+    """They are this data directory's."""
+    REPLACE = auto()
+    """There are none, or the node has newer data."""
+    WAIT = auto()
+    """The node is still catching up, and leaves them as they are."""
+    REFUSE = auto()
+    """They may contain data that the node lacks."""
+    OTHER_NODE = auto()
+    """They belong to another node or cluster."""
+
+
+def decide(tables: Tables, about: About | None, node: Claimant, meta: StoreMeta) -> Verdict:
+    """Return what a node whose state is at `meta` does with the tables."""
+    catching_up = node.joins or meta.applied_index < (node.last_index or 0)
+    if about is None:
+        # An operator deletes the row to have the tables rewritten; an incomplete restore lacks it as well.
+        if not tables.has_rows() or (meta.applied_index and meta.revision >= tables.newest_revision()):
+            return Verdict.REPLACE
+        return Verdict.WAIT if catching_up else Verdict.REFUSE
+    restored = node.origin is not None and node.origin.contains(about.disk, about.meta)
+    # A cluster that was restored from a backup under a new name may be a drill, beside the original.
+    renamed = restored and node.origin is not None and node.origin.from_postgres
+    if about.node_id != node.node_id or (about.cluster != node.cluster and not renamed):
+        return Verdict.OTHER_NODE
+    if about.disk == node.disk:
+        # A checkpoint contains only entries that are durable in the log. If the log lacks them, it is an older copy.
+        is_older = node.last_index is not None and node.last_index < about.meta.applied_index
+        return Verdict.REFUSE if is_older else Verdict.UPDATE
+    if restored or not tables.has_rows():
+        return Verdict.REPLACE
+    # A data directory belongs to one cluster for life, so two states with a member in common come from one log.
+    members = member_disks(meta)
+    if members & (member_disks(about.meta) | {about.disk}):
+        return Verdict.REPLACE if meta.applied_index >= about.meta.applied_index else Verdict.WAIT
+    return Verdict.WAIT if catching_up and node.disk not in members else Verdict.REFUSE
+
+
+def describe_conflict(about: About | None, schema: str, place: str) -> str:
+    """Return what the tables contain that the node may lack, and how to recover it or give it up."""
+    name = schema if schema.isidentifier() and schema.islower() else json.dumps(schema)
+    discard = f"To discard the rows, run `TRUNCATE {name}.about, {name}.kv, {name}.state`"
+    if about is None:
+        return (
+            f"schema {schema} at {place} has rows that this node may lack, and its table `about` does not identify "
+            f"them; they were not changed. Restore the whole schema, or set another storage.postgres.schema. {discard}"
+        )
+    return (
+        f"schema {schema} at {place} has data that this node's data directory lacks ({about.meta.key_count:,} keys, "
+        f"revision {about.meta.revision}); it was not changed. If the directory is on a volume, check that it is "
+        "mounted. If the other members are running, replace this member and start it with an empty directory and "
+        "--join. If the cluster is lost, move the directory away and run `fastkv snapshot restore --from-postgres "
+        f"{schema} --keep-name` for every node (docs/postgres.md). {discard}"
+    )

@@ -1,0 +1,108 @@
+"""Reads a node's tables. Nothing here changes the database, so a standby or a read-only role will do."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+import psycopg
+from xxhash import xxh3_64_intdigest
+
+from fastkv._core.state.state_hash import hash_of
+from fastkv.config import PostgresSettings
+from fastkv.kv.store import Changes, StoreMeta
+from fastkv.storage.postgres.connection import connect, explained, transaction
+from fastkv.storage.postgres.rows import Row, from_row, time_of
+from fastkv.storage.postgres.schema import prepare, stored_format
+
+ROWS_AT_ONCE = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class About:
+    """The row of the table `about`: which data directory wrote the tables, and up to which log entry."""
+
+    cluster: str
+    node_id: str
+    disk: int
+    meta: StoreMeta
+
+
+def lock_number(schema: str) -> int:
+    """Return the key of the advisory lock that a running node holds on its schema."""
+    return xxh3_64_intdigest(f"fastkv {schema}".encode()) - (1 << 63)
+
+
+class Tables:
+    """The tables of one schema, within a `transaction` on that schema."""
+
+    def __init__(self, connection: psycopg.Connection, schema: str) -> None:
+        self._connection = connection
+        self.schema = schema
+
+    def about(self) -> About | None:
+        """Return the row of `about`; None if there is none, or several, as after a restore into existing tables."""
+        rows = self._connection.execute(
+            "SELECT cluster, node_id, disk, applied_index, applied_term, revision, key_count, state_hash, membership "
+            "FROM about LIMIT 2"
+        ).fetchall()
+        if len(rows) != 1:
+            return None
+        cluster, node_id, disk, index, term, revision, key_count, state_hash, membership = rows[0]
+        meta = StoreMeta(index, term, revision, key_count, int(state_hash), membership)
+        return About(cluster, node_id, int(disk), meta)
+
+    def has_rows(self) -> bool:
+        """Return whether there is any key, user, lease or session."""
+        query = "SELECT EXISTS (SELECT FROM kv) OR EXISTS (SELECT FROM state)"
+        return self._connection.execute(query).fetchone() == (True,)
+
+    def newest_revision(self) -> int:
+        """Return the highest revision of any key. Reads the whole table."""
+        ((revision,),) = self._connection.execute("SELECT coalesce(max(revision), 0) FROM kv").fetchall()
+        return int(revision)
+
+    def is_in_use(self) -> bool:
+        """Return whether a running node has the schema."""
+        query = "SELECT pg_try_advisory_xact_lock_shared(%s)"
+        return self._connection.execute(query, (lock_number(self.schema),)).fetchone() != (True,)
+
+    def is_intact(self, meta: StoreMeta) -> bool:
+        """Return whether the rows have the state hash of `meta`."""
+        try:
+            return hash_of(self._records(), self._state()) == meta.state_hash
+        except (ValueError, OverflowError, struct.error):       # a row that no node writes
+            return False
+
+    @property
+    def content(self) -> Changes:
+        """All keys and all other state, for a store."""
+        return Changes(self._records, self._state)
+
+    def _records(self) -> Iterator[tuple[bytes, bytes]]:
+        # The text of a timestamp depends on the session's TimeZone and DateStyle; a number does not.
+        columns = f"{', '.join(Row._fields[:-1])}, (extract(epoch FROM ends_at) * 1000)::bigint"
+        with self._connection.cursor(name="records") as cursor:
+            cursor.itersize = ROWS_AT_ONCE
+            for *fields, expiry_ms in cursor.execute(f"SELECT {columns} FROM kv ORDER BY key"):
+                yield from_row(Row._make([*fields, None if expiry_ms is None else time_of(expiry_ms)]))
+
+    def _state(self) -> list[tuple[bytes, bytes]]:
+        return self._connection.execute("SELECT key, record FROM state ORDER BY key").fetchall()
+
+
+@contextmanager
+def read_tables(settings: PostgresSettings, schema: str, node_id: str) -> Iterator[Tables | None]:
+    """Yield one consistent view of a schema, or None if it has no tables. Raises StoreAway if it cannot be read."""
+    with (
+        explained(settings),
+        connect(settings, node_id) as connection,
+        transaction(connection, schema, snapshot=True),
+    ):
+        if not stored_format(connection, schema):
+            yield None
+            return
+        prepare(connection, schema)     # migrates an older format, for this transaction only
+        yield Tables(connection, schema)

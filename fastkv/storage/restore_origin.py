@@ -1,0 +1,50 @@
+"""Records what a restore created a data directory from, in `restored_from.json`.
+
+A restored cluster has new members and skips log indexes, so its state does not show how much of the old cluster's log
+it contains. A node needs to know that before it replaces the old cluster's tables in PostgreSQL.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from fastkv.kv.store import StoreMeta
+from fastkv.storage.sync import write_durably
+
+ORIGIN_FILE = "restored_from.json"
+
+
+def member_disks(meta: StoreMeta) -> set[int]:
+    """Return the numbers of the members' data directories, as far as the state has them."""
+    members = json.loads(meta.membership)["members"] if meta.membership else []
+    return {member["disk"] for member in members} - {0}
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreOrigin:
+    """The last entry of the old cluster's log that was restored, and that cluster's data directories."""
+
+    index: int
+    term: int
+    disks: list[int]
+    from_postgres: bool
+
+    def contains(self, disk: int, meta: StoreMeta) -> bool:
+        """Return whether the restore included everything in the state `meta` of the data directory `disk`."""
+        same_log = not member_disks(meta).isdisjoint(self.disks) or disk in self.disks
+        return same_log and meta.applied_index <= self.index and meta.applied_term <= self.term
+
+
+def write_origin(directory: Path, origin: RestoreOrigin) -> None:
+    """Record the origin durably."""
+    write_durably(directory / ORIGIN_FILE, json.dumps(asdict(origin)).encode() + b"\n")
+
+
+def read_origin(directory: Path) -> RestoreOrigin | None:
+    """Return the origin; None if the file is missing or corrupt, which only makes the node keep more rows."""
+    try:
+        return RestoreOrigin(**json.loads((directory / ORIGIN_FILE).read_bytes()))
+    except (FileNotFoundError, ValueError, TypeError):
+        return None
