@@ -5,32 +5,56 @@ and whenever something is due. In between, the leader goes on by a clock that is
 nothing early. Every status says the time, so a new leader goes on where the old one was: no deadline begins anew, and
 none is forgiven.
 
-Nobody may run ahead of the leader, or keys would end early once that node leads. So each node knows whose time it has,
-by that leader's term. It takes the time of a later leader, from a status or from the log, also if that is less than its
-own; and until it leads itself it counts a little slower than any clock.
+No node may run ahead of the leader, or keys would expire early once that node leads. So a follower's count is a lower
+bound: it advances slightly slower than any clock, and it belongs to one leader's term. A follower adopts the time of a
+later term, from a status or from the log, even if that is less than its own. `peer_clocks` corrects a status for the
+time that it spent in transit.
 
-A node that has just started takes the time from any other. If nobody knows it, because all were down, then the time
-that has passed counts by the wall clocks, and no single one of them can end something early: see `_ask_walls`.
+Each election therefore loses a little, and the time lags the wall clocks. A deadline is counted from the lagging time,
+so removing the lag would shorten it. Hence two rules:
+
+* The leader catches up with the wall clocks only while no deadline is pending (`_catch_up`).
+* Each node records the lag on its disk. If all nodes were down, the downtime is measured by the wall clocks, and the
+  recorded lag is preserved (`_ask_walls`).
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from typing import NamedTuple
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.state import StateMachine
 from fastkv.node.gossip import Gossip
+from fastkv.node.peer_clocks import PeerClocks
+from fastkv.node.ports import ClockReading, LagRecord
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 _MS = 1_000_000
-UNDER_WAY_NS = 20 * _MS
-"""How old a status may be when it arrives: a node that is ahead of what it says by less goes on by its own count."""
+LAG_MARGIN_MS = 100
+"""Added to the lag that is recorded, so that the record already covers the next elections and is rarely written.
+
+It is also the lag that a node without a record assumes."""
+TOLERATED_LAG_MS = 10
+"""The leader does not catch up by less than this."""
+CATCH_UP_INTERVAL_MS = 100
+"""The shortest time between two steps: each one is announced with a status."""
+CATCH_UP_LIMIT_MS = 5_000
+"""The largest step by which the leader catches up."""
 PORTION = 250
 """Keys that end in one entry, if more were due than the last one could end. Writes wait behind each such entry."""
 PORTIONS_SINCE = 4
 """The version of the protocol in which an entry can say so."""
+
+
+class _Report(NamedTuple):
+    """A peer's cluster time and wall clock, and the local steady time by which it had sent them."""
+
+    time_ms: int
+    wall_ms: int
+    sent_ns: int
 
 
 class ClusterTime:
@@ -47,6 +71,7 @@ class ClusterTime:
         gossip: Gossip,
         clock: Callable[[], int],
         wall_ms: Callable[[], int],
+        lag_record: LagRecord,
         *,
         drift: float,
     ) -> None:
@@ -55,21 +80,36 @@ class ClusterTime:
         self._gossip = gossip
         self._clock = clock
         self._wall_ms = wall_ms
+        self._lag_record = lag_record
         self._drift = drift
+        self._peer_clocks = PeerClocks(raft.node_id, clock, wall_ms, drift)
+        self._reports: dict[str, _Report] = {}
         self._from_ns = self._at_ns = 0
         self._term = 0
         """Whose time this is: that of the leader in this term. 0: nobody's, it is not known here."""
         self.version = 0
         """The version of the protocol that the cluster speaks."""
-        self._written_ms = 0
+        self._written_ms = machine.table.leases.time_ms
+        self._written_term = machine.applied_term if self._written_ms else 0
+        """The term in which the log's time was last set, or a later one. The time of an earlier term may be ahead."""
         self._last_index = self._last_ms = 0
         """The entry that this node has written last, and the time in it."""
+        self._grants_index: int | None = 0
+        """No entry after this one sets a deadline. None: not determined since the time was last written."""
+        self._caught_up_ns = 0
 
     @property
     def now_ms(self) -> int:
         """The time, or a guess by the wall clock while it is not known. Never below what the log says."""
-        guess = self._count_ns() // _MS if self._term else self._wall_ms()
+        guess = self._count_ns() // _MS if self._term else self._wall_ms() - self._preserved_lag_ms()
         return max(guess, self._machine.table.leases.time_ms)
+
+    @property
+    def expiry_ms(self) -> int:
+        """The time by which a key may be treated as expired: `now_ms`, except that a guess expires nothing."""
+        leases = self._machine.table.leases
+        earliest = None if self._term else leases.earliest_ms
+        return self.now_ms if earliest is None else max(leases.time_ms, min(self.now_ms, earliest - 1))
 
     @property
     def known(self) -> bool:
@@ -95,22 +135,38 @@ class ClusterTime:
         """What the others are told: the time, and the term of the leader whose time it is; 0 if it is a guess."""
         return self.now_ms, self._term
 
-    def heard(self, node_id: str, told: tuple[int, int]) -> None:
-        """Take what a node has just told, if it is a later leader's time, or comes from the leader itself."""
+    def read_clocks(self) -> ClockReading:
+        """Read the clocks for a status. Call it after `told`: a pause in between must not be counted twice."""
+        return self._peer_clocks.read(self._raft.peers)
+
+    def heard(self, node_id: str, told: tuple[int, int], clocks: ClockReading | None = None) -> None:
+        """Update the time from a peer's status, unless the status has the time of an earlier term."""
         time_ms, term = told
+        age = self._peer_clocks.measure(node_id, clocks)
+        wall_ms = time_ms if clocks is None else clocks.wall_ms
+        self._reports[node_id] = _Report(time_ms, wall_ms, self._clock() - age.least_ns)
+        if term < max(1, self._term, self._written_term):
+            return
+        raft, time_ns = self._raft, time_ms * _MS + age.least_ns
         if term > self._term:
-            self._go_on_from(time_ms * _MS, term)
-        elif term == self._term > 0 and node_id == self._raft.leader:
-            told_ns, own_ns = time_ms * _MS, self._count_ns()
-            self._go_on_from(own_ns if told_ns < own_ns <= told_ns + UNDER_WAY_NS else told_ns, term)
+            self._go_on_from(time_ns, term)
+        elif node_id == raft.leader and term == raft.term:
+            time_ns = max(time_ns, self._count_ns())
+            if age.most_ns is not None:     # only a round trip can show that this node is ahead
+                time_ns = min(time_ns, (time_ms + 1) * _MS + age.most_ns)
+            self._go_on_from(time_ns, term)
+        elif not raft.leader or term < raft.term:       # that leader is gone: the best of the lower bounds counts
+            self._go_on_from(max(time_ns, self._count_ns()), term)
+        self._record_lag()
 
     def applied(self, term: int) -> None:
-        """Entries of a term have been applied."""
+        """Entries of a term have been applied, or a snapshot that ends with one."""
         written_ms = self._machine.table.leases.time_ms
         if written_ms != self._written_ms:
-            self._written_ms = written_ms
+            self._written_ms, self._written_term = written_ms, term
             if 0 < self._term < term:
                 self._go_on_from(written_ms * _MS, term)
+                self._record_lag()
         if self._term and self._leads_anew:
             self._take_over(self._count_ns())
 
@@ -126,30 +182,75 @@ class ClusterTime:
         once: else they would go on from that entry, which may have waited for long when they apply it.
         """
         self._go_on_from(max(time_ns, (self._machine.table.leases.time_ms + 1) * _MS), self._raft.term)
+        self._caught_up_ns = self._at_ns
+        self._record_lag()
         self._gossip.tell_soon()
 
     def tick(self, now: int) -> None:
         """One tick of time."""
         if self.may_write:
             self._go_on_from(self._count_ns(), self._term)      # so that little is counted anew when it leads no more
+            self._catch_up(now)
         elif self._leads_anew:
             if self._term:
                 self._take_over(self._count_ns())
             else:
                 self._ask_walls(now)
+        self._record_lag()
+
+    # -- wall clocks -------------------------------------------------------------------------------------------------
 
     def _ask_walls(self, now: int) -> None:
-        """As a leader in a cluster where nobody knows the time: take the middle one of the voters' wall clocks.
+        """Lead a cluster in which no node knows the time, once a majority has reported its guess."""
+        time_ms = self._median_ms(now, walls=self._machine.table.leases.earliest_ms is None)
+        if time_ms is not None:
+            self._take_over(time_ms * _MS)
 
-        Those that were not heard from count as the slowest. So fewer than half of the clocks can be ahead by any
-        amount, and nothing ends early. It waits until a majority was heard from.
+    def _catch_up(self, now: int) -> None:
+        """Move the leader's time towards the wall clocks, if no deadline is pending or about to be applied.
+
+        The time gains no more than has elapsed, so wall clocks that are wrong for a moment have a small effect.
         """
-        voters = self._raft.membership.voters
-        heard = [self._gossip.status_of(voter, now) for voter in voters if voter != self._raft.node_id]
-        guesses = sorted([self.now_ms, *(status.time[0] for status in heard if status is not None and status.time)])
-        middle = len(guesses) - 1 - len(voters) // 2
-        if middle >= 0:
-            self._take_over(guesses[middle] * _MS)
+        if self._grants_index is None:
+            self._grants_index = self._raft.log.last_index
+        if self._machine.table.leases.earliest_ms is not None or self._machine.applied_index < self._grants_index:
+            return
+        allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
+        wall_ms = self._median_ms(now, walls=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
+        lag_ms = 0 if wall_ms is None else wall_ms - self.now_ms
+        if lag_ms > TOLERATED_LAG_MS:
+            self._go_on_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
+            self._caught_up_ns = self._at_ns
+            self._gossip.tell_soon()
+
+    def _median_ms(self, now: int, *, walls: bool) -> int | None:
+        """Return the latest time that a majority of the voters' wall clocks, or of their guesses, has reached.
+
+        Fewer than half of the clocks can be ahead by any amount. Returns None until a majority has reported.
+        """
+        voters, now_ns = self._raft.membership.voters, self._clock()
+        times = [self._wall_ms() if walls else self.now_ms] if self._raft.node_id in voters else []
+        for voter in voters:
+            report = self._reports.get(voter)
+            if report is not None and self._gossip.status_of(voter, now) is not None:
+                passed_ms = int((now_ns - report.sent_ns) * (1 - self._drift)) // _MS
+                times.append((report.wall_ms if walls else report.time_ms) + passed_ms)
+        middle = len(times) - 1 - len(voters) // 2
+        return sorted(times)[middle] if middle >= 0 else None
+
+    def _recorded_lag_ms(self) -> int:
+        lag_ms = self._lag_record.lag_ms
+        return LAG_MARGIN_MS if lag_ms is None else lag_ms
+
+    def _preserved_lag_ms(self) -> int:
+        return 0 if self._machine.table.leases.earliest_ms is None else self._recorded_lag_ms()
+
+    def _record_lag(self) -> None:
+        """Keep the recorded lag above the actual one, by half a margin to two margins."""
+        if self._term:
+            lag_ms = max(0, self._wall_ms() - self.now_ms)
+            if not LAG_MARGIN_MS // 2 <= self._recorded_lag_ms() - lag_ms <= 2 * LAG_MARGIN_MS:
+                self._lag_record.save(lag_ms + LAG_MARGIN_MS)
 
     # -- writing it down ---------------------------------------------------------------------------------------------
 
@@ -162,7 +263,7 @@ class ClusterTime:
         now_ms = self.now_ms
         builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + most.to_bytes(4 if most else 0, "little"))
         self._last_index, _ = self._raft.propose(builder.take())
-        self._last_ms = now_ms
+        self._last_ms, self._grants_index = now_ms, None
 
     @property
     def ends_something(self) -> bool:

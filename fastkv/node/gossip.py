@@ -15,7 +15,7 @@ import orjson
 from fastkv._core.codes import Opcode
 from fastkv._core.door.frames import encode_frame
 from fastkv.node.audit import Audit
-from fastkv.node.ports import NodeParameters, PeerStatus, Transport
+from fastkv.node.ports import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft
 from fastkv.version import __version__
 
@@ -52,7 +52,15 @@ class Gossip:
         """Whether it is time to `tell`: role or term have changed, or the others have not heard of us for a while."""
         return now >= self._due or self._told != (self._raft.role, self._raft.term)
 
-    def tell(self, now: int, *, disks: Mapping[str, int], room: bool, time: tuple[int, int]) -> None:
+    def tell(
+        self,
+        now: int,
+        *,
+        disks: Mapping[str, int],
+        room: bool,
+        time: tuple[int, int],
+        clocks: ClockReading | None = None,
+    ) -> None:
         """Send the others this node's status: the members' `disks`, whether its own disk has `room`, and more."""
         raft = self._raft
         self._told = (raft.role, raft.term)
@@ -74,6 +82,7 @@ class Gossip:
             "disks": disks,
             "room": room,
             "time": time,
+            "clocks": None if clocks is None else list(clocks),
             "protocol": self._parameters.protocol_version,
             "release": __version__,
             "report": self._report(),
@@ -107,9 +116,10 @@ class Gossip:
                 dict(said.get("report", {})),
                 _time_in(said.get("time")),
                 {str(peer): str(address) for peer, address in said.get("reached", {}).items()},
+                _clocks_in(said.get("clocks")),
             )
             points = [(int(index), int(digest)) for index, digest in said["hashes"][:POINTS_LIMIT]]
-        except (AttributeError, KeyError, TypeError, ValueError) as error:
+        except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"not a peer status: {error!r}") from error
         self._heard[node_id] = status
         self._audit.heard(node_id, points)
@@ -144,3 +154,10 @@ class Gossip:
 def _time_in(said: Any) -> tuple[int, int] | None:
     """The time that a status has; None if an older release sent it."""
     return None if said is None else (int(said[0]), int(said[1]))
+
+
+def _clocks_in(said: Any) -> ClockReading | None:
+    """Decode the clocks of a status; None if an older release sent it."""
+    if said is None:
+        return None
+    return ClockReading(str(said[0]), int(said[1]), int(said[2]), {str(peer): int(ns) for peer, ns in said[3].items()})

@@ -37,7 +37,7 @@ from fastkv.node.members import Members
 from fastkv.node.moves import Moves
 from fastkv.node.notes import Notes
 from fastkv.node.persistence import Persistence
-from fastkv.node.ports import Addresses, NodeParameters, Transport
+from fastkv.node.ports import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
 from fastkv.node.reads import Reads
 from fastkv.node.refusals import Refusals
 from fastkv.node.resting import Resting
@@ -79,6 +79,7 @@ class Node:
         *,
         clock: Callable[[], int],
         wall_ms: Callable[[], int] = lambda: 1,
+        lag_record: LagRecord | None = None,
         count_time: Callable[[], None] = lambda: None,
         on_members: Callable[[Addresses], None] = lambda addresses: None,
         on_removed: Callable[[str], None] = lambda text: None,
@@ -110,7 +111,9 @@ class Node:
         # The other nodes: their status, which of them are members, where they are, which protocol they speak.
         self._audit = Audit(parameters.node_id, patience_ticks=parameters.status_expiry_ticks)
         self._gossip = Gossip(parameters, raft, transport, self._audit, machine.table.hash_points, report)
-        self.time = ClusterTime(raft, machine, self._gossip, clock, wall_ms, drift=parameters.clock_drift)
+        self.time = ClusterTime(
+            raft, machine, self._gossip, clock, wall_ms, lag_record or MemoryLagRecord(), drift=parameters.clock_drift
+        )
         self._reads = Reads(parameters, raft, machine, self.ingress, clock, self.time)
         self.guard = guard = Guard(raft, machine)
         self.gathering = Gathering(raft, self.ingress, guard)
@@ -233,7 +236,7 @@ class Node:
         elif opcode == Opcode.PEER_STATUS:
             status = self._gossip.heard(node_id, body, self.now)
             if status.time is not None:
-                self.time.heard(node_id, status.time)
+                self.time.heard(node_id, status.time, status.clocks)
         elif opcode == Opcode.SNAPSHOT_ASK:
             if not self.alarm:
                 self._snapshots.asked(node_id, body)
@@ -400,6 +403,7 @@ class Node:
     def _installed(self) -> None:
         """Log, store and Raft are at a snapshot."""
         self._audit.forget()
+        self.time.applied(self.machine.applied_term)
         self.watches.restart()
         self._membership_committed()
         self.guard.changed()
@@ -447,4 +451,5 @@ class Node:
     def _tell(self) -> None:
         if self._gossip.is_due(self.now):
             room = not self._refusals.lacks_space
-            self._gossip.tell(self.now, disks=self._members.disks, room=room, time=self.time.told())
+            time, clocks = self.time.told(), self.time.read_clocks()
+            self._gossip.tell(self.now, disks=self._members.disks, room=room, time=time, clocks=clocks)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 
@@ -24,6 +24,28 @@ class Transport(Protocol):
     @property
     def reached(self) -> Mapping[str, str]:
         """The address at which each peer was reached. It has only peers whose link is up."""
+
+
+class LagRecord(Protocol):
+    """Keeps across restarts how far the cluster's time lags this node's wall clock; see `cluster_time`."""
+
+    @property
+    def lag_ms(self) -> int | None:
+        """The last value that was saved, or None."""
+
+    def save(self, lag_ms: int) -> None:
+        """Start to make a new value durable, without blocking."""
+
+
+@dataclass(slots=True)
+class MemoryLagRecord:
+    """A `LagRecord` without a file."""
+
+    lag_ms: int | None = None
+
+    def save(self, lag_ms: int) -> None:
+        """Keep the value."""
+        self.lag_ms = lag_ms
 
 
 Addresses = dict[str, tuple[str, ...]]
@@ -87,6 +109,17 @@ class NodeParameters:
     """The newest version of the protocol that this node may speak."""
 
 
+class ClockReading(NamedTuple):
+    """A node's clocks at the moment when it sent a status; see `peer_clocks`."""
+
+    run: str
+    """Identifies the process: steady clocks of different runs cannot be compared."""
+    steady_ns: int
+    wall_ms: int
+    echoes: dict[str, int]
+    """A lower bound of each peer's steady clock."""
+
+
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
     """What a peer last said of itself."""
@@ -113,3 +146,5 @@ class PeerStatus:
     """The cluster's time, and the term of the leader whose time it is; see `cluster_time`."""
     reached: dict[str, str] = field(default_factory=dict)
     """The address at which it has reached each node that it is linked to."""
+    clocks: ClockReading | None = None
+    """None if it runs an older release."""

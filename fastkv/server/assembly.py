@@ -28,6 +28,7 @@ from fastkv.storage.archive import LogArchive
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.time_lag import LagFile
 from fastkv.storage.wal.wal import Wal
 from fastkv.storage.write_back import Pace
 
@@ -123,6 +124,7 @@ class Assembly:
                 meta = replace(meta, membership=recovered.configurations[-1][1])
             postgres.check_at_start(config, copy, directory, meta, max(recovered.last_index, meta.applied_index))
         self.archive = self._open_archive()
+        self.lag_file = LagFile(directory.path)
 
     def _open_log(
         self, keep_above: int, recycle_bytes: Callable[[], int], restart_at: tuple[int, int] | None = None
@@ -233,6 +235,7 @@ class Assembly:
             wake,
             clock=boot_time_ns,
             wall_ms=lambda: time.time_ns() // 1_000_000,
+            lag_record=self.lag_file,
             count_time=count_time,
             on_members=on_members,
             on_removed=on_removed,

@@ -134,6 +134,7 @@ class Runtime:
             on_checkpoint=self._checkpoint_seconds.observe,
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
+        self._lag_file = parts.lag_file
         self._turns = Turns(
             self.log, self.archive, tick_s(config),
             on_leadership=self._announce, on_alarm=self._announce_alarm, on_broken=self._broken,
@@ -239,6 +240,7 @@ class Runtime:
         await self.raw.close()
         await self.links.close()
         self._turns.close()
+        self._lag_file.close()
         self.log.close()
         if self.archive is not None:
             self._turns.offer_to_archive()

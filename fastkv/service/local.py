@@ -293,7 +293,7 @@ class LocalService:
     @property
     def time_ms(self) -> int:
         """The cluster's time; see `service.Service.time_ms`."""
-        return self._node.time.now_ms
+        return self._node.time.expiry_ms
 
     @property
     def ready(self) -> bool:

@@ -3,6 +3,7 @@
 ```
 LOCK            held (flock) while a process uses the directory; contains its process id, for people
 identity.json   whose data this is: see `identity`
+time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 wal/            the write-ahead log
 store/          the state machine's store
 ```

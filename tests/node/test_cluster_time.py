@@ -13,8 +13,9 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.kv.state import StateMachine
 from fastkv.log_types import Segment
-from fastkv.node.cluster_time import UNDER_WAY_NS, ClusterTime
+from fastkv.node.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
 from fastkv.node.gossip import Gossip
+from fastkv.node.ports import ClockReading, MemoryLagRecord
 from fastkv.raft import FOLLOWER, LEADER, Raft
 from fastkv.storage.memory_store import MemoryStore, StoredState
 from fastkv.wire.transactions import OWN_TIME
@@ -27,6 +28,8 @@ DRIFT = 0.1
 ROUNDED_MS = 1
 """The time is in whole milliseconds."""
 
+Status = tuple[tuple[int, int], ClockReading]
+
 
 class Peer:
     """One node's part in the time. Its clock runs at `rate`; its wall clock is `ahead_ms` of the right one."""
@@ -35,6 +38,7 @@ class Peer:
         self.group, self.node_id = group, node_id
         self.rate, self.ahead_ms = 1.0, 0
         self.stored = StoredState()
+        self.lag_record = MemoryLagRecord()
         self.start()
 
     def start(self) -> None:
@@ -46,11 +50,13 @@ class Peer:
         self.raft = SimpleNamespace(
             node_id=self.node_id, role=FOLLOWER, term=0, leader="", applied_index=0, propose=self.group.propose,
             log=self.group, membership=SimpleNamespace(voters=tuple(self.group.names)),
+            peers=[name for name in self.group.names if name != self.node_id],
         )  # fmt: skip
         self.told: dict[str, tuple[int, int]] = {}
         self.time = ClusterTime(
-            cast("Raft", self.raft), self.machine, cast("Gossip", self), self.clock, self.wall_ms, drift=DRIFT
-        )
+            cast("Raft", self.raft), self.machine, cast("Gossip", self), self.clock, self.wall_ms, self.lag_record,
+            drift=self.group.drift,
+        )  # fmt: skip
 
     def clock(self) -> int:
         return int(self.group.now_ms * self.rate * MS)
@@ -66,15 +72,18 @@ class Peer:
         """As gossip does it: the others hear this node's status now."""
         for peer in self.group.peers:
             if peer is not self and self.group.linked:
-                peer.take(self.node_id, self.time.told())
+                peer.take(self.node_id, self.status())
 
     def hear(self, other: Peer) -> None:
         """Another one's status arrives."""
-        self.take(other.node_id, other.time.told())
+        self.take(other.node_id, other.status())
 
-    def take(self, node_id: str, told: tuple[int, int]) -> None:
-        self.told[node_id] = told
-        self.time.heard(node_id, told)
+    def status(self) -> Status:
+        return self.time.told(), self.time.read_clocks()
+
+    def take(self, node_id: str, status: Status) -> None:
+        self.told[node_id] = status[0]
+        self.time.heard(node_id, *status)
 
     def catch_up(self, entries: int = 1 << 30) -> None:
         """Apply what is committed."""
@@ -91,7 +100,8 @@ class Peer:
 class Group:
     """Some nodes with one log. `now_ms` is the true time since the beginning."""
 
-    def __init__(self, count: int = 3) -> None:
+    def __init__(self, count: int = 3, drift: float = DRIFT) -> None:
+        self.drift = drift
         self.now_ms = 0.0
         self.names = [f"node-{number}" for number in range(1, count + 1)]
         self.segments: list[Segment] = []
@@ -202,7 +212,7 @@ def test_a_status_that_was_under_way_for_long_does_not_put_a_node_behind() -> No
     group = Group()
     first, second, _ = group.begin()
     for _ in range(3):
-        told = first.time.told()
+        told = first.status()
         group.now_ms += 15
         second.take("node-1", told)
     assert first.time.now_ms - second.time.now_ms <= 3 * 15 * DRIFT + 2 * ROUNDED_MS
@@ -214,15 +224,16 @@ def test_a_clock_that_is_faster_than_it_may_be_gains_no_more_than_a_status_takes
     second.rate = 1 + 3 * DRIFT
     for _ in range(1000):
         group.now_ms += 10
+        first.hear(second)
         group.spread(first)
-        assert second.time.now_ms <= first.time.now_ms + UNDER_WAY_NS // MS + ROUNDED_MS
+        assert second.time.now_ms <= first.time.now_ms + 2 * ROUNDED_MS
 
 
 def test_a_former_leader_takes_the_time_of_the_one_after_it() -> None:
     """What the second one has heard was on its way for a second. The first one would end the key that much early."""
     group = Group()
     first, second, _ = group.begin()
-    late = first.time.told()
+    late = first.status()
     group.now_ms = 1_000
     second.take(first.node_id, late)
     group.elect(second)
@@ -294,7 +305,162 @@ def test_when_all_were_down_the_middle_wall_clock_counts(ahead_ms: tuple[int, ..
         peer.catch_up()
         first.hear(peer)
     first.time.tick(2)
-    assert 60_000 <= group.gone_at(first, 10) <= 60_020
+    assert 60_000 <= group.gone_at(first, 10) <= 60_020 + LAG_MARGIN_MS
+
+
+def lag_ms(peer: Peer) -> float:
+    return BEGIN_MS + peer.group.now_ms - peer.time.now_ms
+
+
+def restart_all(group: Group, leader: Peer) -> None:
+    for peer in group.peers:
+        peer.start()
+    group.elect(leader)
+    for peer in group.peers:
+        peer.catch_up()
+    for peer in group.peers:
+        if peer is not leader:
+            leader.hear(peer)
+    leader.time.tick(1)
+    assert leader.time.may_write
+
+
+def lagging_group(by_ms: int) -> tuple[Group, Peer]:
+    """Elect a restarted node whose only status was old, so that its age could not be measured."""
+    group = Group(drift=0.001)
+    first, second, _ = group.begin()
+    old = first.status()
+    group.now_ms += by_ms
+    second.start()
+    second.take(first.node_id, old)
+    group.elect(second)
+    group.spread(second)
+    assert lag_ms(second) >= by_ms
+    return group, second
+
+
+def run_for(group: Group, leader: Peer, duration_ms: int) -> None:
+    for _ in range(duration_ms // 50):
+        group.now_ms += 50
+        for peer in group.peers:
+            if peer is not leader:
+                leader.hear(peer)
+        leader.time.tick(1)
+        leader.time.end_what_is_due()
+        group.spread(leader)
+
+
+@pytest.mark.parametrize("new_term", [False, True])
+def test_a_status_that_waited_for_a_paused_follower_causes_no_lag(new_term: bool) -> None:
+    group = Group(drift=0.001)
+    first, second, _ = group.begin()
+    if new_term:
+        group.elect(first)
+        first.catch_up()
+    waiting = first.status()
+    group.now_ms += 3_000
+    second.take(first.node_id, waiting)
+    group.elect(second)
+    second.catch_up()
+    assert 0 <= lag_ms(second) <= 3 + ROUNDED_MS
+
+
+def test_an_old_status_of_an_older_release_causes_no_lag() -> None:
+    group = Group(drift=0.001)
+    first, second, _ = group.begin()
+    waiting = first.time.told()
+    group.now_ms += 3_000
+    second.time.heard(first.node_id, waiting)
+    assert 0 <= lag_ms(second) <= 3 + ROUNDED_MS
+
+
+def test_the_next_leader_uses_the_best_time_that_any_node_has() -> None:
+    group = Group(drift=0.001)
+    first, second, third = group.begin()
+    old = first.status()
+    group.now_ms += 3_000
+    second.start()
+    second.take(first.node_id, old)
+    group.elect(second)
+    second.hear(third)
+    second.catch_up()
+    assert 0 <= lag_ms(second) <= 3 + ROUNDED_MS
+
+
+def test_a_restarted_node_ignores_a_time_from_before_the_last_one_in_its_log() -> None:
+    group = Group(drift=0.001)
+    first, second, third = group.begin()
+    old = first.status()
+    group.now_ms = 3_000
+    second.start()
+    second.take(first.node_id, old)
+    group.elect(second)
+    second.catch_up()
+    group.put(second, b"k", 5_000)
+    third.start()
+    third.catch_up()
+    third.hear(first)               # which is cut off, and three seconds ahead
+    assert not third.time.known
+
+
+def test_a_restart_of_all_nodes_preserves_the_lag() -> None:
+    group, leader = lagging_group(3_000)
+    put_at = group.now_ms
+    group.put(leader, b"k", 10_000)
+    group.now_ms += 1_000
+    restart_all(group, leader)
+    assert 10_000 <= group.gone_at(leader, 10) - put_at <= 10_020 + 2 * LAG_MARGIN_MS
+
+
+def test_a_restart_of_all_nodes_without_deadlines_removes_the_lag() -> None:
+    group, leader = lagging_group(3_000)
+    restart_all(group, leader)
+    assert lag_ms(leader) == 0
+
+
+def test_the_time_catches_up_as_soon_as_no_deadline_is_pending() -> None:
+    group, leader = lagging_group(3_000)
+    group.put(leader, b"k", 10_000)
+    run_for(group, leader, 9_950)
+    assert leader.keys == 1
+    assert lag_ms(leader) >= 3_000
+    run_for(group, leader, 200)
+    assert leader.keys == 0
+    assert all(0 <= lag_ms(peer) <= TOLERATED_LAG_MS for peer in group.peers)
+    assert all((peer.lag_record.lag_ms or 0) <= 2 * LAG_MARGIN_MS for peer in group.peers)
+
+
+def test_the_time_does_not_catch_up_while_a_ttl_waits_to_be_applied() -> None:
+    group, leader = lagging_group(3_000)
+    for peer in group.peers[::2]:
+        leader.hear(peer)
+    leader.time.write_down()
+    group.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"", lease=OWN_TIME | 10_000))
+    leader.catch_up(1)
+    group.now_ms += 1_000
+    leader.time.tick(1)
+    assert lag_ms(leader) >= 3_000
+
+
+@pytest.mark.parametrize(("wrong", "most_ms"), [(1, ROUNDED_MS), (3, 1_000 + CATCH_UP_LIMIT_MS)])
+def test_wall_clocks_that_are_ahead_for_a_second_move_the_time_little(wrong: int, most_ms: int) -> None:
+    group = Group(drift=0.001)
+    leader = group.begin()[0]
+    run_for(group, leader, 20_000)
+    for peer in group.peers[:wrong]:
+        peer.ahead_ms = HOUR_MS
+    run_for(group, leader, 1_000)
+    assert -lag_ms(leader) <= most_ms
+
+
+def test_a_guess_by_a_wrong_wall_clock_expires_nothing() -> None:
+    group = Group()
+    first, second, _ = group.begin()
+    group.put(first, b"k", 10_000)
+    second.ahead_ms = HOUR_MS
+    second.start()
+    second.catch_up()
+    assert second.time.expiry_ms < BEGIN_MS + 10_000 < second.time.now_ms
 
 
 def test_clocks_of_fewer_than_half_end_nothing_early_whoever_is_heard_first() -> None:
@@ -340,7 +506,7 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
     for peer in group.peers:
         peer.rate = 1 + rng.random() * DRIFT / 2        # slower than the fastest by less than DRIFT
     leader = group.begin()[0]
-    under_way: list[tuple[Peer, str, tuple[int, int]]] = []
+    under_way: list[tuple[Peer, str, Status]] = []
     deadlines: dict[bytes, float] = {}
     for number in range(600):
         group.now_ms += rng.choice([0, 1, 10, 10, 300])
@@ -354,7 +520,7 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
             peer.catch_up()
             peer.hear(leader if leader.time.told()[1] else next(p for p in group.peers if p.time.told()[1]))
         elif what < 0.4:
-            under_way += [(other, peer.node_id, peer.time.told()) for other in group.peers if other is not peer]
+            under_way += [(other, peer.node_id, peer.status()) for other in group.peers if other is not peer]
         elif what < 0.7 and under_way:
             to, sender, told = under_way.pop(rng.randrange(len(under_way)))
             to.take(sender, told)

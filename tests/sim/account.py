@@ -13,9 +13,11 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import FrameFlag, Kind, ScanFlag, Status
 from fastkv._core.log.command import decode_command
+from fastkv.wire.transactions import OWN_TIME
 from tests.reference.sessions import Result
 from tests.reference.state_machine import Event, State
 from tests.sim.events import MS
+from tests.sim.faults import HOUR_MS
 from tests.sim.truth import Violation
 from tests.sim.watchers import Watcher
 from tests.sim.workers import CLIENT, Asked
@@ -37,6 +39,8 @@ def check_account(world: World) -> State:
     model = State()
     reads.look(model, 0)
     for index, (_, entry) in enumerate(world.truth.applied, 1):
+        if entry.kind == Kind.ENTRY_TIME and not has_deadlines(model):
+            world.truth.without_deadlines.add(index)
         result = Result(*_split(model.apply_one(entry.kind, bytes(entry.body))))
         if Kind.ENTRY_PUT <= entry.kind < Kind.ENTRY_CONFIG or entry.kind in (Kind.ENTRY_TXN, Kind.ENTRY_LEASE):
             session = decode_command(entry.kind, entry.body).session
@@ -50,6 +54,11 @@ def check_account(world: World) -> State:
     for watcher in world.watchers:
         check_watcher(watcher, model)
     return model
+
+
+def has_deadlines(model: State) -> bool:
+    """Return whether a lease or a key with a TTL exists."""
+    return bool(model.leases) or any(record.lease >= OWN_TIME for record in model.records.values())
 
 
 def _split(encoded: bytes) -> tuple[int, int, int, bytes]:
@@ -144,29 +153,33 @@ def explains(model: State, asked: Asked) -> bool:
 def check_time(world: World) -> None:
     """No deadline comes early by the true time, and none begins anew with a leader.
 
-    A deadline is the time of one entry and so many milliseconds, and comes with another entry. So between any two
-    entries the cluster's time may not pass faster than the fastest clock. Where no message is lost, it may not pass
-    slower than the slowest one either, but for what each change of leaders costs. Wall clocks count when all were down.
+    A deadline is the time of one entry plus a TTL, and it expires with another entry. So while deadlines are pending,
+    the cluster's time may not pass faster than the fastest clock between any two entries, even if all nodes were down
+    in between. If no message is lost, it may not pass slower than the slowest clock either, except for what each change
+    of leaders and each restart of all nodes costs. Run this after `check_account`.
     """
-    slowest, fastest = world.plan.clock_rates
+    plan, truth = world.plan, world.truth
+    slowest, fastest = plan.clock_rates
     slowest *= slowest / fastest        # as followers count
-    late_ms = world.plan.late_us / MS
+    late_ms = plan.late_us / MS
+    # A wrong wall clock plus a node that was down while the lag grew are two wrong guesses: only the hour is excluded.
+    wall_error_ms = HOUR_MS / 2 if "wrong wall clock" in dict(plan.faults) else 0
     least_ahead, most_behind, walls, term, changes = None, None, 0, 0, 0
-    proposed = world.truth.proposed_at
-    for index, (entry_term, entry) in enumerate(world.truth.applied, 1):
+    for index, (entry_term, entry) in enumerate(truth.applied, 1):
         changes, term = changes + (entry_term != term), entry_term
         if entry.kind != Kind.ENTRY_TIME:
             continue
-        time_ms, true_us = int.from_bytes(entry.body[:8], "little"), proposed[index, entry_term]
+        time_ms, true_us = int.from_bytes(entry.body[:8], "little"), truth.proposed_at[index, entry_term]
         true_ms = true_us / MS
-        while walls < len(world.truth.asked_walls) and world.truth.asked_walls[walls] <= true_us:
-            walls, least_ahead, most_behind = walls + 1, None, None
+        while walls < len(truth.asked_walls) and truth.asked_walls[walls] <= true_us:
+            walls, most_behind = walls + 1, None
+            least_ahead = None if least_ahead is None else least_ahead + wall_error_ms
+        if index in truth.without_deadlines:
+            least_ahead = most_behind = None        # the leader may have caught up with the wall clocks
         ahead, behind = time_ms - fastest * true_ms, slowest * true_ms - time_ms - changes * late_ms
         if least_ahead is not None and ahead > least_ahead + ROUNDED_MS + changes:
             raise Violation(f"entry {index} says {time_ms} at {true_ms} ms: {ahead - least_ahead} ms early")
-        if world.plan.prompt and most_behind is not None and behind > most_behind + late_ms:
+        if plan.keeps_time and most_behind is not None and behind > most_behind + late_ms:
             raise Violation(f"entry {index} says {time_ms} at {true_ms} ms: {behind - most_behind} ms late")
         least_ahead = ahead if least_ahead is None else min(least_ahead, ahead)
         most_behind = behind if most_behind is None else min(most_behind, behind)
-
-

@@ -149,6 +149,7 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
         process.wake,
         clock=machine.now_ns,
         wall_ms=machine.wall_ms,
+        lag_record=machine.lag_record,
         count_time=process.ticker.count,
         on_members=process.links.reach,
         on_removed=on_removed,

@@ -7,8 +7,8 @@ have had. `test_bugs` runs seeds until one breaks a promise, and `python -m test
 from __future__ import annotations
 
 import statistics
-from collections.abc import Callable
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from typing import Any, NamedTuple
 from unittest import mock
@@ -19,6 +19,7 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.state import StateMachine
 from fastkv.log_types import HardState, Segment
 from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.peer_clocks import Age, PeerClocks
 from fastkv.node.reads import Reads
 from fastkv.node.watches import Watch, Watches
 from fastkv.node.writes import Proposals
@@ -32,7 +33,7 @@ from fastkv.storage.memory_log import MemoryLogStore
 from fastkv.storage.memory_store import MemorySnapshot, MemoryStore
 from tests.reference.steps import Transaction, decode
 from tests.sim.events import MS
-from tests.sim.plan import draw
+from tests.sim.plan import LONG_PAUSES, STALE_STATUSES, draw
 from tests.sim.process import Process
 from tests.sim.world import Violation, World
 
@@ -243,6 +244,39 @@ def _() -> AbstractContextManager[Any]:
 @bug("one-wall-clock", "a leader counts by its own wall clock", faults=(("wrong wall clock", 1), ("crash leader", 1)))
 def _() -> AbstractContextManager[Any]:
     return mock.patch.object(ClusterTime, "_count_ns", lambda self: self._wall_ms() * 1_000_000)
+
+
+def statuses_look_current() -> AbstractContextManager[Any]:
+    """Treat every status as at most 20 ms old."""
+    return mock.patch.object(PeerClocks, "measure", lambda self, node_id, reading: Age(0, 20 * MS * 1000))
+
+
+@bug(
+    "stale-status-as-current",
+    "a follower sets its time back to that of a status which has waited in a socket",
+    **LONG_PAUSES,
+)
+def _() -> AbstractContextManager[Any]:
+    return statuses_look_current()
+
+
+@bug(
+    "restart-drops-lag",
+    "stale statuses make the time lag, and after a restart of all nodes it jumps to the wall clocks",
+    **(LONG_PAUSES | {"faults": ((STALE_STATUSES, 3), ("crash all", 1))}),
+)
+@contextmanager
+def _() -> Iterator[None]:
+    with statuses_look_current(), mock.patch.object(ClusterTime, "_preserved_lag_ms", lambda self: 0):
+        yield
+
+
+@bug("catch-up-with-deadlines", "a leader catches up with the wall clocks while deadlines are pending")
+def _() -> AbstractContextManager[Any]:
+    def catch_up(self: ClusterTime, now: int) -> None:
+        self._go_on_from(max(self._count_ns(), (self._median_ms(now, walls=True) or 0) * 1_000_000), self._term)
+
+    return mock.patch.object(ClusterTime, "_catch_up", catch_up)
 
 
 @bug("half-a-transaction", "a node that begins a checkpoint in the middle of a transaction keeps its first step only")

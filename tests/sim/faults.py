@@ -118,11 +118,27 @@ class Faults:
     def _pause_leader(self) -> None:
         self._pause_one(self.world.leader())
 
-    def _pause_one(self, machine: Machine | None) -> None:
+    def _stale_statuses(self) -> None:
+        """Pause the followers, and crash the leader after it has sent them a status: no newer one comes after it."""
+        world, leader = self.world, self.world.leader()
+        processes = [machine.process for machine in world.machines.values()]
+        if leader is None or not all(one is not None and not one.paused and one.node.time.known for one in processes):
+            return
+        status_us = 6 * world.plan.election_us
+        for machine in self._running():
+            if machine is not leader:
+                self._pause_one(machine, shortest_us=2 * status_us)
+        world.events.after(status_us, self._crash_unless_healed, leader)
+
+    def _crash_unless_healed(self, machine: Machine) -> None:
+        if not self.stopped and machine.process is not None:
+            self._crash_one(machine)
+
+    def _pause_one(self, machine: Machine | None, shortest_us: int = 0) -> None:
         if machine is not None and machine.process is not None and not machine.process.paused:
             self._note(f"{machine.node_id} is paused")
             machine.process.pause()
-            self._later(self._resume, machine, shortest_us=self.world.plan.election_us // 4)
+            self._later(self._resume, machine, shortest_us=shortest_us or self.world.plan.election_us // 4)
 
     def _resume(self, machine: Machine) -> None:
         if machine.process is not None and machine.process.paused:

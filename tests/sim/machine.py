@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from fastkv.node.ports import MemoryLagRecord
 from fastkv.raft import LEADER, Membership
 from fastkv.storage.memory_log import MemoryDisk
 from fastkv.storage.memory_store import StoredState
@@ -40,6 +41,7 @@ class Machine:
         """All that this node has ever had; the last one is in use."""
         self.disk_number = world.events.rng.getrandbits(63) | 1
         self.stored = StoredState()
+        self.lag_record = MemoryLagRecord()
         self.process: Process | None = None
         self.stall_until = 0
         """No sync ends before this time."""
@@ -123,6 +125,7 @@ class Machine:
         self.disks.append(self.disk)
         self.disk_number = self.world.events.rng.getrandbits(63) | 1
         self.stored = StoredState()
+        self.lag_record = MemoryLagRecord()
 
     def disown(self) -> None:
         """Its node has heard that it is none of the founders; that is put down on the disk."""

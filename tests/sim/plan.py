@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import random
 from dataclasses import dataclass
+from typing import Any
 
 from tests.sim.events import MS
 
@@ -40,6 +41,22 @@ FAULTS = {
 
 PROMPT = {"crash", "crash leader", "wrong wall clock"}
 """With these faults alone, messages arrive as soon as always."""
+
+STALE_STATUSES = "stale statuses"
+"""A fault that takes too long for a drawn plan: the followers pause until the leader's last status is old."""
+
+LONG_PAUSES: dict[str, Any] = {
+    "faults": ((STALE_STATUSES, 1),),
+    "changes": (),
+    "clock_rates": (0.999, 1.001),
+    "fault_us": (200 * MS, 600 * MS),
+    "lasting_us": 600 * MS,
+    "think_us": 100 * MS,
+    "clients": 5,
+    "workers": 10,
+    "watchers": 0,
+}
+"""Turns a drawn plan into one that exposes errors of the cluster's time: good clocks, long pauses, few requests."""
 
 CHANGES = {
     "add": 4,
@@ -121,6 +138,11 @@ class Plan:
     def prompt(self) -> bool:
         """Whether all messages arrive, and soon."""
         return {name for name, _ in self.faults} <= PROMPT
+
+    @property
+    def keeps_time(self) -> bool:
+        """Whether a change of leaders may cost the cluster's time no more than `late_us`."""
+        return self.prompt or (set(dict(self.faults)) == {STALE_STATUSES} and not self.changes)
 
     @property
     def late_us(self) -> int:

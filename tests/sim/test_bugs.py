@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from tests.sim.bugs import BUGS, seeds_until_caught
+from tests.sim.plan import draw
+from tests.sim.world import World
 
 pytestmark = pytest.mark.interpreted
 
-RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice"}
+OF_TIME = ("restart-drops-lag", "stale-status-as-current")
+RARE = {"deadline-anew", "lease-kept", "read-without-round", "votes-counted-twice", *OF_TIME}
 """They need several things to come together: they are hunted in plans that are made for them."""
 
 
@@ -22,3 +27,10 @@ def test_a_bug_is_caught(name: str) -> None:
 @pytest.mark.parametrize("name", sorted(RARE))
 def test_a_rare_bug_is_caught(name: str) -> None:
     assert seeds_until_caught(name, limit=150, hunted=True) is not None
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", OF_TIME)
+def test_the_plans_that_expose_bugs_of_the_time_pass_without_them(name: str) -> None:
+    for seed in range(20):
+        World(seed, nodes=3 + seed % 2 * 2, plan=replace(draw(seed), **BUGS[name].hunt)).run(operations=600)

@@ -49,6 +49,8 @@ class Truth:
         """When a leader proposed each run of entries, by its first index and term."""
         self.asked_walls: list[int] = []
         """When a leader found the time out from wall clocks, because nobody knew it."""
+        self.without_deadlines: set[int] = set()
+        """The indexes of the time entries before which no deadline was pending; the replay of the log finds them."""
         self.states: dict[int, int] = {}
         self.committed = 0
         """The highest commit index that any node has had."""
