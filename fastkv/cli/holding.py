@@ -1,7 +1,8 @@
 """Commands that run for as long as something is held: a lock, or a term as the leader.
 
 A command has a process group of its own, so that whatever it has started ends with it. Who holds something for most of
-its time without a word from the cluster tells the command to end, and kills it before anybody else can hold it.
+its time without a word from the cluster tells the command to end, and kills it before the lease expires. A
+revoked lease gives no such warning: the command is killed when the deletion of the holder's key is reported.
 """
 
 from __future__ import annotations
@@ -11,12 +12,15 @@ import os
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from types import FrameType
 from typing import Protocol
 
 from fastkv.cli.children import Variables, environment
+from fastkv.client import Client
+from fastkv.errors import FastKVError
 
 GRACE = 0.3
 """The part of the ttl that a command has to end by itself. A keep-alive comes three times in a ttl, so that two can
@@ -25,7 +29,9 @@ GRACE_S = 10.0
 """And how long it is at most."""
 LOOKS = 30
 """How often in a ttl we look whether it is still held."""
-LOOK_S = 1.0
+LOOK_S = 0.05
+REWATCH_S = 1.0
+"""The pause after a watch has failed."""
 PASSED_ON = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
 _GROUP_IS_GONE = (ProcessLookupError, PermissionError) if sys.platform == "darwin" else (ProcessLookupError,)
 """macOS reports EPERM for a process group that contains only zombies."""
@@ -36,7 +42,42 @@ class Held(Protocol):
 
     @property
     def left(self) -> float:
-        """For how many seconds nobody else can have it; 0 once it is lost."""
+        """For how many seconds it cannot expire; 0 once it is known to be lost."""
+
+
+class WatchedKey:
+    """A `Held` that is also lost once its key is deleted. A thread watches the key until `close`.
+
+    A keep-alive notices a revoked lease only a third of a TTL later, and never notices a deleted key.
+    """
+
+    def __init__(self, kv: Client, held: Held, key: bytes, token: int) -> None:
+        self._kv, self._held, self._key, self._token = kv, held, key, token
+        self._closed = threading.Event()
+        self.deleted = False
+        threading.Thread(target=self._watch, name="lock-watch", daemon=True).start()
+
+    @property
+    def left(self) -> float:
+        """See `Held`."""
+        return 0.0 if self.deleted else self._held.left
+
+    def close(self) -> None:
+        """Ignore deletions from now on. The thread ends with the next change of the key, or with the client."""
+        self._closed.set()
+
+    def _watch(self) -> None:
+        while not self._closed.is_set():
+            try:
+                with self._kv.watch(self._key) as changes:
+                    gone = self._kv.get(self._key).create_revision != self._token
+                    gone = gone or any(change.kind != "put" for change in changes)
+            except FastKVError:
+                gone = False        # the lease still limits the command, and the next attempt reads the key again
+            if gone:
+                self.deleted = not self._closed.is_set()
+                return
+            self._closed.wait(REWATCH_S)
 
 
 def run_while_held(held: Held, ttl_s: float, command: Sequence[str], told: Variables) -> tuple[int, bool]:

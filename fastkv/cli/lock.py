@@ -1,4 +1,4 @@
-"""`fastkv lock` and `elect`: commands that never run twice at a time, wherever they are started."""
+"""`fastkv lock` and `elect`: run a command on one machine at a time."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import click
 
 from fastkv.cli.children import until_stopped, variables
 from fastkv.cli.clients import connect
-from fastkv.cli.holding import Held, run_while_held, wait_while_held
+from fastkv.cli.holding import Held, WatchedKey, run_while_held, wait_while_held
 from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import Exit, argument_bytes, as_fields, fail, reported, say_error, say_json, shown
 from fastkv.cli.texts import RunningCommand
-from fastkv.client import Item
+from fastkv.client import Client, Item
 from fastkv.errors import LockLost
 
 ttl_option = click.option(
@@ -66,9 +66,12 @@ def lock(
 ) -> None:
     """Run COMMAND while nobody else holds the lock NAME. Without COMMAND, hold it until Ctrl-C or SIGTERM.
 
-    The exit status is that of COMMAND. If the lock is lost, because the cluster cannot be reached for most of the --ttl
-    or because somebody has ended its lease, COMMAND gets SIGTERM, and SIGKILL before anybody else can have the lock;
-    so does what it has started.
+    The exit status is that of COMMAND. If the cluster cannot be reached for most of the --ttl, COMMAND and its process
+    group get SIGTERM, and SIGKILL before the lock expires.
+
+    If the lock's lease is revoked or its key is deleted, the lock is free immediately. COMMAND gets SIGKILL as soon as
+    this process learns of that, but the next holder may have started by then. COMMAND also keeps running if only this
+    process is paused. Use the fencing token if an overlap would do harm.
 
     In COMMAND's environment, FASTKV_TOKEN is a number that grows with each holder: let storage refuse a smaller one
     than it has seen. FASTKV_KEY is a key that is at the revision FASTKV_TOKEN for as long as the lock is held, which
@@ -81,7 +84,7 @@ def lock(
     """
     with until_stopped(), reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         held = kv.lock(argument_bytes(name), ttl=ttl_s, wait=wait_s)
-        sys.exit(_hold(held, {"name": argument_bytes(name)}, ttl_s, command, as_json=as_json))
+        sys.exit(_hold(kv, held, {"name": argument_bytes(name)}, ttl_s, command, as_json=as_json))
     sys.exit(Exit.FAILED if command else Exit.DONE)
 
 
@@ -120,7 +123,7 @@ def elect(
             sys.exit(_say_leader(election.leader(), argument_bytes(name), as_json=as_json))
         held = election.campaign(argument_bytes(candidate), ttl=ttl_s, wait=wait_s)
         who = {"name": argument_bytes(name), "leader": argument_bytes(candidate)}
-        sys.exit(_hold(held, who, ttl_s, command, as_json=as_json))
+        sys.exit(_hold(kv, held, who, ttl_s, command, as_json=as_json))
     sys.exit(Exit.FAILED if command else Exit.DONE)
 
 
@@ -134,7 +137,9 @@ def _say_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
     return Exit.DONE
 
 
-def _hold(held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool) -> int:
+def _hold(
+    kv: Client, held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool
+) -> int:
     """Take what can be held, run the command or wait, and give it back. Returns the exit status."""
     name = shown(who["name"])
     if command and not hasattr(os, "killpg"):
@@ -146,18 +151,21 @@ def _hold(held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str,
     if not held.acquire():
         fail(f"others hold {name}", "FAILED", Exit.FAILED, as_json=as_json)
     status, lost = int(Exit.DONE), False
+    watched = WatchedKey(kv, held, held.key, held.token)
     try:
         if command:
             told = {"FASTKV_TOKEN": str(held.token), **variables("FASTKV_KEY", held.key)}
-            status, lost = run_while_held(held, ttl_s, command, told)
+            status, lost = run_while_held(watched, ttl_s, command, told)
         else:
             if as_json:
                 fields = {key: text for field, data in who.items() for key, text in as_fields(field, data).items()}
                 say_json({**fields, "token": held.token})
             else:
                 click.echo(f"{name} is held, with token {held.token}")
-            wait_while_held(held, ttl_s)
+            wait_while_held(watched, ttl_s)
     finally:
+        watched.close()
+        lost = lost or watched.deleted
         try:
             held.release()
         except LockLost:

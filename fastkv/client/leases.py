@@ -49,7 +49,7 @@ class Lease:
 
     @property
     def left(self) -> float:
-        """For how many seconds its keys are there, whatever happens; 0 once it is lost, or has ended."""
+        """For how many seconds its keys are there unless it is revoked; 0 once it is lost, or has ended."""
         return 0.0 if self._kept is None or self._ended else self._kept.left_s
 
     def check(self) -> None:

@@ -154,7 +154,7 @@ class SyncLease:
 
     @property
     def left(self) -> float:
-        """For how many seconds its keys are there, whatever happens; 0 once it is lost, or has ended."""
+        """For how many seconds its keys are there unless it is revoked; 0 once it is lost, or has ended."""
         return self._lease.left
 
     def check(self) -> None:

@@ -111,3 +111,19 @@ def test_a_command_does_not_outlive_who_holds_the_lock(
     held.signal(how)
     assert held.finish() == (3 if how == signal.SIGTERM else -signal.SIGKILL)
     assert ("told" in held.lines) == (how == signal.SIGTERM)
+
+
+@pytest.mark.parametrize("how", ["revoke", "delete"])
+def test_the_command_is_killed_when_its_lock_is_taken_away(one_node: str, real_fastkv: Fastkv, how: str) -> None:
+    """The first keep-alive is due after 18 minutes, so only the watch can notice."""
+    locked = ("lock", f"jobs/{how}", "--ttl", "1h", "--endpoints", one_node)
+    held = real_fastkv.start(*locked, "--", "bash", "-c", STUBBORN)
+    held.wait_for("begun")
+    key = f"fastkv/lock/jobs/{how}#held/0"
+    with connect(one_node) as kv:
+        if how == "revoke":
+            kv.revoke(kv.get(key).lease)
+        else:
+            kv.delete(key)
+    assert held.finish() == 128 + signal.SIGKILL
+    held.wait_for("error: ")

@@ -65,7 +65,7 @@ class Blocking(Generic[H]):
 
     @property
     def left(self) -> float:
-        """For how many seconds nobody else can have it, whatever happens; 0 if it is lost or not held."""
+        """For how many seconds it cannot expire, although it can be revoked; 0 if it is lost or not held."""
         return self._held.left
 
     def check(self) -> None:

@@ -31,7 +31,8 @@ class Held(ABC):
 
     If it is lost, the task of the `async with` block is cancelled, and the block ends with LockLost. It is lost before
     anybody else can have it: if the cluster could not be reached for most of `ttl` seconds, or if the process was
-    paused for so long.
+    paused for so long. A revoked lease is the exception: the next keep-alive notices it, when another client may
+    already be the holder.
     """
 
     def __init__(self, store: Store, *, ttl: float, wait: float | None) -> None:
@@ -52,7 +53,7 @@ class Held(ABC):
 
     @property
     def left(self) -> float:
-        """For how many seconds nobody else can have it, whatever happens; 0 if it is lost or not held."""
+        """For how many seconds it cannot expire, although it can be revoked; 0 if it is lost or not held."""
         return 0.0 if self._lease is None else self._lease.left_s
 
     def check(self) -> None:
