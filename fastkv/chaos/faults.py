@@ -19,6 +19,8 @@ from fastkv.chaos.network import DELAY, HALF_OPEN, LOSS
 
 BLOCKED = Rule(blocked=True)
 FLAP_S = 0.25
+STATUS_S = 0.7
+"""Longer than the interval at which nodes send their status."""
 T = TypeVar("T")
 
 
@@ -121,6 +123,28 @@ async def _pause(world: World, step: Step, role: str) -> str:
     finally:
         node.signal(signal.SIGCONT)
     return node.name
+
+
+async def pause_followers(world: World, step: Step) -> str:
+    """SIGSTOP all followers and kill the leader, whose last status waits for them; then restart every node.
+
+    A follower that treats that status as current makes the time lag, and the restart then expires keys early.
+    """
+    leader = world.cluster.nodes[await world.leader()]
+    followers = [node for node in world.cluster.nodes.values() if node is not leader]
+    try:
+        for node in followers:
+            node.signal(signal.SIGSTOP)
+        await world.hold(STATUS_S)
+        await leader.kill()
+        await world.hold(step.hold_s)
+    finally:
+        for node in followers:
+            node.signal(signal.SIGCONT)
+    leader.start()
+    await world.leader()
+    await world.hold(STATUS_S)
+    return await kill_all(world, step._replace(hold_s=0.0))
 
 
 async def rolling_restart(world: World, step: Step) -> str:
@@ -267,6 +291,7 @@ FAULTS = {
     "kill-all": Fault(kill_all),
     "pause-leader": Fault(pause_leader),
     "pause-follower": Fault(pause_follower),
+    "pause-followers": Fault(pause_followers),
     "rolling-restart": Fault(rolling_restart),
     "replace-member": Fault(replace_member),
     "slow-links": Fault(slow_links, needs=DELAY),

@@ -59,6 +59,7 @@ PROCESSES = (
     Card("kill-follower", 2, (0.5, 3.0)),
     Card("pause-leader", 2, (0.5, 2.0)),
     Card("pause-follower", 1, (0.5, 2.5)),
+    Card("pause-followers", 1, (1.0, 2.5)),
     Card("slow-links", 1, (1.0, 3.0)),
     Card("lossy-links", 1, (1.0, 3.0)),
     Card("half-open", 1, (1.0, 2.5)),

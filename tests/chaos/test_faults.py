@@ -115,6 +115,15 @@ async def test_processes() -> None:
     assert replaced[:-1] == ["remove node-5", "wipe node-5", "hold", "join node-5", "add node-5"]
 
 
+async def test_the_leader_dies_while_its_followers_are_paused_and_then_all_restart() -> None:
+    followers = [name for name in NAMES if name != LEADER]
+    assert (await carried_out("pause-followers")).said[:-1] == [
+        *(f"SIGSTOP {name}" for name in followers), "hold", f"kill {LEADER}", "hold",
+        *(f"SIGCONT {name}" for name in followers), f"start {LEADER}", "hold",
+        *(f"kill {name}" for name in NAMES), "hold", *(f"start {name}" for name in NAMES),
+    ]  # fmt: skip
+
+
 async def test_cut_links() -> None:
     others = set(NAMES) - {LEADER}
     assert await cut("one-way", 0.0, 0.0) == {(LEADER, "node-1")}
