@@ -41,14 +41,14 @@ def fetch(
     settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=encryption())
     settings = replace(settings, credentials=credentials())
     failures: dict[str, FastKVError] = {}
-    for address in _run(_in_order(parse_endpoints(endpoints))):
+    for address, lag_ms in _run(_in_order(parse_endpoints(endpoints))):
         try:
             download = _run(Download.open(address, settings, stale=stale, timeout_s=timeout_s))
         except (NotDone, WrongCluster) as error:
             failures[str(address)] = error
             continue
         try:
-            return backup_files.take_in(download.offer, download.pieces, directory, name, on_progress)
+            return backup_files.take_in(download.offer, download.pieces, directory, name, on_progress, lag_ms)
         except (Unavailable, Timeout) as error:
             failures[str(address)] = error
         finally:
@@ -65,8 +65,8 @@ def _run(coroutine: Coroutine[Any, Any, T]) -> T:
         return runner.run(coroutine)
 
 
-async def _in_order(addresses: list[Address]) -> list[Address]:
-    """Healthy followers, then healthy leaders, then the rest."""
+async def _in_order(addresses: list[Address]) -> list[tuple[Address, int]]:
+    """Return healthy followers, then healthy leaders, then the rest, each with the lag of the time that it reports."""
     statuses = await ask_status_of(addresses, CONNECT_TIMEOUT_S)
 
     def rank(address: Address) -> int:
@@ -75,4 +75,8 @@ async def _in_order(addresses: list[Address]) -> list[Address]:
             return 3
         return (1 if status["is_leader"] else 0) if status["health"]["status"] == "ok" else 2
 
-    return sorted(addresses, key=rank)
+    def lag_ms(address: Address) -> int:
+        status = statuses[str(address)]
+        return 0 if isinstance(status, FastKVError) else int(status.get("time_lag_ms", 0))
+
+    return [(address, lag_ms(address)) for address in sorted(addresses, key=rank)]

@@ -101,7 +101,7 @@ class ClusterTime:
     @property
     def now_ms(self) -> int:
         """The time, or a guess by the wall clock while it is not known. Never below what the log says."""
-        guess = self._count_ns() // _MS if self._term else self._wall_ms() - self._preserved_lag_ms()
+        guess = self._count_ns() // _MS if self._term else self._wall_ms() - self.recorded_lag_ms
         return max(guess, self._machine.table.leases.time_ms)
 
     @property
@@ -144,7 +144,9 @@ class ClusterTime:
         time_ms, term = told
         age = self._peer_clocks.measure(node_id, clocks)
         wall_ms = time_ms if clocks is None else clocks.wall_ms
-        self._reports[node_id] = _Report(time_ms, wall_ms, self._clock() - age.least_ns)
+        # A node that counts by an outdated leader's time must not push a guess ahead.
+        guess_ms = min(time_ms, self.now_ms) if 0 < term < self._written_term else time_ms
+        self._reports[node_id] = _Report(guess_ms, wall_ms, self._clock() - age.least_ns)
         if term < max(1, self._term, self._written_term):
             return
         raft, time_ns = self._raft, time_ms * _MS + age.least_ns
@@ -238,18 +240,17 @@ class ClusterTime:
         middle = len(times) - 1 - len(voters) // 2
         return sorted(times)[middle] if middle >= 0 else None
 
-    def _recorded_lag_ms(self) -> int:
+    @property
+    def recorded_lag_ms(self) -> int:
+        """An upper bound of how far the time lags this node's wall clock."""
         lag_ms = self._lag_record.lag_ms
         return LAG_MARGIN_MS if lag_ms is None else lag_ms
-
-    def _preserved_lag_ms(self) -> int:
-        return 0 if self._machine.table.leases.earliest_ms is None else self._recorded_lag_ms()
 
     def _record_lag(self) -> None:
         """Keep the recorded lag above the actual one, by half a margin to two margins."""
         if self._term:
             lag_ms = max(0, self._wall_ms() - self.now_ms)
-            if not LAG_MARGIN_MS // 2 <= self._recorded_lag_ms() - lag_ms <= 2 * LAG_MARGIN_MS:
+            if not LAG_MARGIN_MS // 2 <= self.recorded_lag_ms - lag_ms <= 2 * LAG_MARGIN_MS:
                 self._lag_record.save(lag_ms + LAG_MARGIN_MS)
 
     # -- writing it down ---------------------------------------------------------------------------------------------

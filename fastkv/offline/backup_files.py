@@ -47,13 +47,14 @@ def take_in(
     directory: Path,
     name: Callable[[Backup], Path],
     progress: Progress = no_progress,
+    time_lag_ms: int = 0,
 ) -> dict[str, Any]:
     """Receive a backup piece by piece into a file of `directory`, verify it, and give it its name.
 
     `pieces` puts each into the room that it is given, and yields its length. BadBackup, BackupExists and NoSpace leave
     nothing, as does whatever ends the pieces.
     """
-    info = StreamInfo(offer.index, offer.term, offer.nbytes, offer.state_hash, offer.kind)
+    info = StreamInfo(offer.index, offer.term, offer.nbytes, offer.state_hash, offer.kind, time_lag_ms)
     made_at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     writer = BackupWriter(directory, info)
     try:

@@ -16,6 +16,7 @@ from fastkv.offline.check import check
 from fastkv.raft import Membership
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.sync import sync_file
+from fastkv.storage.time_lag import read_lag
 from fastkv.storage.wal.format import log_identity
 from fastkv.storage.wal.read import read_entries
 from fastkv.storage.wal.recovery import scan
@@ -42,6 +43,7 @@ class Remains:
         self.cluster, self.node = str(report.identity["cluster"]), str(report.identity["node_id"])
         self.index, self.revision = meta.applied_index, meta.revision
         """How far its store goes."""
+        self.time_lag_ms = read_lag(path) or 0
         self.last_index = report.log.last_index
         self.last_term = found.index.term_at(self.last_index)
         self.committed = max(report.log.hard_state.commit, meta.applied_index)

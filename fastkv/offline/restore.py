@@ -33,6 +33,7 @@ from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
 from fastkv.kv.state import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
+from fastkv.node.cluster_time import LAG_MARGIN_MS
 from fastkv.node.descriptions import founders
 from fastkv.offline.check import locked
 from fastkv.offline.first_start import refuse_within_a_node
@@ -48,6 +49,7 @@ from fastkv.storage.lmdb.snapshot import READERS, read_meta, reserve_lock_file, 
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
 from fastkv.storage.sync import sync_directory, sync_file
+from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 
 BUMP = 1_000_000_000
@@ -206,6 +208,8 @@ def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, pr
         directory.wal_path, cluster=cluster, node_id=node_id, segment_bytes=config.storage.segment_bytes,
         keep_above=meta.applied_index, restart_at=(meta.applied_index, meta.applied_term),
     ).close()  # fmt: skip
+    if source.time_lag_ms > LAG_MARGIN_MS:      # a node without a record assumes that much
+        write_lag(directory.path, source.time_lag_ms)
     directory.note_restored(_fingerprint(cluster, meta))
     _check_empty(target)
     directory.path.rename(target)

@@ -349,6 +349,7 @@ class LocalService:
             **self.cluster_status(),
             "leader": {"id": leader, "address": address} if leader else None,
             "health": self.health(),
+            "time_lag_ms": self._node.time.recorded_lag_ms,
         }
 
     def health(self) -> dict[str, Any]:

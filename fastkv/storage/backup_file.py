@@ -1,8 +1,9 @@
 """A backup: the whole state as a file to be kept elsewhere, which says of itself what it is and whether it is whole.
 
 It is the copy that nodes give each other, byte for byte (`lmdb.snapshot`), and behind it one page of 4096 bytes that
-describes it: `magic | u32 version | u32 length | JSON | zeros | u64 xxh3 of all before`. The JSON has the checksum and
-the length of that copy, so that a file that was cut or altered anywhere is known as such without its cluster.
+describes it: `magic | u32 version | u32 length | JSON | u64 time lag | zeros | u64 xxh3 of all before`. The JSON has
+the checksum and the length of that copy, so that a file that was cut or altered anywhere is known as such without its
+cluster.
 
 A file takes its name only once all of it is here, verified and synced, and never that of another file.
 """

@@ -21,6 +21,8 @@ VERSION = 1
 TRAILER_BYTES = 4096
 _HEAD = struct.Struct("<8sII")
 _CHECKSUM_BYTES = 8
+_LAG = struct.Struct("<Q")
+"""After the JSON, where older releases write zeros and read nothing: they refuse a field that they do not know."""
 _NO_LINKS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL)
 """What Linux, macOS and Windows report for a file system without hard links."""
 
@@ -53,6 +55,8 @@ class Backup:
     kind: str
     made_at: str
     """UTC, by the clock of whoever asked for it."""
+    time_lag_ms: int = 0
+    """How far the cluster's time lagged the wall clock at most; 0 if that is unknown."""
 
     @property
     def file_bytes(self) -> int:
@@ -62,8 +66,10 @@ class Backup:
 
 def encode_trailer(backup: Backup) -> bytes:
     """The page behind the state."""
-    said = json.dumps(asdict(backup), sort_keys=True).encode()
-    body = _HEAD.pack(MAGIC, VERSION, len(said)) + said
+    fields = asdict(backup)
+    lag = _LAG.pack(fields.pop("time_lag_ms"))
+    said = json.dumps(fields, sort_keys=True).encode()
+    body = _HEAD.pack(MAGIC, VERSION, len(said)) + said + lag
     body += bytes(TRAILER_BYTES - _CHECKSUM_BYTES - len(body))
     return body + xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
 
@@ -82,8 +88,9 @@ def read_backup(path: Path) -> Backup:
     if version != VERSION:
         raise BadBackup(f"{path} has format {version}; this fastkv reads format {VERSION}")
     try:
-        backup = Backup(**json.loads(page[_HEAD.size : _HEAD.size + length]))
-    except (TypeError, ValueError) as error:
+        end = _HEAD.size + length
+        backup = Backup(**json.loads(page[_HEAD.size : end]), time_lag_ms=_LAG.unpack_from(page, end)[0])
+    except (TypeError, ValueError, struct.error) as error:
         raise BadBackup(f"{path} says of itself what no fastkv has written: {error}") from None
     if nbytes != backup.file_bytes:
         raise BadBackup(f"{path} has {nbytes} bytes, and {backup.file_bytes} when it was made")
@@ -101,6 +108,8 @@ class StreamInfo:
     """Of what is in it: the checksum of its bytes is known only once they are sent."""
     kind: str
     """How it is laid out."""
+    time_lag_ms: int = 0
+    """See `Backup`."""
 
 
 def check_kind(info: StreamInfo) -> None:
@@ -116,7 +125,7 @@ def describe_state(info: StreamInfo, meta: StoreMeta, cluster: str, node: str, c
         raise BadBackup("what was received is not the snapshot that was announced")
     return Backup(
         cluster, node, meta.applied_index, meta.applied_term, meta.revision, meta.key_count,
-        f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at,
+        f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at, info.time_lag_ms,
     )  # fmt: skip
 
 

@@ -313,11 +313,11 @@ def lag_ms(peer: Peer) -> float:
 
 
 def restart_all(group: Group, leader: Peer) -> None:
+    """Restart every node. The followers report their guesses before they have applied anything."""
     for peer in group.peers:
         peer.start()
     group.elect(leader)
-    for peer in group.peers:
-        peer.catch_up()
+    leader.catch_up()
     for peer in group.peers:
         if peer is not leader:
             leader.hear(peer)

@@ -248,7 +248,7 @@ def _() -> AbstractContextManager[Any]:
 
 def statuses_look_current() -> AbstractContextManager[Any]:
     """Treat every status as at most 20 ms old."""
-    return mock.patch.object(PeerClocks, "measure", lambda self, node_id, reading: Age(0, 20 * MS * 1000))
+    return mock.patch.object(PeerClocks, "measure", return_value=Age(0, 20 * MS * 1000))
 
 
 @bug(
@@ -267,7 +267,7 @@ def _() -> AbstractContextManager[Any]:
 )
 @contextmanager
 def _() -> Iterator[None]:
-    with statuses_look_current(), mock.patch.object(ClusterTime, "_preserved_lag_ms", lambda self: 0):
+    with statuses_look_current(), mock.patch.object(ClusterTime, "recorded_lag_ms", 0):
         yield
 
 
