@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 class PostgresSource:
     """One consistent view of verified tables, valid within `open_source`."""
 
+    time_lag_ms = 0
+    """The tables do not record the lag of the cluster's time."""
+
     def __init__(self, tables: Tables, about: About, config: NodeConfig) -> None:
         self._tables, self._meta, self._config = tables, about.meta, config
         self.cluster, self.disk = about.cluster, about.disk
