@@ -5,7 +5,7 @@ docs/upgrades.md says what each version of the protocol brought, and what is pro
 
 __version__ = "0.2.0"
 
-PROTOCOL_VERSION = 5
+PROTOCOL_VERSION = 6
 """The newest version of the protocol that this release speaks."""
 OLDEST_PROTOCOL_VERSION = 1
 """The oldest one: that of the release before."""

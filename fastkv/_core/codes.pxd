@@ -97,6 +97,7 @@ cpdef enum Kind:
     ENTRY_TXN = 19
     ENTRY_TIME = 20        # the cluster's time; what is due by then ends
     ENTRY_RULES = 21       # who may do what
+    ENTRY_AS_USER = 22     # a command that grants or names a lease, and the user who sent it
 
 cpdef enum FrameFlag:
     RESPONSE = 0x80

@@ -110,6 +110,7 @@ class Kind(IntEnum):
     ENTRY_TXN = 19
     ENTRY_TIME = 20
     ENTRY_RULES = 21
+    ENTRY_AS_USER = 22
 
 class FrameFlag(IntEnum):
     RESPONSE = 0x80

@@ -126,6 +126,7 @@ class Kind(_Code):
     ENTRY_TXN = 19
     ENTRY_TIME = 20
     ENTRY_RULES = 21
+    ENTRY_AS_USER = 22
 
 
 class FrameFlag(_Code):

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from fastkv._core.codes import Kind, LeaseDeed
+from fastkv._core.log.as_user import command_of
 from fastkv._core.log.command import decode_command
 from fastkv._core.log.entry import Entry
 from fastkv._core.operations import OPERATIONS, Argument
@@ -54,6 +55,8 @@ class Description:
 
 def describe(entry: Entry) -> Description:
     """Describe an entry. ValueError if it is a command that cannot be read."""
+    if entry.kind == Kind.ENTRY_AS_USER:
+        return describe(Entry(*command_of(entry.body)))
     name = NAMES.get(entry.kind, f"kind {entry.kind}")
     if entry.kind not in _ARGUMENTS:
         return Description(name, len(entry.body))

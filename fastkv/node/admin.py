@@ -30,7 +30,7 @@ from fastkv.node.descriptions import describe
 from fastkv.node.guard import Guard
 from fastkv.node.handover import Reason
 from fastkv.node.ports import NodeParameters, Transport
-from fastkv.node.rule_changes import RuleChanges
+from fastkv.node.rule_changes import OTHER, RuleChanges
 from fastkv.raft import (
     LEADER,
     AddMember,
@@ -85,6 +85,7 @@ class Admin:
         self._parameters = parameters
         self._raft = raft
         self._transport = transport
+        self._guard = guard
         self._rules = RuleChanges(raft, machine, guard, timeout_ticks=parameters.request_timeout_ticks)
         self._considered: list[_Considered] = []
         self._waiting: list[_Waiting] = []
@@ -97,17 +98,17 @@ class Admin:
         """Take a request from an operator: carry it out as the leader, or forward it to the leader."""
         raft = self._raft
         if raft.role == LEADER:
-            self._carry_out(request, deliver, now)
+            self._carry_out(request, deliver, now, self._guard.stamp)
             return
         self._last_id += 1
-        frame = encode_frame(Opcode.ADMIN, 0, 0, self._last_id, orjson.dumps(request))
+        frame = encode_frame(Opcode.ADMIN, 0, self._guard.stamp, self._last_id, orjson.dumps(request))
         if not raft.leader or not self._transport.send(raft.leader, frame):
             deliver(Status.NO_LEADER, {"error": "there is no leader to ask; nothing was done"})
             return
         deadline = now + self._parameters.request_timeout_ticks
         self._forwarded[self._last_id] = _Forwarded(request, raft.leader, deadline, deliver)
 
-    def take(self, node_id: str, request_id: int, body: bytes, now: int) -> None:
+    def take(self, node_id: str, request_id: int, body: bytes, now: int, stamp: int = 0) -> None:
         """Take a request that another node forwards to this one as the leader. ValueError if it is malformed."""
 
         def deliver(status: int, answer: dict[str, Any]) -> None:
@@ -118,7 +119,7 @@ class Admin:
         if not isinstance(request, dict):
             raise ValueError("an ADMIN body is a JSON object")
         if self._raft.role == LEADER:
-            self._carry_out(request, deliver, now)
+            self._carry_out(request, deliver, now, stamp)
         else:
             deliver(Status.NO_LEADER, {"error": "the node asked does not lead any more; nothing was done"})
 
@@ -135,10 +136,12 @@ class Admin:
 
     # -- on the leader -----------------------------------------------------------------------------------------------
 
-    def _carry_out(self, request: Request, deliver: DeliverAdmin, now: int) -> None:
+    def _carry_out(self, request: Request, deliver: DeliverAdmin, now: int, stamp: int) -> None:
         try:
             if request.get("do") == "members":
                 deliver(Status.OK, {"members": self.members()})
+            elif stamp and not (self._guard.is_settled and self._guard.accepts(stamp)):
+                deliver(Status.CHANGE_REFUSED, {"error": OTHER})        # the caller's permission may be gone
             elif request.get("do") == "rules":
                 self._rules.ask({key: value for key, value in request.items() if key != "do"}, deliver, now)
             elif request.get("do") == "transfer":

@@ -4,7 +4,7 @@ The door of any node asks the rules that this node has applied. Until a write is
 may be new ones. So whatever is under way on a node when it applies new rules is refused there, provably not done, and
 clients ask again. What is forwarded to the leader carries a stamp of the rules that have allowed it. The leader takes
 it only if these are its own, and all that is in its log is applied. Then the order of the log says which rules hold for
-which write, without the log knowing who asks.
+which write. Requests to change members or rules carry the same stamp.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from fastkv._core.codes import Status
+from fastkv._core.door.ingress import Ingress
 from fastkv.kv.state import StateMachine
 from fastkv.raft import LEADER, Raft
 
@@ -49,20 +50,22 @@ class Guard:
         self._raft = raft
         self._machine = machine
         self._until = 0
+        self._recovered_index = raft.log.last_index
         self.on_rules: Callable[[], object] = lambda: None
-        """Called once other rules hold: nothing that the former ones have allowed is under way then."""
+        """Called when new rules are applied, before the requests in flight are refused."""
 
-    def protect(self, writes: Writes, reads: Reads, watches: Watches) -> None:
+    def protect(self, ingress: Ingress, writes: Writes, reads: Reads, watches: Watches) -> None:
         """Refuse what is under way here whenever the rules change."""
-        self._writes, self._reads, self._watches = writes, reads, watches
+        self._ingress, self._writes, self._reads, self._watches = ingress, writes, reads, watches
 
     def changed(self) -> None:
         """Other rules are applied."""
+        self.on_rules()     # first: a refused request or a closed watch may send its next request immediately
         if self.asks:
+            self._ingress.refuse_open_writes(Status.OVERLOADED)     # they would get the stamp of the new rules
             self._writes.refuse_waiting(Status.OVERLOADED)
             self._reads.refuse_all(Status.OVERLOADED)
             self._watches.close()
-        self.on_rules()
 
     @property
     def document(self) -> bytes:
@@ -91,6 +94,11 @@ class Guard:
     def is_settled(self) -> bool:
         """Whether no entry of the log may still change the rules."""
         return self._machine.applied_index >= self._until
+
+    @property
+    def has_replayed(self) -> bool:
+        """Whether the log that this node started with is applied. Until then, the log may contain newer rules."""
+        return self._machine.applied_index >= min(self._recovered_index, self._raft.log.last_index)
 
     def accepts(self, stamp: int) -> bool:
         """Whether what carries this stamp was allowed by the rules that hold now. They have to be settled."""

@@ -119,7 +119,7 @@ class Node:
         self.gathering = Gathering(raft, self.ingress, guard)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
         self._applying = Applying(raft, machine, self._writes, self.time, self._membership_committed, guard.changed)
-        guard.protect(self._writes, self._reads, self.watches)
+        guard.protect(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
         machine.fetches.on_done = wake
         self._members = Members(
@@ -243,7 +243,7 @@ class Node:
         elif opcode == Opcode.SNAPSHOT_CHUNK:
             self._fetch.heard_chunk(node_id, code, body)
         elif opcode == Opcode.ADMIN:
-            self._admin.take(node_id, request_id, body, self.now)
+            self._admin.take(node_id, request_id, body, self.now, stamp=code)
         elif opcode == Opcode.ADMIN_REPLY:
             self._admin.answered(node_id, request_id, code, body)
         else:

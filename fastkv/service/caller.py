@@ -20,10 +20,16 @@ class Caller:
     """What else they may do, of `kv.access.RIGHTS`; None for everything."""
     allowance: Allowance | None = None
     """How much they may ask for; None for as much as they like."""
+    dismissed: bool = False
+    """Whether the user was removed, or the token was removed or has expired."""
 
     def may(self, right: str) -> bool:
         """Whether they have one of these rights."""
         return self.rights is None or right in self.rights
+
+    def owns(self, owner: int) -> bool:
+        """Return whether this caller is the user with the id `owner`."""
+        return self.grants is not None and self.grants.user_id == owner and not self.dismissed
 
 
 NOBODY = Caller()

@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 
 from fastkv._core.codes import Status
 from fastkv._core.door.grants import Grants
+from fastkv._core.door.replies import text_for
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.access import ADMIN, Access, Role, Token
 from fastkv.node import Node
@@ -87,6 +88,7 @@ class Callers:
     def _dismiss(self, caller: Caller) -> None:
         """Let the open connections of a caller do nothing any more, also if somebody gets that name later."""
         _allow(caller, Role())
+        caller.dismissed = True
         self.on_gone(caller)
 
     def _end_tokens(self) -> None:
@@ -108,7 +110,7 @@ class Callers:
             return None
         caller = self._callers.get(name)
         if caller is None:
-            caller = self._callers[name] = Caller(name, Grants(), frozenset(), self._allowances.of(name))
+            caller = self._callers[name] = Caller(name, Grants(name), frozenset(), self._allowances.of(name))
             _allow(caller, self.access.role_of(name))
         return caller
 
@@ -118,9 +120,10 @@ class Callers:
             known(NOBODY, "")
             return
         if not self.access.users:
-            allowed = (from_here or bool(certified)) and not credentials
             # The users may be in a part of the log that is not received or not applied yet.
-            why = NO_USERS if self._node.leader and self._node.guard.is_settled else NOT_YET
+            guard = self._node.guard
+            allowed = (from_here or bool(certified)) and not credentials and guard.has_replayed
+            why = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else NOT_YET
             known(self._founder if allowed else None, "" if allowed else why)
             return
         scheme, _, said = credentials.partition(" ")
@@ -143,7 +146,7 @@ class Callers:
             return None
         caller = self._bearers.get(token)
         if caller is None and (user := self.named(token.user)) is not None:
-            caller = self._bearers[token] = Caller(user.name, Grants(), frozenset(), user.allowance)
+            caller = self._bearers[token] = Caller(user.name, Grants(user.name), frozenset(), user.allowance)
             _allow(caller, self.access.role_of(user.name))
             self._end_tokens()
         return caller
@@ -180,7 +183,7 @@ class Callers:
         for known in self._checking.pop(mark):
             known(caller, why)
 
-    def admin(self, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
+    def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Have a change of the rules carried out, with the hash of a password in the place of the password."""
         first = request.pop("first", None)
         if first and self.access.users:
@@ -194,6 +197,8 @@ class Callers:
         def hashed(done: asyncio.Future[str]) -> None:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "this node stops; nothing was done"})
+            elif not caller.may("users"):       # the rules have changed during the hashing
+                deliver(Status.PERMISSION_DENIED, {"error": text_for(Status.PERMISSION_DENIED).decode()})
             else:
                 self._node.admin({**request, "password": done.result()}, deliver)
 
@@ -232,7 +237,7 @@ class Callers:
                 name, _, password = reading.result().partition(":")
                 if password:
                     user = {"set": "user", "name": name, "password": password, "roles": [ADMIN]}
-                    self.admin({"do": "rules", **user}, done)
+                    self.admin(self._founder, {"do": "rules", **user}, done)
                 else:
                     log.error("auth.admin_file: the first line of %s has to be NAME:PASSWORD", path)
 

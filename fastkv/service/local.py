@@ -23,6 +23,7 @@ from fastkv.service.allowances import Allowances
 from fastkv.service.audit_log import audited
 from fastkv.service.caller import Caller
 from fastkv.service.callers import Callers, Known
+from fastkv.service.held_messages import HeldMessages
 from fastkv.service.page_relay import PageRelay, sign, signed_by
 from fastkv.service.pieces import in_pieces
 from fastkv.service.roles import ROLE_NAMES
@@ -64,6 +65,7 @@ class LocalService:
         self._offer = offer
         self._encryption = encryption
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
+        self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
         self.relay = PageRelay(config.cluster.name, encryption)
         limits, tally = config.limits, node.outbox.tally
         self.users = Allowances(tally, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
@@ -116,20 +118,32 @@ class LocalService:
             self._offer(encode_publish(channel, message))
             self._node.ingress.request_wake()       # the frames of a turn leave together, at its end
 
+    def receive_published(self, channel: bytes, message: bytes) -> None:
+        """Pass a message from another node to `on_published`, once this node has the current permissions."""
+        if self.callers.enabled:
+            self._held.add(channel, message)
+        else:
+            self.on_published(channel, message)
+
     def watch(
         self, caller: Caller, wanted: Wanted, after: int | None, tell: Tell, unread: Callable[[], int]
     ) -> Callable[[], None]:
         """Be told of changes; see `service.Service.watch`."""
         watch: Watch | None = None
         ended = False
-        if not _may_read(caller, wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end):
+        keys = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
+        if not _may_read(caller, *keys):
             tell(Status.PERMISSION_DENIED, 0, b"")
             return lambda: None
 
         def begin() -> None:
             nonlocal watch
-            if not ended:
+            if ended:
+                return
+            if _may_read(caller, *keys):        # the caller's token may have expired meanwhile
                 watch = self._node.watches.begin(wanted, after, tell, unread)
+            else:
+                tell(Status.PERMISSION_DENIED, 0, b"")
 
         def end() -> None:
             nonlocal ended
@@ -147,10 +161,6 @@ class LocalService:
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
         """Read all leases, or one with its keys; see `service.Service.leases`."""
 
-        if not _may_read(caller, b"", b""):
-            deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
-            return
-
         def serve() -> None:
             leases, now_ms = self._node.leases, self._node.time.now_ms
             if not lease_id:
@@ -163,16 +173,36 @@ class LocalService:
                 in_pieces(listed, encoded, lambda made: deliver(Status.OK, 0, 0, b"".join([head, *made])))
             elif (shown := leases.shown(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, text_for(Status.LEASE_NOT_FOUND))
-            else:
+            elif _may_read(caller, b"", b"") or caller.owns(leases.owner_of(lease_id)):
                 ttl_ms, deadline, keys = shown
                 lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), len(keys))
-                deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], keys))
+                readable = [key for key in keys if _may_read(caller, key, key + b"\0")]
+                deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
+            else:
+                deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
 
-        self._read_soon(serve, deliver)
+        if lease_id or _may_read(caller, b"", b""):
+            self._read_soon(serve, deliver)
+        else:
+            deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once all that was acknowledged before is applied here; see `service.Service.confirm`."""
         self._read_soon(lambda: deliver(Status.OK, 0, 0, b""), deliver)
+
+    def confirm_permissions(self, deliver: Deliver) -> None:
+        """Deliver OK once this node has the current permissions; see `service.Service.confirm_permissions`."""
+
+        def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
+            if status == Status.OVERLOADED and not self._node.ingress.refuse_reads:
+                self.confirm(confirmed)         # new rules were applied, which refuses the reads in flight
+            else:
+                deliver(status, flags, revision, payload)
+
+        if self.callers.enabled:
+            self.confirm(confirmed)
+        else:
+            deliver(Status.OK, 0, 0, b"")
 
     def _read_soon(self, serve: Callable[[], None], deliver: Deliver) -> None:
         """Call `serve` once the state is confirmed, or deliver why it is not."""
@@ -272,16 +302,26 @@ class LocalService:
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Ask for other members, another leader, or other rules; see `fastkv.node.admin`."""
         does = request.get("do")
-        if does not in ("members", "access"):
-            deliver = audited(caller, request, deliver)
-        if does != "members" and not caller.may("users" if does in ("rules", "access") else "members"):
-            deliver(Status.PERMISSION_DENIED, {"error": text_for(Status.PERMISSION_DENIED).decode()})
-        elif does == "rules":
-            self.callers.admin(request, deliver)
-        elif does == "access":
-            deliver(Status.OK, self.callers.access.described())
-        else:
+        if does == "members":
             self._node.admin(request, deliver)
+            return
+        if does != "access":
+            deliver = audited(caller, request, deliver)
+
+        def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
+            if status != Status.OK:
+                status = Status.NO_LEADER if status == Status.TIMEOUT else status       # nothing was done
+                deliver(status, {"error": text_for(status).decode()})
+            elif not caller.may("users" if does in ("rules", "access") else "members"):
+                deliver(Status.PERMISSION_DENIED, {"error": text_for(Status.PERMISSION_DENIED).decode()})
+            elif does == "rules":
+                self.callers.admin(caller, request, deliver)
+            elif does == "access":
+                deliver(Status.OK, self.callers.access.described())
+            else:
+                self._node.admin(request, deliver)
+
+        self.confirm_permissions(confirmed)
 
     # -- state -------------------------------------------------------------------------------------------------------
 

@@ -136,6 +136,12 @@ class Service(Protocol):
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once this node has applied everything that was acknowledged before. Errors: as for `read`."""
 
+    def confirm_permissions(self, deliver: Deliver) -> None:
+        """Deliver OK once every acknowledged change of users, roles and tokens holds on this node.
+
+        Without `auth.enabled`, OK is delivered immediately. Errors: as for `read`.
+        """
+
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Ask for other members or another leader, on any node.
 

@@ -21,7 +21,7 @@ def test_a_delete_has_no_value() -> None:
     assert describe(Entry(Kind.ENTRY_DELETE, body)) == Description("delete", len(body), b"k", b"", None)
 
 
-@pytest.mark.parametrize("kind", sorted(set(Kind) - {operation.kind for operation in OPERATIONS}))
+@pytest.mark.parametrize("kind", sorted(set(Kind) - {Kind.ENTRY_AS_USER, *(each.kind for each in OPERATIONS)}))
 def test_every_other_kind_has_a_name_and_nothing_else(kind: Kind) -> None:
     assert describe(Entry(kind, b"abc")) == Description(kind.name.lower().removeprefix("entry_"), 3)
 
@@ -31,7 +31,7 @@ def test_kinds_of_a_later_version_are_shown_by_number() -> None:
 
 
 def test_every_kind_is_named() -> None:
-    assert set(NAMES) == set(Kind)
+    assert set(NAMES) == set(Kind) - {Kind.ENTRY_AS_USER}, "which is shown as its command"
 
 
 @pytest.mark.parametrize("kind", [Kind.ENTRY_PUT, Kind.ENTRY_DELETE])

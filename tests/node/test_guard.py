@@ -97,3 +97,19 @@ def test_rules_wait_until_all_nodes_know_them(former: Bench) -> None:
     former.ticks(1)
     acknowledge(former)
     assert outcome == [Status.OK]
+
+
+def test_an_admin_request_that_other_rules_have_allowed_is_refused(leader: Bench) -> None:
+    former = leader.node.guard.stamp
+    change_rules(leader)
+    acknowledge(leader)
+    for request in (b'{"do": "rules", "set": "user", "name": "intruder"}', b'{"do": "transfer", "to": "node-2"}'):
+        leader.node.peer_frame("node-2", Opcode.ADMIN, former, 7, request)
+        assert [frame[1] for _, frame in leader.wire.take(Opcode.ADMIN_REPLY)] == [Status.CHANGE_REFUSED]
+
+
+def test_a_write_admitted_just_before_new_rules_does_not_get_their_stamp(leader: Bench) -> None:
+    answers = leader.ask(Opcode.PUT, PUT)
+    leader.node.guard.changed()
+    leader.node.pump()
+    assert [answer[0] for answer in answers] == [Status.OVERLOADED]

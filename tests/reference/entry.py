@@ -121,8 +121,39 @@ def decode_command(kind: int, body: bytes, value_limit_bytes: int) -> tuple[Stat
     return Status.OK, Command(kind, key, value, compare, lease, session)
 
 
+class User(NamedTuple):
+    """The sender of a command in an ENTRY_AS_USER."""
+
+    user_id: int
+    writes: list[tuple[bytes, bytes]]
+
+    def may_write(self, key: bytes) -> bool:
+        return any(start <= key and (not end or key < end) for start, end in self.writes)
+
+
+def decode_as_user(body: bytes) -> tuple[User, int, bytes]:
+    """Return the user, and the kind and body of the command. Raise ValueError if the entry is invalid."""
+    user_id, end = int.from_bytes(body[:8], "little"), 12 + int.from_bytes(body[8:12], "little")
+    if not user_id or end >= len(body) or body[end] not in ARGUMENT:
+        raise ValueError("invalid user or kind")
+    ranges, writes = body[12:end], []
+    while ranges:
+        middle = 4 + int.from_bytes(ranges[:2], "little")
+        last = middle + int.from_bytes(ranges[2:4], "little")
+        if last > len(ranges):
+            raise ValueError("truncated range")
+        writes.append((ranges[4:middle], ranges[middle:last]))
+        ranges = ranges[last:]
+    return User(user_id, writes), body[end], body[end + 1 :]
+
+
 def may_be_asked_for(kind: int, body: bytes, value_limit_bytes: int) -> bool:
     """Whether a client may have this entry written."""
+    if kind == Kind.ENTRY_AS_USER:
+        try:
+            _, kind, body = decode_as_user(body)
+        except ValueError:
+            return False
     if kind == Kind.ENTRY_SESSION:
         limit, number = int.from_bytes(body[4:8], "little"), int.from_bytes(body[8:], "little")
         numbered = len(body) == 16 and 0 < number < 2**63

@@ -15,7 +15,7 @@ from fastkv._core.state.history import Cause
 from fastkv._core.state.leases import EXPIRED_AT_ONCE
 from tests.reference.deletions import Deletions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
-from tests.reference.entry import ARGUMENT, Command, decode_command
+from tests.reference.entry import ARGUMENT, Command, User, decode_as_user, decode_command
 from tests.reference.operations import DECIDE, KEEPS_LEASE
 from tests.reference.sessions import Keyed, Result, Sessions, fingerprint_of
 from tests.reference.steps import RELATIONS, SCAN, Compare, Step, Transaction, decode
@@ -46,6 +46,7 @@ class Lease(NamedTuple):
 
     ttl_ms: int
     deadline: int
+    owner: int = 0
 
 
 class Event(NamedTuple):
@@ -96,41 +97,46 @@ class State:
             self.expire(int.from_bytes(body[:8], "little"), int.from_bytes(body[8:], "little") or EXPIRED_AT_ONCE)
         if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.rules[0]:
             self.rules = self.rules[0] + 1, body[8:]
+        user = None
+        if kind == Kind.ENTRY_AS_USER:
+            user, kind, body = decode_as_user(body)
         if kind not in ARGUMENT:
             return Result(Status.OK, 0, self.revision).encode()
         status, command = decode_command(kind, body, NO_LIMIT)
         assert status == Status.OK
         assert command is not None
-        return self.apply_once(command).encode()
+        return self.apply_once(command, user).encode()
 
-    def apply_once(self, command: Command) -> Result:
+    def apply_once(self, command: Command, user: User | None) -> Result:
         """A command, if it has not been applied before."""
         if command.session is None:
-            return self.apply_command(command)
+            return self.apply_command(command, user)
         client, sequence = command.session
         if client >= 2**63:
-            return self.apply_keyed(command, client, sequence)
+            return self.apply_keyed(command, user, client, sequence)
         known = self.sessions.recall(client, sequence, self.applied_index)
         if known == "new":
-            known = self.apply_command(command)
+            known = self.apply_command(command, user)
             self.sessions.remember(client, sequence, known)
         return known if isinstance(known, Result) else Result(Status.SESSION_EXPIRED, 0, 0)
 
-    def apply_keyed(self, command: Command, high: int, low: int) -> Result:
+    def apply_keyed(self, command: Command, user: User | None, high: int, low: int) -> Result:
         fingerprint = fingerprint_of(*command[:5])
         known = self.sessions.recall_key(high, low, fingerprint)
         if known == "new":
-            known = self.apply_command(command)
+            known = self.apply_command(command, user)
             self.sessions.remember_key(Keyed(high, low, self.applied_index, fingerprint, known))
         return known if isinstance(known, Result) else Result(Status.INVALID_REQUEST, 0, 0)
 
-    def apply_command(self, command: Command) -> Result:
+    def apply_command(self, command: Command, user: User | None = None) -> Result:
         """A command at a revision of its own, if it changes anything."""
+        if user is not None and not self.allows(user, command):
+            return Result(Status.PERMISSION_DENIED, 0, self.revision)
         before = len(self.events)
         if command.kind == Kind.ENTRY_TXN:
             result = self.transact(command.value)
         elif command.kind == Kind.ENTRY_LEASE:
-            result = self.lease(command.value)
+            result = self.lease(command.value, user.user_id if user else 0)
         elif command.kind == Kind.ENTRY_DELETE_RANGE:
             result = self.delete_range(command.key, command.value)
         else:
@@ -230,10 +236,31 @@ class State:
 
     # -- what ends ---------------------------------------------------------------------------------------------------
 
-    def lease(self, term: bytes) -> Result:
+    def allows(self, user: User, command: Command) -> bool:
+        """Return whether a user may use all the leases that a command names."""
+        if command.kind == Kind.ENTRY_TXN:
+            transaction, kinds = decode(command.value), {each.opcode: each.kind for each in OPERATIONS}
+            steps = [step for step in (*transaction.then, *transaction.otherwise) if step.opcode in kinds]
+            commands = [decode_command(kinds[step.opcode], step.body, NO_LIMIT)[1] for step in steps]
+            return all(each is not None and self.allows(user, each) for each in commands)
+        deed, lease_id = None, command.lease
+        if command.kind == Kind.ENTRY_LEASE:
+            deed, lease_id, _ = struct.unpack("<QQQ", command.value)
+        if deed == LeaseDeed.GRANT or lease_id not in self.leases:
+            return True
+        owner = self.leases[lease_id].owner
+        keys = [key for key, record in self.records.items() if record.lease == lease_id]
+        if owner == user.user_id or (b"", b"") in user.writes or command.key in keys:
+            return True
+        if not keys:
+            return not owner
+        enough = any if deed == LeaseDeed.KEEP_ALIVE and not owner else all
+        return enough(user.may_write(key) for key in keys)
+
+    def lease(self, term: bytes, owner: int) -> Result:
         deed, lease_id, ttl_ms = struct.unpack("<QQQ", term)
         if deed == LeaseDeed.GRANT:
-            self.leases[self.applied_index] = Lease(ttl_ms, self.time_ms + ttl_ms)
+            self.leases[self.applied_index] = Lease(ttl_ms, self.time_ms + ttl_ms, owner)
             return Result(Status.OK, 0, self.revision, self.applied_index.to_bytes(8, "little"))
         if lease_id not in self.leases:
             return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
@@ -271,7 +298,7 @@ class State:
     def state_hash(self) -> int:
         data = hash_of((key, record.encode()) for key, record in self.records.items())
         time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
-        leases = sum(digest_numbers(lease_id, *lease, 0, OF_LEASE) for lease_id, lease in self.leases.items())
+        leases = sum(digest_numbers(lease_id, *lease, OF_LEASE) for lease_id, lease in self.leases.items())
         rules = hash_of(self.stored_rules().items())
         return (data + self.sessions.digest() + time + leases + rules + self.deletions.digest()) % MODULUS
 
@@ -281,7 +308,10 @@ class State:
 
     def stored_beside_keys(self) -> dict[bytes, bytes]:
         """What a store has to keep of all but the keys."""
-        leases = {b"L" + key.to_bytes(8, "big"): struct.pack("<QQ", *lease) for key, lease in self.leases.items()}
+        leases = {
+            b"L" + key.to_bytes(8, "big"): struct.pack("<QQQ", *lease)[: 24 if lease.owner else 16]
+            for key, lease in self.leases.items()
+        }
         time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}
         return self.sessions.records() | leases | time | self.stored_rules() | self.deletions.records()
 

@@ -27,7 +27,7 @@ class Guard:
     def __init__(self, access: Access) -> None:
         self.document = access.encode() if access.users else b""
         self.asks = False
-        self.is_settled = True
+        self.is_settled = self.has_replayed = True
         self.on_rules: Any = None
 
 

@@ -111,13 +111,14 @@ class Process:
         """Somebody notices that the link to a peer broke."""
         self._happens(self.links.broke, peer)
 
-    def ask(self, opcode: int, body: bytes, deliver: Deliver) -> None:
+    def ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object = None) -> None:
         """A client's request arrives."""
-        self._happens(self._ask, opcode, body, deliver)
+        self._happens(self._ask, opcode, body, deliver, caller)
 
-    def _ask(self, opcode: int, body: bytes, deliver: Deliver) -> None:
+    def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object) -> None:
         ingress = self.node.ingress
-        ingress.take_frame(self._sink, self._sink.expect(deliver), opcode, body)
+        sink = self._sink if caller is None else CallbackSink(self.node.outbox, _raise, caller)
+        ingress.take_frame(sink, sink.expect(deliver), opcode, body)
         ingress.request_wake()
 
     def watch(

@@ -1,9 +1,8 @@
 # Which keys somebody may read, and which they may write. See grants.pyx.
 
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.operations cimport Command, Operation
-from fastkv._core.state.apply cimport Table
 
 
 # The keys of [start, end); an empty `end` is no bound. The bytes are kept by whoever has the span.
@@ -24,10 +23,12 @@ cdef class Grants:
     cdef int read_count
     cdef int write_count
     cdef tuple kept                     # the bytes that the spans point to
+    cdef readonly uint64_t user_id
+    cdef bytes user                     # the id and the write ranges, as ENTRY_AS_USER has them
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # What `check_command` has accepted: every key and range that it touches, in both branches of a transaction.
-    cdef bint allow(self, const Operation* operation, const Command* command, Table table) except -1
+    cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil
     cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil
     cdef bint allow_keys(
         self, int touches, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,

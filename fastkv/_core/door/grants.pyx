@@ -1,22 +1,23 @@
 """Which keys somebody may read, and which they may write: some ranges of each, asked at the door for each request.
 
 What a request touches stands in the table of operations, so this knows none of them by name. A transaction is allowed
-if all of it is, whichever branch will be taken, and a comparison reads.
+if all of it is, whichever branch will be taken, and a comparison reads. Whether the user may use a lease depends on the
+state, so `_core/state/lease_access.pyx` decides that when the entry is applied.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t
 
-from fastkv._core.codes cimport LeaseDeed, Opcode
-from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
+from fastkv._core.codes cimport Opcode
+from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.log.command cimport parse_command
 from fastkv._core.log.steps cimport (
     Compare, Outline, ScanStep, Step, read_compare, read_get_step, read_outline, read_scan_step, read_step,
 )
 from fastkv._core.operations cimport Argument, Command, Operation, Touch, asked_by
-from fastkv._core.state.apply cimport Table
-from fastkv._core.state.leases cimport Lease
 from fastkv._core.state.memtable cimport compare_keys
+
+from fastkv._core.log.as_user import encode_user, user_id_of
 
 
 cdef bint within(
@@ -78,6 +79,10 @@ cdef list merged(ranges):
 cdef class Grants:
     """Nothing is allowed at first. `replace` takes effect for whoever has this object."""
 
+    def __init__(self, str name not None=""):
+        self.user_id = user_id_of(name)
+        self.replace((), ())
+
     def replace(self, reads, writes):
         """Allow other (start, end) ranges; an empty end is no bound. ValueError for more than there is room for."""
         cdef tuple kept = (merged(reads), merged(writes))
@@ -86,6 +91,7 @@ cdef class Grants:
         self.read_count = fill(self.reads, kept[0])
         self.write_count = fill(self.writes, kept[1])
         self.kept = kept
+        self.user = encode_user(self.user_id, kept[1])
 
     def covers(self, int touches, bytes start not None, bytes end not None):
         """Whether all keys of a range may be read, written or both, as `Touch` says."""
@@ -108,22 +114,15 @@ cdef class Grants:
             return False
         return not touches & Touch.WRITES or within(self.writes, self.write_count, start, start_len, end, end_len)
 
-    cdef bint allow(self, const Operation* operation, const Command* command, Table table) except -1:
-        cdef Lease* lease
-        cdef bytes key
+    cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil:
         if operation.argument == Argument.STEPS:
             return self.allow_steps(command.value, command.value_len)
         if operation.argument == Argument.BOUND:
             return self.allow_keys(
                 operation.touches, command.key, command.key_len, command.value, command.value_len)
-        if operation.argument != Argument.TERM:
-            return self.allow_key(operation.touches, command.key, command.key_len)
-        if command.value[0] == LeaseDeed.REVOKE:        # it deletes the lease's keys
-            lease = table.leases.find(load_u64(command.value + 8))
-            for key in table.leases.keys_of(lease) if lease != NULL else ():
-                if not self.allow_key(Touch.WRITES, <const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)):
-                    return False
-        return self.write_count > 0
+        if operation.argument == Argument.TERM:
+            return self.write_count > 0
+        return self.allow_key(operation.touches, command.key, command.key_len)
 
     cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil:
         cdef const Operation* operation

@@ -50,6 +50,7 @@ cdef class Ingress:
     ) except -1
     cdef int write(
         self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
+        bint confirmed=*,
     ) except -1
     # The same for a command that is described already. What it points to is copied.
     cdef int write_described(

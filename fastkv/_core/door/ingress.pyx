@@ -17,6 +17,7 @@ from fastkv._core.codes cimport (
     SESSION_ENTRY_BYTES, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
+from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport command_bytes, describe_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.steps cimport Needs, check_command, complete_command
@@ -36,6 +37,7 @@ cdef enum:
     SESSION_NUMBERS_SINCE = 3       # and numbers for sessions that are not their entries' indexes
     STRICT_SINCE = 4
     DELETIONS_SINCE = 5
+    AS_USER_SINCE = 6
     SESSION_NUMBER_BITS = 63        # with another bit, it would be an idempotency key
 
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
@@ -102,25 +104,38 @@ cdef class Ingress:
 
     cdef int write(
         self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
+        bint confirmed=False,
     ) except -1:
+        """Check a command and propose it. `confirmed`: it has waited for a read round, so the state is current."""
         cdef Command command
         cdef Needs needs
         cdef int status = check_command(operation, body, nbytes, self.value_limit_bytes, &command, &needs)
         cdef uint8_t since = since_of(operation, &command)
         cdef WriteBatch batch
         cdef uint8_t* entry
+        cdef User user
         if status == Status.OK and needs.deletions:
             since = DELETIONS_SINCE
         if status == Status.OK and since > self.newest_version:
             status = Status.UNSUPPORTED
-        if status == Status.OK and sink.grants is not None and not sink.grants.allow(operation, &command, self.table):
+        if status == Status.OK and sink.grants is not None and not sink.grants.allow(operation, &command):
             status = Status.PERMISSION_DENIED
         if status != Status.OK:
             return self.refuse(sink, request_id, operation.opcode, status)
         if not needs.log:
             return self.read_alone(sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
+        if needs.lease and sink.grants is not None and self.protocol_version < AS_USER_SINCE:
+            # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
+            parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
+            if not confirmed and not may_write_everything(&user):
+                return write_when_confirmed(self, sink, request_id, operation.opcode, (<char*>body)[:nbytes])
+            if not self.table.lease_access.allows(&user, operation, &command):
+                return self.refuse(sink, request_id, operation.opcode, Status.PERMISSION_DENIED)
         batch = self.batch_of(since)
-        entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
+        if needs.lease and sink.grants is not None and self.protocol_version >= AS_USER_SINCE:
+            entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
+        else:
+            entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
         if entry == NULL:
             return 0
         memcpy(entry, body, nbytes)
@@ -339,6 +354,13 @@ cdef class Ingress:
         self.writes = WriteBatch()
         return batch.entries.take(), batch.waiters
 
+    def refuse_open_writes(self, uint16_t status):
+        """Answer the writes that the node has not taken yet with an error."""
+        cdef WriteBatch writes = self.writes, early = self.early
+        self.writes, self.early = WriteBatch(), WriteBatch()
+        writes.waiters.fail(status)
+        early.waiters.fail(status)
+
     def take_early_writes(self):
         """As `take_writes`, for writes that wait until the cluster speaks a newer version, and that version."""
         cdef WriteBatch batch = self.early
@@ -378,6 +400,36 @@ cdef class Ingress:
     def asleep(self):
         """Note that the node begins to run, so that the next request wakes it again."""
         self.awake = self.timed = False
+
+
+cdef uint8_t* propose_as_user(
+    Ingress ingress, WriteBatch batch, Sink sink, uint64_t request_id, const Operation* operation, Py_ssize_t nbytes,
+) except? NULL:
+    """Propose an ENTRY_AS_USER. Return the space for its command, or NULL if the request was refused."""
+    cdef bytes user = sink.grants.user
+    cdef Py_ssize_t user_bytes = len(user)
+    cdef uint8_t* entry = ingress.propose(
+        batch, sink, request_id, operation.opcode, Kind.ENTRY_AS_USER, user_bytes + 1 + nbytes)
+    if entry == NULL:
+        return NULL
+    memcpy(entry, <char*>user, user_bytes)
+    entry[user_bytes] = operation.kind
+    return entry + user_bytes + 1
+
+
+cdef int write_when_confirmed(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, bytes body) except -1:
+    """Check and propose a command once this node has applied every write that was acknowledged before it."""
+    def serve():
+        ingress.write(sink, request_id, asked_by(opcode), <const uint8_t*><char*>body, len(body), True)
+
+    def fail(status):
+        ingress.refuse(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)
+
+    if ingress.refuse_reads != Status.OK:
+        fail(ingress.refuse_reads)
+    else:
+        ingress.add_read_task(serve, fail)
+    return 0
 
 
 cdef int read_stale(

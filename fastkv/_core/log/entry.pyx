@@ -12,6 +12,7 @@ from libc.string cimport memcpy
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport ENTRY_HEADER_BYTES, Kind, Status
 from fastkv._core.cursor cimport load_u32, store_u16, store_u32
+from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport parse_session
 from fastkv._core.log.steps cimport Needs, check_command
 from fastkv._core.operations cimport Command, Operation, logged_as
@@ -155,18 +156,23 @@ cdef class EntryBatch:
         cdef Needs needs
         cdef uint32_t limit
         cdef uint64_t number
-        cdef Py_ssize_t i
-        cdef int status
+        cdef const uint8_t* body
+        cdef User user
+        cdef Py_ssize_t i, nbytes
+        cdef int kind, status
         self.index_entries()
         for i in range(self.count):
             at = data + self.offsets[i]
-            operation = logged_as(at[4])
+            body, nbytes = at + ENTRY_HEADER_BYTES, load_u32(at)
+            kind = unwrap(&body, &nbytes, &user) if at[4] == Kind.ENTRY_AS_USER else at[4]
+            if kind < 0:
+                raise InvalidCommand(Status.INVALID_REQUEST)
+            operation = logged_as(kind)
             if operation != NULL:
-                status = check_command(
-                    operation, at + ENTRY_HEADER_BYTES, load_u32(at), value_limit_bytes, &command, &needs)
+                status = check_command(operation, body, nbytes, value_limit_bytes, &command, &needs)
                 self.timed = self.timed or status == Status.OK and needs.time
             elif at[4] == Kind.ENTRY_SESSION:
-                status = parse_session(at + ENTRY_HEADER_BYTES, load_u32(at), &limit, &number)
+                status = parse_session(body, nbytes, &limit, &number)
             else:
                 raise ValueError(f"entry {i} of {self.count} is of kind {at[4]}, neither a command nor SESSION")
             if status != Status.OK:

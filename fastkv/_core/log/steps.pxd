@@ -48,6 +48,7 @@ cdef struct Needs:
     bint time                       # it counts from when it is proposed: the cluster's time has to be in the log
     bint log                        # not so for a transaction that only reads
     bint deletions                  # it compares when a key was deleted
+    bint lease                      # it grants or names a lease
 
 
 # Each reads what comes next: 0, or -1 where the bytes are none.

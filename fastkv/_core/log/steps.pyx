@@ -51,6 +51,7 @@ cdef struct Survey:
     bint writes_any
     bint times
     bint asks_deletions
+    bint names_lease
     size_t value_limit
 
 
@@ -160,6 +161,10 @@ cdef int note_write(const Write* write) noexcept:
     return Status.OK
 
 
+cdef inline bint names_lease(const Command* command) noexcept nogil:
+    return command.lease != 0 and not command.lease & OWN_TIME
+
+
 cdef int check_compare(const Compare* compare) noexcept nogil:
     if not Compared.VALUE_OF <= compare.what <= Compared.DELETION_OF or compare.relation > Relation.GREATER:
         return Status.INVALID_REQUEST
@@ -202,6 +207,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
         return status
     SURVEY.writes_any = True
     SURVEY.times = SURVEY.times or command.lease & OWN_TIME
+    SURVEY.names_lease = SURVEY.names_lease or names_lease(&command)
     place.key, place.key_len = command.key, command.key_len
     place.is_range = operation.argument == Argument.BOUND
     place.end, place.end_len = command.value, <uint16_t>command.value_len if place.is_range else 0
@@ -268,6 +274,7 @@ cdef int check_command(
     if status != Status.OK:
         return status
     needs.log, needs.time, needs.deletions = True, bool(out.lease & OWN_TIME), False
+    needs.lease = operation.argument == Argument.TERM or names_lease(out)
     if out.flags & CommandFlag.COMPARE and operation.decide == NULL:
         return Status.INVALID_REQUEST
     if operation.argument != Argument.STEPS:
@@ -277,11 +284,11 @@ cdef int check_command(
         return Status.INVALID_REQUEST
     memset(SURVEY.buckets, 0, sizeof(SURVEY.buckets))
     SURVEY.count = SURVEY.steps = SURVEY.transactions = 0
-    SURVEY.has_ranges = SURVEY.writes_any = SURVEY.times = SURVEY.asks_deletions = False
+    SURVEY.has_ranges = SURVEY.writes_any = SURVEY.times = SURVEY.asks_deletions = SURVEY.names_lease = False
     SURVEY.value_limit = value_limit
     outermost.depth = 0
     status = check_steps(out.value, out.value_len, &outermost)
-    needs.time, needs.deletions = SURVEY.times, SURVEY.asks_deletions
+    needs.time, needs.deletions, needs.lease = SURVEY.times, SURVEY.asks_deletions, SURVEY.names_lease
     needs.log = SURVEY.writes_any or needs.deletions        # the first one to ask for them begins their table
     return status
 

@@ -17,6 +17,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseDeed, MAX_LEASES, RESULT_BYTES, Status
 from fastkv._core.cursor cimport load_u32, load_u64
+from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, logged_as
@@ -24,6 +25,7 @@ from fastkv._core.state.finder cimport Finder
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyRecall
 from fastkv._core.state.keys cimport Keys
+from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport EXPIRED_AT_ONCE, Due, Held, Lease, held_key
 from fastkv._core.state.memtable cimport APPROACHED, Memtable, hash_of
 from fastkv._core.state.record_cache cimport RecordCache
@@ -87,6 +89,7 @@ cdef class Table(Keys):
         self.history = History(revision)
         self.beside_keys = load_sessions(sessions)
         self.sessions, self.keys, self.leases, self.rules, self.deletions = self.beside_keys
+        self.lease_access = LeaseAccess(self.leases)
         if self.leases.time_ms:         # without it, nothing has ever had a lease
             self.leases.load_keys(self.store_leased())
         self.data_hash = 0
@@ -201,13 +204,21 @@ cdef class Table(Keys):
         cdef Command command
         cdef uint32_t limit = 0
         cdef uint64_t number = 0
-        cdef int status = Status.OK
+        cdef int wrapped, status = Status.OK
+        cdef User sender
+        cdef const User* user = NULL
+        if kind == Kind.ENTRY_AS_USER:
+            wrapped = unwrap(&body, &nbytes, &sender)
+            if wrapped < 0:
+                status = Status.INVALID_REQUEST
+            else:
+                operation, user = logged_as(wrapped), &sender
         if operation != NULL:
             status = parse_command(operation, body, nbytes, NO_VALUE_LIMIT, &command)
             if status == Status.OK:
                 if command.flags & CommandFlag.WITH_SESSION:
-                    return self.apply_once(operation, &command, index, result)
-                return self.apply_command(operation, &command, index, result)
+                    return self.apply_once(operation, &command, user, index, result)
+                return self.apply_command(operation, &command, user, index, result)
         elif kind == Kind.ENTRY_SESSION:
             status = parse_session(body, nbytes, &limit, &number)
             if status == Status.OK:
@@ -228,19 +239,19 @@ cdef class Table(Keys):
         return 0                    # a no-op, or what concerns consensus alone
 
     cdef int apply_once(
-        self, const Operation* operation, const Command* command, uint64_t index, Result* result,
+        self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         """Apply a command of a session. If it has been applied before, its result is the first one."""
         cdef Session* session
         cdef Recall known
         if is_idempotency_key(command.client_id):
-            return self.apply_keyed(operation, command, index, result)
+            return self.apply_keyed(operation, command, user, index, result)
         session = self.sessions.find(command.client_id)
         known = FORGOTTEN
         if session != NULL:
             known = self.sessions.recall(session, command.sequence, result)
             if known == NEW:
-                self.apply_command(operation, command, index, result)
+                self.apply_command(operation, command, user, index, result)
                 self.sessions.remember(session, command.sequence, result)
             self.sessions.used(session, index)
         if known == FORGOTTEN:
@@ -248,21 +259,24 @@ cdef class Table(Keys):
         return 0
 
     cdef int apply_keyed(
-        self, const Operation* operation, const Command* command, uint64_t index, Result* result,
+        self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         """Apply a command with an idempotency key, as `apply_once` does."""
         cdef KeyRecall known = self.keys.recall(command, result)
         if known == KEY_IS_NEW:
-            self.apply_command(operation, command, index, result)
+            self.apply_command(operation, command, user, index, result)
             self.keys.remember(command, index, result)
         elif known == KEY_REUSED:
             result.status = Status.INVALID_REQUEST
         return 0
 
     cdef int apply_command(
-        self, const Operation* operation, const Command* command, uint64_t index, Result* result,
+        self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         cdef int changed
+        if user != NULL and not self.lease_access.allows(user, operation, command):
+            result.status, result.revision = Status.PERMISSION_DENIED, self.revision
+            return 0
         if operation.decide != NULL:
             changed = self.carry_out(operation, command, result)
         elif operation.argument == Argument.STEPS:
@@ -270,7 +284,7 @@ cdef class Table(Keys):
         elif operation.argument == Argument.BOUND:
             changed = self.apply_range(command, result)
         else:
-            changed = self.apply_lease(command.value, index, result)
+            changed = self.apply_lease(command.value, user.user_id if user != NULL else 0, index, result)
         return self.settle_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
@@ -281,7 +295,7 @@ cdef class Table(Keys):
             result.answer, result.answer_len = self.answer_number(spent.keys), 8
         return spent.changed
 
-    cdef int apply_lease(self, const uint8_t* term, uint64_t index, Result* result) except -1:
+    cdef int apply_lease(self, const uint8_t* term, uint64_t owner, uint64_t index, Result* result) except -1:
         """Answers whether keys have ended with the lease."""
         cdef Lease* lease
         cdef bint any_keys, patient = self.patient
@@ -290,7 +304,7 @@ cdef class Table(Keys):
             if self.leases.count >= MAX_LEASES:
                 result.status = Status.TOO_MANY_LEASES
                 return 0
-            self.leases.grant(index, load_u64(term + 16), self.leases.time_ms + load_u64(term + 16))
+            self.leases.grant(index, load_u64(term + 16), self.leases.time_ms + load_u64(term + 16), owner)
             result.answer, result.answer_len = self.answer_number(index), 8
             return 0
         lease = self.leases.find(load_u64(term + 8))

@@ -41,7 +41,9 @@ cdef struct Lease:
     Due due
     uint64_t lease_id               # index of the entry that granted it
     uint64_t ttl_ms
-    Held* first
+    uint64_t owner                  # id of the user who granted it; 0: none
+    uint64_t attachments            # how often this process has attached a key to it
+    Held* first                     # the key that was attached last
     uint32_t count                  # of keys
     bint changed                    # since the last checkpoint
     bint saved                      # some checkpoint has it
@@ -86,7 +88,7 @@ cdef class Leases:
     cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil
 
     cdef Lease* find(self, uint64_t lease_id) noexcept nogil
-    cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline) except NULL
+    cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline, uint64_t owner) except NULL
     cdef void keep_alive(self, Lease* lease) noexcept nogil
     # The lease is gone; it holds no key any more.
     cdef int end(self, Lease* lease) except -1

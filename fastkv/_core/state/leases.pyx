@@ -3,8 +3,8 @@
 Nothing here ends by itself. An entry of the log carries the cluster's time, and whoever applies it deletes what is due
 by then: so all nodes agree, and no read brings back what another one has seen gone.
 
-What a checkpoint keeps: of a lease, under `L` and its id as a big-endian u64, `u64 ttl in ms | u64 deadline`; and under
-`T` the cluster's time, a u64. Which keys a lease holds stands in their records.
+What a checkpoint keeps: of a lease, under `L` and its id as a big-endian u64, `u64 ttl in ms | u64 deadline`, and
+`u64 owner` if it has one; and under `T` the cluster's time, a u64. Which keys a lease holds stands in their records.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -33,7 +33,7 @@ cdef bint can_end(uint64_t own_time) noexcept nogil:
 
 
 cdef inline uint64_t digest_of(const Lease* lease) noexcept nogil:
-    return digest_numbers(lease.lease_id, lease.ttl_ms, lease.due.deadline, 0, OF_LEASE)
+    return digest_numbers(lease.lease_id, lease.ttl_ms, lease.due.deadline, lease.owner, OF_LEASE)
 
 
 cdef inline uint64_t digest_time(uint64_t time_ms) noexcept nogil:
@@ -134,6 +134,7 @@ cdef class Leases:
                 lease.first.previous = held
             lease.first = held
             lease.count += 1
+            lease.attachments += 1
         held.chained = self.held[hash & (self.held_buckets - 1)]
         self.held[hash & (self.held_buckets - 1)] = held
         self.held_count += 1
@@ -202,7 +203,7 @@ cdef class Leases:
             lease = lease.chained
         return lease
 
-    cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline) except NULL:
+    cdef Lease* grant(self, uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline, uint64_t owner) except NULL:
         cdef Lease* lease
         if <size_t>self.count >= self.lease_buckets:
             self.grow_leases()
@@ -212,6 +213,7 @@ cdef class Leases:
         lease.due = Due(deadline, 0, True)
         lease.lease_id = lease_id
         lease.ttl_ms = ttl_ms
+        lease.owner = owner
         lease.changed = True
         try:
             self.push(&lease.due)
@@ -375,11 +377,16 @@ cdef class Leases:
         cdef Lease* lease = self.find(lease_id)
         return None if lease == NULL else (lease.ttl_ms, lease.due.deadline, self.keys_of(lease))
 
+    def owner_of(self, uint64_t lease_id):
+        """Return the id of the user who granted a lease; 0 if the lease has no owner or does not exist."""
+        cdef Lease* lease = self.find(lease_id)
+        return 0 if lease == NULL else lease.owner
+
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
     def records(self):
         """Every lease, and the time, as (key, record)."""
-        found = [record_of(lease_id, ttl_ms, deadline) for lease_id, ttl_ms, deadline, _ in self.listed()]
+        found = [record_of(self.find(lease_id)) for lease_id, _, _, _ in self.listed()]
         return [*found, (b"T", self.time_ms.to_bytes(8, "little"))] if self.time_ms else found
 
     def take_changes(self):
@@ -395,7 +402,7 @@ cdef class Leases:
             lease = self.leases[bucket]
             while lease != NULL:
                 if lease.changed:
-                    found.append(record_of(lease.lease_id, lease.ttl_ms, lease.due.deadline))
+                    found.append(record_of(lease))
                     lease.changed, lease.saved = False, True
                 lease = lease.chained
         if self.time_changed:
@@ -410,10 +417,10 @@ cdef class Leases:
             if key == b"T" and len(record) == 8:
                 self.set_time(int.from_bytes(record, "little"))
                 self.time_changed = False
-            elif len(key) == 9 and key[:1] == b"L" and len(record) == 16:
+            elif len(key) == 9 and key[:1] == b"L" and len(record) in (16, 24):
                 lease = self.grant(
-                    int.from_bytes(key[1:], "big"),
-                    int.from_bytes(record[:8], "little"), int.from_bytes(record[8:], "little"))
+                    int.from_bytes(key[1:], "big"), int.from_bytes(record[:8], "little"),
+                    int.from_bytes(record[8:16], "little"), int.from_bytes(record[16:], "little"))
                 lease.changed, lease.saved = False, True
             else:
                 raise ValueError(f"{len(record)} bytes under a key of {len(key)} are no lease")
@@ -426,7 +433,8 @@ cdef class Leases:
             self.hold(<const uint8_t*><const char*>key, len(key), lease)
 
 
-cdef tuple record_of(uint64_t lease_id, uint64_t ttl_ms, uint64_t deadline):
-    return (
-        b"L" + lease_id.to_bytes(8, "big"),
-        ttl_ms.to_bytes(8, "little") + deadline.to_bytes(8, "little"))
+cdef tuple record_of(const Lease* lease):
+    cdef bytes record = lease.ttl_ms.to_bytes(8, "little") + lease.due.deadline.to_bytes(8, "little")
+    if lease.owner:
+        record += lease.owner.to_bytes(8, "little")
+    return b"L" + lease.lease_id.to_bytes(8, "big"), record

@@ -361,7 +361,7 @@ class RawServer:
             if self._tracing is not None:
                 self._tracing.heard(node_id, opcode, request_id, body)
             if opcode == _PUBLISH:
-                self._service.on_published(*decode_publish(body))
+                self._service.receive_published(*decode_publish(body))
             elif opcode != _TRACE:      # for tracing only, and ignored while that is off
                 self._node.peer_frame(node_id, opcode, code, request_id, body)
         except ValueError as error:

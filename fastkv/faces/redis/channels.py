@@ -74,9 +74,9 @@ class Channels:
         return list(self._named)
 
     @property
-    def patterns(self) -> int:
-        """How many different patterns there are."""
-        return len(self._alike)
+    def patterns(self) -> list[bytes]:
+        """The patterns that have a subscriber."""
+        return list(self._alike)
 
 
 def _may_hear(listener: Listener, channel: bytes) -> bool:

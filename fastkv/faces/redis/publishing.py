@@ -13,9 +13,10 @@ from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import Touch
 from fastkv.faces.redis.answers import Answer, Push, Refused, Several
 from fastkv.faces.redis.globs import fixed_part, glob
-from fastkv.faces.redis.notices import ABOUT_KEYS, Notice
+from fastkv.faces.redis.notices import ABOUT_KEYS, Notice, wanted_by
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command
+from fastkv.faces.redis.told import told
 
 NO_PERMISSION = "NOPERM this user has no permissions to access one of the channels used as arguments"
 
@@ -26,9 +27,23 @@ def _check(session: Session, touches: int, start: bytes, end: bytes) -> None:
         raise Refused(NO_PERMISSION)
 
 
+def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
+    """Return whether the user may subscribe to a channel or a pattern. PUBSUB reports only those."""
+    grants = session.caller.grants
+    if grants is None:
+        return True
+    start = fixed_part(name) if by_pattern else name
+    end = prefix_end(start) if by_pattern else name + b"\0"
+    if start.startswith(ABOUT_KEYS) and (wanted := wanted_by(name, by_pattern=by_pattern)) is not None:
+        start, end = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
+    return grants.covers(Touch.READS, start, end)
+
+
 async def publish(session: Session, arguments: Sequence[bytes]) -> Answer:
     """PUBLISH channel message: how many listeners of this node were told. Those of the others are told as well."""
     channel, message = arguments
+    if session.caller.grants is not None:       # messages bypass the log, and this node may lag
+        await told(session.service.confirm_permissions)
     _check(session, Touch.WRITES, channel, channel + b"\0")
     return session.clients.channels.publish(channel, message)
 
@@ -103,17 +118,20 @@ async def channels(session: Session, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 1:
         raise Refused("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
     is_like = glob(arguments[0] if arguments else b"*").fullmatch
-    return [name for name in session.clients.channels.names if is_like(name)]
+    names = session.clients.channels.names
+    return [name for name in names if _may_subscribe(session, name, by_pattern=False) and is_like(name)]
 
 
 async def listeners(session: Session, arguments: Sequence[bytes]) -> Answer:
     """PUBSUB NUMSUB [channel …]: how many on this node listen to each."""
-    return [part for name in arguments for part in (name, session.clients.channels.counted(name))]
+    counted = session.clients.channels.counted
+    counts = (counted(name) if _may_subscribe(session, name, by_pattern=False) else 0 for name in arguments)
+    return [part for pair in zip(arguments, counts, strict=True) for part in pair]
 
 
 async def patterns(session: Session, arguments: Sequence[bytes]) -> Answer:
     """PUBSUB NUMPAT: to how many patterns somebody on this node listens."""
-    return session.clients.channels.patterns
+    return sum(_may_subscribe(session, name, by_pattern=True) for name in session.clients.channels.patterns)
 
 
 COMMANDS = (

@@ -105,3 +105,14 @@ def test_an_error_does_not_repeat_a_password(stranger: Client, command: str) -> 
     answer = str(stranger(command))
     assert answer.startswith("ERR ")
     assert "s3cret" not in answer
+
+
+def test_pubsub_reports_only_what_the_user_may_subscribe_to(stranger: Client) -> None:
+    other = stranger.another()
+    other("auth", "alice", PASSWORD)
+    other("subscribe web:news news __keyspace@0__:web:a __keyspace@0__:a __keyevent@0__:set")
+    other("psubscribe web:* w* __keyspace@0__:web:* __keyspace@0__:*")
+    stranger("auth t1.s3cret")
+    assert stranger("pubsub channels") == [b"web:news", b"__keyspace@0__:web:a"]
+    assert stranger("pubsub numsub web:news news") == [b"web:news", 1, b"news", 0]
+    assert stranger("pubsub numpat") == 2

@@ -1,0 +1,96 @@
+"""Which user may keep a lease alive, revoke it, or attach a key to it.
+
+The owner may, and so may a user who may write every key. Another user may if the lease has keys and the user may write
+all of them. A lease without an owner was granted without authentication or before protocol version 6. Any user may use
+such a lease while it is empty, and one writable key is enough to keep it alive, because users may be sharing it.
+
+The decision depends only on the command, the user and the replicated state, so all nodes decide alike.
+"""
+
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport UINT32_MAX, uint8_t, uint64_t
+
+from fastkv._core.codes cimport CommandFlag, LeaseDeed
+from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
+from fastkv._core.log.as_user cimport User, may_write, may_write_everything
+from fastkv._core.log.command cimport parse_command
+from fastkv._core.log.steps cimport Compare, Outline, Step, read_compare, read_outline, read_step
+from fastkv._core.operations cimport Argument, Command, Operation, asked_by
+from fastkv._core.state.leases cimport OWN_TIME, Held, Lease, Leases, held_key
+from fastkv._core.state.memtable cimport hash_of
+
+
+cdef bint may_write_any_key(const User* user, Lease* lease) noexcept nogil:
+    cdef Held* held = lease.first
+    while held != NULL and not may_write(user, held_key(held), held.key_len):
+        held = held.next
+    return held != NULL
+
+
+cdef class LeaseAccess:
+    """The permission checks for one set of leases. A missing lease passes: the command reports LEASE_NOT_FOUND."""
+
+    def __init__(self, Leases leases not None):
+        self.leases = leases
+
+    cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1:
+        cdef Lease* lease
+        cdef Held* held
+        if operation.argument == Argument.STEPS:
+            return self.allows_steps(user, command.value, command.value_len)
+        if operation.argument == Argument.TERM:
+            lease = NULL if command.value[0] == LeaseDeed.GRANT else self.leases.find(load_u64(command.value + 8))
+            if lease == NULL:
+                return True
+            if command.value[0] == LeaseDeed.KEEP_ALIVE and not lease.owner and may_write_any_key(user, lease):
+                return True
+            return self.controls(user, lease)
+        if not command.flags & CommandFlag.WITH_LEASE or command.lease & OWN_TIME:
+            return True
+        lease = self.leases.find(command.lease)
+        if lease == NULL:
+            return True
+        held = self.leases.find_held(hash_of(command.key, command.key_len), command.key, command.key_len)
+        if held != NULL and held.lease == lease:
+            return True                 # rewriting a key that has this lease attaches nothing
+        return self.controls(user, lease)
+
+    cdef bint allows_steps(self, const User* user, const uint8_t* at, size_t nbytes) except -1:
+        cdef const Operation* operation
+        cdef Cursor cursor
+        cdef Outline outline
+        cdef Compare compare
+        cdef Step step
+        cdef Command command
+        cdef int _
+        cursor_init(&cursor, at, nbytes)
+        read_outline(&cursor, &outline)
+        for _ in range(outline.compares):
+            read_compare(&cursor, &compare)
+        for _ in range(outline.then + <int>outline.otherwise):
+            read_step(&cursor, &step)
+            operation = asked_by(step.opcode)
+            if operation != NULL:
+                parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
+                if not self.allows(user, operation, &command):
+                    return False
+        return True
+
+    cdef bint controls(self, const User* user, Lease* lease) except -1:
+        if lease.owner == user.user_id or may_write_everything(user):
+            return True
+        return self.may_write_keys(user, lease) if lease.count else not lease.owner
+
+    cdef bint may_write_keys(self, const User* user, Lease* lease) except -1:
+        """Check all keys of a lease, or only the newer ones after a check: attaching n keys must not cost n² steps."""
+        cdef bytes ranges = PyBytes_FromStringAndSize(<const char*>user.ranges, user.ranges_bytes)
+        cdef uint64_t unchecked = lease.attachments
+        cdef Held* held = lease.first       # the newest comes first
+        if lease.lease_id == self.checked_lease and ranges == self.checked_ranges:
+            unchecked -= self.checked_attachments
+        while held != NULL and unchecked:
+            if not may_write(user, held_key(held), held.key_len):
+                return False
+            held, unchecked = held.next, unchecked - 1
+        self.checked_lease, self.checked_attachments, self.checked_ranges = lease.lease_id, lease.attachments, ranges
+        return True
