@@ -154,6 +154,8 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Answer:
             return _run_on_keys(keys, queue, spent)
 
     try:
+        if any(ready.on_session for ready in queue):
+            await session.confirm_permissions()
         answers = await session.carry_out(all_of_them, looked_at, writes=any(ready.writes for ready in queue))
     except Changed:
         return NO_ARRAY
@@ -161,7 +163,11 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Answer:
         raise Refused(f"EXECABORT Transaction discarded because of: {str(error).removeprefix('ERR ')}") from None
     except Refused as refusal:
         raise without_retry(refusal) from None      # EXEC cannot be sent again without its commands
-    await _run_on_session(queue, answers, spent)
+    session.in_exec = True
+    try:
+        await _run_on_session(queue, answers, spent)
+    finally:
+        session.in_exec = False
     return answers
 
 

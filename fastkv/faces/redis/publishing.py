@@ -16,7 +16,6 @@ from fastkv.faces.redis.globs import fixed_part, glob
 from fastkv.faces.redis.notices import ABOUT_KEYS, Notice, wanted_by
 from fastkv.faces.redis.session import Session
 from fastkv.faces.redis.table import Command
-from fastkv.faces.redis.told import told
 
 NO_PERMISSION = "NOPERM this user has no permissions to access one of the channels used as arguments"
 
@@ -42,8 +41,8 @@ def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
 async def publish(session: Session, arguments: Sequence[bytes]) -> Answer:
     """PUBLISH channel message: how many listeners of this node were told. Those of the others are told as well."""
     channel, message = arguments
-    if session.caller.grants is not None:       # messages bypass the log, and this node may lag
-        await told(session.service.confirm_permissions)
+    if not session.in_exec:     # EXEC confirms once for all its commands
+        await session.confirm_permissions()
     _check(session, Touch.WRITES, channel, channel + b"\0")
     return session.clients.channels.publish(channel, message)
 

@@ -131,6 +131,8 @@ class Session:
         self.since = time.monotonic()
         self.leaving = False
         """Whether the connection is closed once this command is answered."""
+        self.in_exec = False
+        """Whether EXEC is running the queued commands that are not about keys."""
         self.library = self.library_version = b""
         """What the client library says of itself."""
         self.channels: dict[bytes, End] = {}
@@ -174,6 +176,12 @@ class Session:
                 await told(self.service.confirm)
                 self.connection.wrote = False
             return await self.attempts.carry_out(function, keys, stale=self.stale)
+
+    async def confirm_permissions(self) -> None:
+        """Wait until this node has the current permissions, for commands that bypass the log."""
+        if self.caller.grants is not None:
+            async with self.in_time(Status.TIMEOUT):
+                await told(self.service.confirm_permissions)
 
     @asynccontextmanager
     async def in_time(self, status: int) -> AsyncIterator[None]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from unittest.mock import Mock
 
 import pytest
 
@@ -116,3 +117,15 @@ def test_pubsub_reports_only_what_the_user_may_subscribe_to(stranger: Client) ->
     assert stranger("pubsub channels") == [b"web:news", b"__keyspace@0__:web:a"]
     assert stranger("pubsub numsub web:news news") == [b"web:news", 1, b"news", 0]
     assert stranger("pubsub numpat") == 2
+
+
+def test_exec_confirms_the_permissions_once_for_all_its_messages(
+    stranger: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A read round for each message could outlast the client's timeout, and the client would repeat the transaction."""
+    confirm = Mock(wraps=stranger.service.confirm_permissions)
+    monkeypatch.setattr(stranger.service, "confirm_permissions", confirm)
+    for command in ("auth t1.s3cret", "multi", "publish web:news 1", "publish web:news 2"):
+        stranger(command)
+    assert (stranger("exec"), confirm.call_count) == ([0, 0], 1)
+    assert (stranger("publish web:news 3"), confirm.call_count) == (0, 2)
