@@ -1,5 +1,5 @@
 # The HTTP face of a node, for tools: docs/http.md is the page for people. tests/e2e/test_openapi.py holds a running node
-# against this document, and tests/faces/http/test_openapi.py its routes and codes against the code.
+# against this document, and tests/api/http/test_openapi.py its routes and codes against the code.
 openapi: 3.1.0
 info:
   title: fastkv

@@ -14,9 +14,9 @@ from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder,
 
 _BY_DIRECTORY = {
     "": "log_types",
-    "faces/http": "bodies events kv params protocol reader records request responses routes",
-    "node": "applying audit cluster_time eligibility gathering gossip guard inbox installation node persistence ports "
-    "reads refusals resting sending staleness watches write_path writes",
+    "api/http": "bodies events kv params protocol reader records request responses routes",
+    "node": "applying audit cluster_time eligibility gathering gossip guard inbox installation node persistence "
+    "ports reads refusals resting sending staleness watches write_path writes",
     "raft": "election follower leader leader_lease log messages office progress quorum raft reads ready spares "
     "transfer writes",
     "server": "peer_link ticker turns",

@@ -12,7 +12,7 @@ from fastkv._core.codes import Status
 from fastkv.cli.advice import ADVICE
 from fastkv.errors import error_for
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_NOT_YET
-from tests.faces.http.test_docs import raised
+from tests.api.http.test_docs import raised
 from tests.failures_page import ROWS
 
 ALERTS = [

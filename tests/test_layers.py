@@ -33,9 +33,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     "net": set(),
     "node": {*LOWER, *LEAVES},
     "service": {"net", "node", *LOWER, *LEAVES},
-    "faces": {"net", "node", "service", *LOWER, *LEAVES},
+    "api": {"net", "node", "service", *LOWER, *LEAVES},
     "offline": {"node", *LOWER, *LEAVES},
-    "server": {"faces", "net", "node", "offline", "service", *LOWER, *LEAVES},
+    "server": {"api", "net", "node", "offline", "service", *LOWER, *LEAVES},
     "client": {"_core", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
     "cli": {"_core", "chaos", "client", "extensions", "net", "offline", "server", "wire", *LEAVES},
@@ -139,7 +139,7 @@ def inside_a_node(source: str) -> Iterator[tuple[int, str]]:
             yield node.lineno, ast.unparse(node)
 
 
-ABOVE_A_NODE = sorted(path for package in ("server", "service", "faces") for path in (PACKAGE / package).rglob("*.py"))
+ABOVE_A_NODE = sorted(path for package in ("server", "service", "api") for path in (PACKAGE / package).rglob("*.py"))
 
 
 @pytest.mark.parametrize("path", ABOVE_A_NODE, ids=short)

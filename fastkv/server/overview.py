@@ -14,7 +14,7 @@ from itertools import zip_longest
 from typing import Any
 
 from fastkv._core.operations import OPERATIONS
-from fastkv.faces.redis import counts
+from fastkv.api.redis import counts
 from fastkv.node import NodeStatus
 from fastkv.node.descriptions import part_in
 from fastkv.raft import LEADER

@@ -19,12 +19,12 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from fastkv._core.door.connection import Role
+from fastkv.api.http import HttpServer
+from fastkv.api.protocol.backup_sender import BackupServer
+from fastkv.api.protocol.server import RawServer
+from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
-from fastkv.faces.http import HttpServer
-from fastkv.faces.protocol.backup_sender import BackupServer
-from fastkv.faces.protocol.server import RawServer
-from fastkv.faces.redis.server import RedisServer
 from fastkv.logs import lost_lines, set_node_context, setup_logging, write_last_words
 from fastkv.node import Addresses, Transport
 from fastkv.offline.first_start import look_for_data

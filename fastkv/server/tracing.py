@@ -28,7 +28,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.door.frames import encode_frame
-from fastkv.faces.http.request import Request
+from fastkv.api.http.request import Request
 from fastkv.node import Transport
 from fastkv.redaction import HIDDEN
 from fastkv.version import __version__

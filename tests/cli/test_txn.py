@@ -9,11 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fastkv.api.http.steps import parse
 from fastkv.cli.output import shown
 from fastkv.cli.transaction.document import read_document
 from fastkv.cli.transaction.lines import read_lines
 from fastkv.client import connect
-from fastkv.faces.http.steps import parse
 from tests.cli.test_commands import run
 
 LINES = r"""

@@ -10,8 +10,8 @@ import sys
 import tempfile
 from pathlib import Path
 
+from fastkv.api.http.console import FILES
 from fastkv.chaos.ports import free_ports
-from fastkv.faces.http.console import FILES
 from tests.console.browser import Browser
 from tests.e2e.cluster import Node, eventually
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 import uvloop
 
-from fastkv.faces.http.params import percent_decode
+from fastkv.api.http.params import percent_decode
+from tests.api.http.harness import Face
 from tests.console.browser import Browser, Page
-from tests.faces.http.harness import Face
 
 pytestmark = pytest.mark.e2e
 

@@ -16,12 +16,12 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
+from fastkv.api.protocol.backup_sender import MAX_BACKUPS
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.connection import Connection
 from fastkv.client.settings import Settings
 from fastkv.errors import Overloaded, Unavailable
-from fastkv.faces.protocol.backup_sender import MAX_BACKUPS
 from fastkv.wire.backup import BackupAsk, encode_backup_ask
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers

@@ -33,6 +33,14 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.state_hash import load_sessions
+from fastkv.api.http.bodies import json_of
+from fastkv.api.http.listing import Range, decode_cursor
+from fastkv.api.http.reader import Budget, RequestReader
+from fastkv.api.http.responses import HttpError
+from fastkv.api.http.steps import parse as parse_transaction
+from fastkv.api.redis.answers import Refused
+from fastkv.api.redis.globs import glob
+from fastkv.api.redis.numbers import fraction
 from fastkv.cli.transaction.document import read_document
 from fastkv.cli.transaction.lines import read_lines
 from fastkv.cli.transfer.entries import BadImportError
@@ -40,14 +48,6 @@ from fastkv.cli.transfer.recognise import read_entries
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError
-from fastkv.faces.http.bodies import json_of
-from fastkv.faces.http.listing import Range, decode_cursor
-from fastkv.faces.http.reader import Budget, RequestReader
-from fastkv.faces.http.responses import HttpError
-from fastkv.faces.http.steps import parse as parse_transaction
-from fastkv.faces.redis.answers import Refused
-from fastkv.faces.redis.globs import glob
-from fastkv.faces.redis.numbers import fraction
 from fastkv.kv.access import Access, NotPossibleError, changed
 from fastkv.kv.store import StoreMeta
 from fastkv.kv.views import Cursor

@@ -14,10 +14,10 @@ from opentelemetry.trace import StatusCode
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.door.frames import FrameReader, encode_frame
-from fastkv.faces.http.protocol import State
+from fastkv.api.http.protocol import State
 from fastkv.server import tracing
 from fastkv.server.tracing import CONTEXT_BYTES, CONTEXTS_LIMIT, TracedLinks, Tracing
-from tests.faces.http.harness import Face, Stored, get, put, receive_all, release
+from tests.api.http.harness import Face, Stored, get, put, receive_all, release
 
 TRACE_ID = "0af7651916cd43dd8448eb211c80319c"
 PARENT = f"00-{TRACE_ID}-b7ad6b7169203331-01"

@@ -3,7 +3,7 @@
     GET key · SET key value [EX seconds | PX milliseconds] · SETEX key seconds value · PSETEX key milliseconds value ·
     DEL key · INCR DECR key · INCRBY DECRBY key number · MSET key value … · PING
 
-Whatever is unusual about a command, a mistake included, is left to `faces/redis`, which knows all words and options.
+Whatever is unusual about a command, a mistake included, is left to `api/redis`, which knows all words and options.
 """
 
 from libc.stdint cimport INT64_MIN, int16_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t

@@ -14,7 +14,7 @@ backlog: it only counts the commands, and replies with an error for each once th
 A connection that has chosen stale reads still sees its own writes. A follower may answer a write before it has applied
 it, so reads behind a write are linearizable until one of them is answered.
 
-What keeps clients from repeating a write by themselves is explained in `faces/redis/refusals.py`.
+What keeps clients from repeating a write by themselves is explained in `api/redis/refusals.py`.
 """
 
 from asyncio import get_running_loop

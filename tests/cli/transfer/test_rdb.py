@@ -13,7 +13,7 @@ import pytest
 
 from fastkv.cli.transfer.entries import BadImportError, Entry, Refused
 from fastkv.cli.transfer.rdb import read_rdb
-from tests.faces.redis.real import RealRedis, installed
+from tests.api.redis.real import RealRedis, installed
 
 pytestmark = installed
 

@@ -1,0 +1,126 @@
+"""Reads the bodies of requests: as JSON if their type is JSON, in any common spelling; else the body is the value.
+
+Only the type decides, never the content, because a store gives back the bytes that it was given. A form is refused:
+whoever sends a file in a form does not want the form's own lines stored with it.
+"""
+
+from __future__ import annotations
+
+import binascii
+import functools
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import orjson
+
+from fastkv.api.http.params import invalid, shown
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import HttpError
+
+_JSON_TYPES = frozenset({b"application/json", b"text/json", b"application/x-json", b"text/x-json", b"json"})
+"""What counts as JSON. Types with `+json` (GeoJSON, JSON-LD) do not: such a document is itself the value."""
+_MEDIA_TYPE = re.compile(rb"[\s\"']*([^\s;,\"']*)")
+_CHARSET = re.compile(rb"\bcharset\s*=[\s\"']*([^\s;,\"']+)")
+_UNICODE = re.compile(rb"utf[-_]?(8|(16|32)([-_]?[bl]e)?)|(us-)?ascii")
+
+
+def value_from_body(request: Request) -> str | bytes:
+    """The value that a PUT's body holds."""
+    headers, body = request.headers, request.body
+    if headers.get(b"content-encoding", b"identity").strip().lower() != b"identity":
+        raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", "a body with a Content-Encoding is not supported")
+    if not body:
+        raise HttpError(400, "EMPTY_BODY", 'a PUT needs a body; {"value": ""} as JSON stores an empty value')
+    if b"content-type" not in headers:
+        return body
+    media_type, charset = _media_type(headers[b"content-type"])
+    if media_type in _JSON_TYPES:
+        if charset and not _UNICODE.fullmatch(charset):
+            raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", f"JSON is UTF-8 here, not {shown(charset)}")
+        return _value_from_json(body)
+    if media_type == b"multipart/form-data":
+        message = "a form is not taken apart here; send the file itself: `curl -T FILE URL`, or --data-binary @FILE"
+        raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", message)
+    return body
+
+
+def json_object(body: bytes, known: set[str]) -> Mapping[str, Any]:
+    """Read a body that has to be a JSON object with no members other than `known`."""
+    document = json_of(body)
+    if not isinstance(document, dict):
+        raise HttpError(400, "INVALID_JSON", "the body has to be a JSON object")
+    _refuse_others(document, known)
+    return document
+
+
+@functools.lru_cache(maxsize=64)
+def _media_type(content_type: bytes) -> tuple[bytes, bytes]:
+    """Type and charset in lower case, empty if there is none. Cached: clients send few spellings, each often."""
+    lower = content_type.lower()
+    media_type, charset = _MEDIA_TYPE.match(lower), _CHARSET.search(lower)
+    return media_type[1] if media_type else b"", charset[1] if charset else b""
+
+
+def _value_from_json(body: bytes) -> str | bytes:
+    document = json_of(body)
+    if not isinstance(document, dict):
+        raise HttpError(400, "VALUE_REQUIRED", 'the body has to be an object with the member "value" or "value_base64"')
+    _refuse_others(document, {"value", "value_base64"})
+    if len(document) != 1:
+        raise HttpError(400, "VALUE_REQUIRED", 'the body has to have one of the members "value" and "value_base64"')
+    ((name, value),) = document.items()
+    if not isinstance(value, str):
+        raise HttpError(400, "VALUE_REQUIRED", f'"{name}" has to be a string')
+    if name == "value":
+        return value
+    try:
+        return binascii.a2b_base64(value, strict_mode=True)
+    except ValueError as error:
+        invalid(f"value_base64 is not base64: {error}")
+
+
+def json_of(body: bytes) -> Any:
+    """Parse a body in UTF-8 or, as some editors and shells save it, with a byte-order mark or in UTF-16."""
+    try:
+        return _unambiguous(body)
+    except orjson.JSONDecodeError as error:
+        reason = error
+    try:
+        text = body.decode(json.detect_encoding(body))
+    except UnicodeDecodeError as error:
+        byte = "invalid" if b'"password"' in body else f"0x{body[error.start]:02x}"
+        message = f"the body is not UTF-8: byte {error.start + 1} is {byte}; save it as UTF-8"
+        raise HttpError(400, "INVALID_JSON", message) from None
+    try:
+        return _unambiguous(text.encode())
+    except orjson.JSONDecodeError:
+        raise HttpError(400, "INVALID_JSON", f"the body is not JSON: {reason}") from None
+
+
+def _unambiguous(body: bytes) -> Any:
+    """What a body says, unless an object in it has a member twice: a proxy may take the first, orjson takes the last.
+
+    A member that was dropped shows in the number of strings, which are counted much faster than members are walked.
+    """
+    document = orjson.loads(body)
+    if b"," in body:
+        try:
+            kept = orjson.dumps(document)
+        except orjson.JSONEncodeError:
+            raise HttpError(400, "INVALID_JSON", "the body is nested too deeply") from None
+        if _quotes(kept) != _quotes(body):
+            raise HttpError(400, "INVALID_JSON", "an object in the body has the same member twice")
+    return document
+
+
+def _quotes(text: bytes) -> int:
+    """How many quotation marks of a JSON text begin or end a string."""
+    return text.count(b'"') - text.replace(b"\\\\", b"").count(b'\\"')
+
+
+def _refuse_others(document: dict[str, Any], known: set[str]) -> None:
+    unknown = document.keys() - known
+    if unknown:
+        invalid(f"there is no member {shown(min(unknown).encode())!r} here, only {', '.join(sorted(known))}")

@@ -1,0 +1,239 @@
+"""`/kv/{key}`: one key's value, written, read and deleted."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv.api.http.bodies import value_from_body
+from fastkv.api.http.context import Context
+from fastkv.api.http.params import (
+    Params,
+    ending,
+    etag_listed,
+    idempotency_key,
+    invalid,
+    key_from_path,
+    write_condition,
+)
+from fastkv.api.http.records import ending_of, shown
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import (
+    BYTES,
+    NEGOTIATED,
+    HttpError,
+    error_from_status,
+    etag,
+    json_body,
+    read_error,
+    set_bytes,
+)
+from fastkv.api.http.waiting import wait_for_change
+from fastkv.wire.client import STALE_PREFIX_BYTES, decode_record, decode_stale_prefix
+
+# As plain integers: an IntEnum's members cost a lookup and a slow comparison each.
+_OK, _KEY_NOT_FOUND, _PRECONDITION_FAILED = map(int, (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED))
+_INVALID_REQUEST = int(Status.INVALID_REQUEST)
+_CREATED, _STALE, _UNTOLD = map(int, (FrameFlag.CREATED, FrameFlag.STALE, FrameFlag.UNTOLD))
+_PUT, _DELETE = int(Opcode.PUT), int(Opcode.DELETE)
+_GET_AND_SET, _GET_AND_DELETE = int(Opcode.GET_AND_SET), int(Opcode.GET_AND_DELETE)
+_PREFIX_BYTES = len(b"/kv/")
+
+NOTHING: Mapping[str, Any] = {}
+READ_PARAMS = ("consistency", "revision", "after", "wait")
+DELETE_PARAMS = ("if_revision", "prev")
+PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease")
+
+
+def put(context: Context, request: Request) -> None:
+    """`PUT /kv/{key}`: 201 for a new key, 200 for one that was there."""
+    request.key = key_from_path(request.path[_PREFIX_BYTES:])
+    params = Params(request.query, PUT_PARAMS)
+    compare, lease = write_condition(params, request.headers), ending(params) if request.query else None
+    once = idempotency_key(request.headers)
+    request.value = value_from_body(request)
+    data = request.value.encode() if isinstance(request.value, str) else request.value
+    if len(data) > context.limits.value_bytes:
+        message = f"a value has at most {context.limits.value_bytes} bytes, this one has {len(data)}"
+        raise HttpError(413, "VALUE_TOO_LARGE", message)
+    operation, request.finish = (_GET_AND_SET, _exchange_done) if params.truth("prev") else (_PUT, _put_done)
+    context.service.write(
+        request.caller, operation, request.key, data, request.deliver, compare=compare, lease=lease, once=once
+    )
+
+
+def _exchange_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+    if flags & _UNTOLD:
+        request.fail(_former_lost(request.key, revision))
+    else:
+        _put_done(request, status, flags, revision, payload, {"prev": _former(request, status, payload)})
+
+
+def _put_done(
+    request: Request, status: int, flags: int, revision: int, payload: bytes, more: Mapping[str, Any] = NOTHING
+) -> None:
+    if status != _OK:
+        request.fail(write_error(request, status, revision, payload))
+        return
+    members: dict[str, Any] = {}
+    set_bytes(members, "key", request.key)
+    if isinstance(request.value, str):
+        members["value"] = request.value
+    else:
+        set_bytes(members, "value", request.value)
+    members["message"] = "Key-value pair stored successfully"
+    members["revision"] = revision
+    members.update(more)
+    request.respond_json(201 if flags & _CREATED else 200, members, headers=etag(revision))
+
+
+def _former(request: Request, status: int, record: bytes) -> dict[str, Any] | None:
+    """What `prev=true` asks for: the key as it was before the write, None where there was none."""
+    return shown(None, decode_record(record), request.connection.server) if status == _OK and record else None
+
+
+def _former_lost(key: bytes, revision: int) -> HttpError:
+    members: dict[str, Any] = {}
+    set_bytes(members, "key", key)
+    members["revision"] = revision
+    message = "the write was done before, and what was there then is not known any more"
+    return HttpError(410, "ANSWER_LOST", message, members=members)
+
+
+def delete(context: Context, request: Request) -> None:
+    """`DELETE /kv/{key}`."""
+    request.key = key_from_path(request.path[_PREFIX_BYTES:])
+    params = Params(request.query, DELETE_PARAMS)
+    compare = write_condition(params, request.headers)
+    once = idempotency_key(request.headers)
+    operation, request.finish = (_GET_AND_DELETE, _taken) if params.truth("prev") else (_DELETE, _delete_done)
+    context.service.write(request.caller, operation, request.key, b"", request.deliver, compare=compare, once=once)
+
+
+def _taken(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+    if flags & _UNTOLD:
+        request.fail(_former_lost(request.key, revision))
+    else:
+        _delete_done(request, status, flags, revision, payload, {"prev": _former(request, status, payload)})
+
+
+def _delete_done(
+    request: Request, status: int, flags: int, revision: int, payload: bytes, more: Mapping[str, Any] = NOTHING
+) -> None:
+    if status == _KEY_NOT_FOUND:
+        request.fail(key_not_found(request.key))
+        return
+    if status != _OK:
+        request.fail(write_error(request, status, revision, payload))
+        return
+    members: dict[str, Any] = {}
+    set_bytes(members, "key", request.key)
+    members["message"] = "Key deleted successfully"
+    members["revision"] = revision
+    members.update(more)
+    request.respond_json(200, members)
+
+
+def get(context: Context, request: Request) -> None:
+    """`GET /kv/{key}`, as JSON or, if the client asks for them, as the value's bytes."""
+    request.key = key_from_path(request.path[_PREFIX_BYTES:])
+    request.finish = _get_done
+    if not request.query:
+        context.service.read(request.caller, request.key, 0, request.deliver)
+        return
+    params = Params(request.query, READ_PARAMS)
+    if params.given("after"):
+        wait_for_change(context, request, params, _get_done)
+        return
+    if params.given("wait"):
+        invalid("wait goes with after, the revision behind which to wait for a change")
+    consistency, revision = params.consistency(), params.past_revision()
+    if revision is None:
+        context.service.read(request.caller, request.key, consistency, request.deliver)
+    else:
+        context.service.read_as_of(request.caller, request.key, revision, request.deliver)
+
+
+def _get_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+    if status != _OK and status != _KEY_NOT_FOUND:
+        request.fail(read_error(status, revision, payload))
+        return
+    members: dict[str, Any] = {}
+    headers = NEGOTIATED
+    if flags & _STALE:
+        applied_index, age_ms = decode_stale_prefix(payload)
+        payload = payload[STALE_PREFIX_BYTES:]
+        headers += b"X-Fastkv-Applied-Index: %d\r\nX-Fastkv-Age-Ms: %d\r\n" % (applied_index, age_ms)
+        members = {"applied_index": applied_index, "age_ms": age_ms}
+    if status == _KEY_NOT_FOUND:
+        if revision:
+            members["revision"] = revision      # up to which a wait has heard of no change
+        request.fail(key_not_found(request.key, members, headers))
+        return
+    record = decode_record(payload)
+    revision = record.mod_revision
+    if b"if-match" in request.headers and not etag_listed(request.headers[b"if-match"], revision):
+        request.fail(precondition_failed(request.key, revision))
+        return
+    if b"if-none-match" in request.headers and etag_listed(request.headers[b"if-none-match"], revision):
+        request.not_modified(revision)
+        return
+    headers += etag(revision)
+    server = request.connection.server
+    if wants(request, BYTES):
+        for name, number in ending_of(record.lease, server).items() if record.lease else ():
+            headers += b"X-Fastkv-%b: %b\r\n" % (name.capitalize().encode(), str(number).encode())
+        # nosniff: a browser must not take somebody's value for a page of this origin.
+        headers += b"X-Fastkv-Version: %d\r\nX-Content-Type-Options: nosniff\r\n" % record.version
+        request.respond(200, record.value, content_type=BYTES, headers=headers)
+        return
+    answer = shown(request.key, record, server)
+    if members:
+        answer.update(members)
+    request.respond(200, json_body(answer), headers=headers)
+
+
+def wants(request: Request, content_type: bytes) -> bool:
+    """Whether the client asks for this type. If it also names JSON, it gets JSON; `*/*` names no type."""
+    accept = request.headers.get(b"accept", b"*/*")
+    if accept == b"*/*":
+        return False
+    accept = accept.lower()
+    return content_type in accept and b"application/json" not in accept
+
+
+def key_not_found(key: bytes, members: dict[str, Any] | None = None, headers: bytes = b"") -> HttpError:
+    """The 404 of a key that does not exist."""
+    named: dict[str, Any] = {}
+    set_bytes(named, "key", key)
+    return HttpError(404, "KEY_NOT_FOUND", "Key not found", members={**named, **(members or {})}, headers=headers)
+
+
+def precondition_failed(key: bytes, revision: int) -> HttpError:
+    """The 412 of a key whose mod revision is `revision`, 0 if it does not exist."""
+    members: dict[str, Any] = {}
+    set_bytes(members, "key", key)
+    members["revision"] = revision
+    is_now = f"is at revision {revision}" if revision else "does not exist"
+    return HttpError(
+        412,
+        "PRECONDITION_FAILED",
+        f"the key {is_now}; nothing was changed",
+        members=members,
+        headers=etag(revision) if revision else b"",
+    )
+
+
+def write_error(request: Request, status: int, revision: int, payload: bytes) -> HttpError:
+    """The error for a write that was not done, or may not have been."""
+    if status == _PRECONDITION_FAILED:
+        return precondition_failed(request.key, revision)
+    members: dict[str, Any] = {}
+    if request.key:
+        set_bytes(members, "key", request.key)
+    if status == _INVALID_REQUEST and b"idempotency-key" in request.headers:
+        # This node has made the command, so nothing else can be wrong with it.
+        message = "that Idempotency-Key came with another write before; nothing was changed"
+        return HttpError(422, "IDEMPOTENCY_KEY_REUSED", message, members=members)
+    return error_from_status(status, payload, members)

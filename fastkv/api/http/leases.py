@@ -1,0 +1,123 @@
+"""`/lease`: times to live that many keys share."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from fastkv._core.codes import LeaseDeed, Opcode, Status
+from fastkv.api.http.bodies import json_of
+from fastkv.api.http.context import Context
+from fastkv.api.http.kv import write_error
+from fastkv.api.http.params import MAX_LEASE, Params, idempotency_key, invalid, shown
+from fastkv.api.http.params import ttl_ms as checked_ttl_ms
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import error_from_status, json_body, set_bytes
+from fastkv.service.pieces import in_pieces
+from fastkv.wire.transactions import lease_term
+from fastkv.wire.watches import Lease, decode_leases, decode_some, lease_count_of
+
+PREFIX = b"/lease/"
+
+
+def grant(context: Context, request: Request) -> None:
+    """`POST /lease`: a new lease, which lasts as long as the body says."""
+    body = json_of(request.body)
+    if not isinstance(body, dict) or body.keys() != {"ttl"} or type(body["ttl"]) not in (int, float):
+        invalid('the body has to be an object with only a ttl, a number of seconds, such as {"ttl": 30}')
+    ttl_ms = checked_ttl_ms(body["ttl"])
+
+    def done(revision: int, payload: bytes) -> None:
+        request.respond_json(201, {"lease": int.from_bytes(payload, "little"), "ttl": ttl_ms / 1000})
+
+    _ask(context, request, lease_term(LeaseDeed.GRANT, ttl_ms=ttl_ms), done)
+
+
+def keep_alive(context: Context, request: Request) -> None:
+    """`PUT /lease/{id}`: its time begins anew."""
+    lease_id = _lease(request)
+
+    def done(revision: int, payload: bytes) -> None:
+        request.respond_json(200, {"lease": lease_id, "ttl": int.from_bytes(payload, "little") / 1000})
+
+    _ask(context, request, lease_term(LeaseDeed.KEEP_ALIVE, lease_id), done)
+
+
+def revoke(context: Context, request: Request) -> None:
+    """`DELETE /lease/{id}`: it ends now, with all its keys."""
+    lease_id = _lease(request)
+
+    def done(revision: int, payload: bytes) -> None:
+        request.respond_json(200, {"lease": lease_id, "revoked": True, "revision": revision})
+
+    _ask(context, request, lease_term(LeaseDeed.REVOKE, lease_id), done)
+
+
+def _ask(context: Context, request: Request, term: bytes, done: Callable[[int, bytes], None]) -> None:
+    Params(request.query, ())
+    request.op = "lease"
+
+    def finish(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status == Status.OK:
+            done(revision, payload)
+        else:
+            request.fail(write_error(request, status, revision, payload))
+
+    request.finish = finish
+    once = idempotency_key(request.headers)
+    context.service.write(request.caller, Opcode.LEASE, b"", term, request.deliver, once=once)
+
+
+def leases(context: Context, request: Request) -> None:
+    """`GET /lease`: all of them."""
+
+    def done(payload: bytes) -> None:
+        def written(numbers: Sequence[int]) -> bytes:
+            return json_body([_described(one) for one in decode_some(payload, numbers)]).strip(b"[]\n")
+
+        def answer(made: list[bytes]) -> None:
+            request.respond(200, b'{"leases":[%b]}\n' % b",".join(made))
+
+        in_pieces(range(lease_count_of(payload)), written, answer)
+
+    _look(context, request, 0, done)
+
+
+def lease(context: Context, request: Request) -> None:
+    """`GET /lease/{id}`: one, and its keys."""
+
+    def done(payload: bytes) -> None:
+        found = decode_leases(payload)
+        keys: list[dict[str, Any]] = [{} for _ in found.keys]
+        for members, key in zip(keys, found.keys, strict=True):
+            set_bytes(members, "key", key)
+        request.respond_json(200, {**_described(found.leases[0]), "keys": keys})
+
+    _look(context, request, _lease(request), done)
+
+
+def _look(context: Context, request: Request, lease_id: int, done: Callable[[bytes], None]) -> None:
+    Params(request.query, ())
+    request.op = "leases"
+
+    def finish(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status == Status.OK:
+            done(payload)
+        else:
+            request.fail(error_from_status(status, payload))
+
+    request.finish = finish
+    context.service.leases(request.caller, lease_id, request.deliver)
+
+
+def _described(one: Lease) -> dict[str, Any]:
+    """A lease with the seconds that it has left, and those that it was granted for."""
+    times = {"ttl": one.left_ms / 1000, "granted_ttl": one.ttl_ms / 1000}
+    return {"lease": one.lease_id, **times, "key_count": one.key_count}
+
+
+def _lease(request: Request) -> int:
+    text = request.path.removeprefix(PREFIX)
+    if not text.isdigit() or len(text) > 19 or not 1 <= int(text) <= MAX_LEASE:
+        invalid(f"a lease's id is a number from 1 to {MAX_LEASE}, not {shown(text)!r}")
+    return int(text)

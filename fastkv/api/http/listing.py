@@ -1,0 +1,203 @@
+"""`GET /kv`: keys in order, a page at a time or all of them as a stream.
+
+The pages of one cursor, and all lines of one stream, show one consistent view. A client's cursor contains the range and
+all options, so it is enough by itself. The client may repeat the parameters beside it, but not change them.
+"""
+
+from __future__ import annotations
+
+import struct
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from dataclasses import dataclass
+from typing import Any
+
+from fastkv._core.codes import Status
+from fastkv.api.http.context import Context
+from fastkv.api.http.kv import wants
+from fastkv.api.http.params import Params, invalid
+from fastkv.api.http.records import shown
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
+from fastkv.wire.client import ScanPage, ScanRequest, decode_scan_page, encode_scan_request
+from fastkv.wire.transaction_json import range_within
+
+LIST_PARAMS = ("prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision")
+STREAM_PAGE_ITEMS = 256
+"""Items in one page of a stream. It is small, so that reading a page does not hold up the event loop."""
+MAX_LIMIT = 2**32 - 1
+
+_CURSOR = struct.Struct("<BBBHH")
+"""The client's cursor: version, consistency, flags (1 reverse, 2 keys_only), length of start, length of end; then
+start, end, and the node's own cursor."""
+_CURSOR_VERSION = 1
+_REVERSE, _KEYS_ONLY = 1, 2
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """The range and the options of a listing, which are the same for all of its pages."""
+
+    start: bytes
+    end: bytes
+    """Exclusive; empty for no bound."""
+    reverse: bool
+    keys_only: bool
+    consistency: int
+
+    def request(self, cursor: bytes, limit: int, revision: int | None = None) -> bytes:
+        """The SCAN request of a page. The first one may look back to a revision, which its cursor then keeps."""
+        return encode_scan_request(
+            ScanRequest(
+                start=self.start,
+                end=self.end,
+                reverse=self.reverse,
+                keys_only=self.keys_only,
+                consistency=self.consistency,
+                cursor=cursor,
+                limit=limit,
+                revision=None if cursor else revision,
+            )
+        )
+
+    def encode_cursor(self, cursor: bytes) -> str:
+        """The client's cursor: this range, and where the node goes on in it."""
+        flags = self.reverse * _REVERSE | self.keys_only * _KEYS_ONLY
+        head = _CURSOR.pack(_CURSOR_VERSION, self.consistency, flags, len(self.start), len(self.end))
+        return urlsafe_b64encode(head + self.start + self.end + cursor).rstrip(b"=").decode()
+
+
+def decode_cursor(text: bytes) -> tuple[Range, bytes]:
+    """The range of a client's cursor, and the node's cursor in it. ValueError if no node can have made it."""
+    data = urlsafe_b64decode(text + b"=" * (-len(text) % 4))
+    if len(data) < _CURSOR.size:
+        raise ValueError("too short")
+    version, consistency, flags, start_bytes, end_bytes = _CURSOR.unpack_from(data)
+    end_at, cursor_at = _CURSOR.size + start_bytes, _CURSOR.size + start_bytes + end_bytes
+    if version != _CURSOR_VERSION or consistency > 2 or flags > 3 or cursor_at >= len(data):
+        raise ValueError("not of this format")
+    known = Range(
+        start=data[_CURSOR.size : end_at],
+        end=data[end_at:cursor_at],
+        reverse=bool(flags & _REVERSE),
+        keys_only=bool(flags & _KEYS_ONLY),
+        consistency=consistency,
+    )
+    if known.encode_cursor(data[cursor_at:]).encode() != text:
+        raise ValueError("not written as this server writes it")
+    return known, data[cursor_at:]
+
+
+def asked_range(params: Params) -> tuple[Range, bytes]:
+    """The range that the parameters ask for, and the node's cursor, empty for the first page."""
+    prefix, start, end = params.text("prefix"), params.text("start"), params.text("end")
+    first, behind = range_within(prefix, start, end)
+    asked = Range(
+        start=first,
+        end=behind,
+        reverse=params.truth("reverse"),
+        keys_only=params.truth("keys_only"),
+        consistency=params.consistency(),
+    )
+    if not params.given("cursor"):
+        return asked, b""
+    try:
+        known, cursor = decode_cursor(params.text("cursor"))
+    except ValueError:
+        invalid("the cursor is not one that a listing gave out")
+    bounded = any(params.given(name) for name in ("prefix", "start", "end"))
+    if bounded and (asked.start, asked.end) != (known.start, known.end):
+        invalid("prefix, start and end have to be those of the cursor's first page, or left out")
+    for name in ("reverse", "keys_only", "consistency"):
+        if params.given(name) and getattr(asked, name) != getattr(known, name):
+            invalid(f"{name} has to be that of the cursor's first page, or left out")
+    return known, cursor
+
+
+def list_keys(context: Context, request: Request) -> None:
+    """`GET /kv`: one page as JSON, or everything as one JSON document a line."""
+    params = Params(request.query, LIST_PARAMS)
+    asked, cursor = asked_range(params)
+    limit, past = params.number("limit", 0, low=1, high=MAX_LIMIT), params.past_revision()
+    if wants(request, NDJSON) and request.method == b"GET":
+        _Stream(context, request, asked, cursor, limit, past).ask()
+        return
+
+    def page_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status != Status.OK:
+            request.fail(read_error(status, revision, payload))
+            return
+        page = decode_scan_page(payload)
+        if past not in (None, page.revision):
+            request.fail(of_another_revision(page.revision))
+            return
+        items = _items(page, request, keys_only=asked.keys_only)
+        following = asked.encode_cursor(page.cursor) if page.cursor else None
+        answer = {"items": items, "count": len(items), "cursor": following, "revision": page.revision}
+        request.respond_json(200, answer, headers=NEGOTIATED)
+
+    request.finish = page_done
+    most = context.limits.scan_page_items
+    context.service.scan(request.caller, asked.request(cursor, min(limit or most, most), past), request.deliver)
+
+
+def of_another_revision(revision: int) -> HttpError:
+    """The answer if a cursor's pages show another state than the request names."""
+    return HttpError(400, "INVALID_PARAMETER", f"revision has to be that of the cursor, {revision}, or left out")
+
+
+def _items(page: ScanPage, request: Request, *, keys_only: bool) -> list[dict[str, Any]]:
+    server = request.connection.server
+    return [shown(key, record, server, with_value=not keys_only) for key, record in page.items]
+
+
+class _Stream:
+    """Everything in a range, one JSON document a line, page after page as the client takes them.
+
+    The first page decides the status. A later error can only cut the stream short: then the error is its last line, and
+    the body has no proper end.
+    """
+
+    def __init__(
+        self, context: Context, request: Request, asked: Range, cursor: bytes, limit: int, past: int | None
+    ) -> None:
+        self._context = context
+        self._request = request
+        self._asked = asked
+        self._cursor = cursor
+        self._past = past
+        self._left = limit or None
+        """Items that may still be sent; None for all of them."""
+        self._started = False
+
+    def ask(self) -> None:
+        """Have the node read the next page."""
+        most = min(STREAM_PAGE_ITEMS, self._context.limits.scan_page_items)
+        limit = most if self._left is None else min(most, self._left)
+        self._request.finish = self._page_done
+        asked = self._asked.request(self._cursor, limit, self._past)
+        self._context.service.scan(self._request.caller, asked, self._request.deliver)
+
+    def _page_done(self, request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status != Status.OK:
+            error = read_error(status, revision, payload)
+            if self._started:
+                request.break_stream(error)
+            else:
+                request.fail(error)
+            return
+        page = decode_scan_page(payload)
+        if self._past not in (None, page.revision):
+            request.fail(of_another_revision(page.revision))
+            return
+        items = _items(page, request, keys_only=self._asked.keys_only)
+        lines = b"".join(map(json_body, items))
+        self._cursor = page.cursor
+        if self._left is not None:
+            self._left -= len(items)
+        if not self._started:
+            self._started = True
+            request.start_stream(NDJSON)
+        if self._cursor and self._left != 0:
+            request.send(lines, then=self.ask)
+        else:
+            request.end_stream(lines)

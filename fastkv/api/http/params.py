@@ -1,0 +1,226 @@
+"""What a request says beside its body: the key in its path, query parameters, and conditions in headers.
+
+All of it is checked strictly. Parameters make a write safe or a read exact, so none may be ignored: one that is
+misspelt, given twice or not supported is refused.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections.abc import Mapping
+from typing import NoReturn
+
+from fastkv._core.codes import MAX_KEY_BYTES, Consistency
+from fastkv.api.http.responses import HttpError
+from fastkv.wire.transactions import OWN_TIME
+
+MAX_REVISION = 2**64 - 1
+MAX_LEASE = 2**63 - 1
+MAX_TTL_S = 36600 * 24 * 3600
+MAX_IDEMPOTENCY_KEY_BYTES = 256
+IS_IDEMPOTENCY_KEY = 1 << 63
+"""This bit in a command's client id says that an idempotency key follows, and no session."""
+
+_HEX_DIGITS = "0123456789abcdefABCDEF"
+_BYTE_OF = {f"{high}{low}".encode(): bytes([int(high + low, 16)]) for high in _HEX_DIGITS for low in _HEX_DIGITS}
+_CONSISTENCY = {
+    b"": int(Consistency.LINEARIZABLE),
+    b"linearizable": int(Consistency.LINEARIZABLE),
+    b"lease": int(Consistency.LEASE_READ),
+    b"stale": int(Consistency.STALE_READ),
+}
+_TRUTH = {
+    **dict.fromkeys((b"1", b"true", b"yes", b"on"), True),
+    **dict.fromkeys((b"0", b"false", b"no", b"off"), False),
+}
+_SECONDS = re.compile(rb"([0-9]{1,20}\.?|[0-9]{0,20}\.[0-9]{1,20})(e[+-]?[0-9]{1,3})?", re.IGNORECASE)
+_DIGITS = re.compile(rb"[0-9]{1,20}")
+_VISIBLE = re.compile(rb"[!-~]{1,256}")
+_ONE_ETAG = re.compile(rb'("?)([0-9]{1,20})\1')
+_ETAGS = re.compile(rb'(?:W/)?"([^"]*)"')
+
+
+def invalid(message: str) -> NoReturn:
+    """Refuse the request because of a parameter."""
+    raise HttpError(400, "INVALID_PARAMETER", message)
+
+
+def shown(data: bytes, limit: int = 64) -> str:
+    """Bytes of a request as text for an error message, whatever they are; cut after `limit` characters."""
+    text = data.decode(errors="backslashreplace")
+    return text if len(text) <= limit else f"{text[:limit]}…"
+
+
+def percent_decode(data: bytes) -> bytes:
+    """RFC 3986, section 2.1. ValueError if a `%` is not followed by two hexadecimal digits."""
+    if b"%" not in data:
+        return data
+    first, *rest = data.split(b"%")
+    pieces = [first]
+    for piece in rest:
+        byte = _BYTE_OF.get(piece[:2])
+        if byte is None:
+            raise ValueError(f"%{shown(piece[:2])} is not a percent-encoded byte")
+        pieces += (byte, piece[2:])
+    return b"".join(pieces)
+
+
+def key_from_path(encoded: bytes) -> bytes:
+    """The key in a path that begins with `/kv/`."""
+    try:
+        key = percent_decode(encoded)
+    except ValueError as error:
+        raise HttpError(400, "INVALID_KEY", f"the key is not percent-encoded: {error}") from None
+    if not key:
+        raise HttpError(400, "INVALID_KEY", f"a key has 1 to {MAX_KEY_BYTES} bytes")
+    if len(key) > MAX_KEY_BYTES:
+        raise HttpError(413, "KEY_TOO_LARGE", f"a key has at most {MAX_KEY_BYTES} bytes, this one has {len(key)}")
+    return key
+
+
+class Params:
+    """The query parameters of one request. One that is not among `allowed`, or is given twice, is refused."""
+
+    __slots__ = ("_values",)
+
+    def __init__(self, query: bytes, allowed: tuple[str, ...]) -> None:
+        self._values: dict[str, bytes | None] = {}
+        if not query:
+            return
+        for part in query.split(b"&"):
+            if not part:
+                continue
+            encoded_name, equals, encoded = part.partition(b"=")
+            try:
+                name = percent_decode(encoded_name.replace(b"+", b" ")).decode()
+                value = percent_decode(encoded.replace(b"+", b" "))
+            except ValueError as error:
+                invalid(f"the query is not percent-encoded UTF-8: {error}")
+            if name not in allowed:
+                invalid(f"there is no parameter {shown(name.encode())!r} here, only {_listed(allowed)}")
+            if name in self._values:
+                invalid(f"{name} is given twice")
+            self._values[name] = value if equals else None
+
+    def given(self, name: str) -> bool:
+        """Whether the parameter is given: with a value, or as a bare name."""
+        return self._values.get(name, b"") != b""
+
+    def text(self, name: str) -> bytes:
+        """The value's bytes; empty if it is not given."""
+        value = self._values.get(name, b"")
+        if value is None:
+            invalid(f"{name} needs a value: {name}=…")
+        return value
+
+    def number(self, name: str, default: int, *, low: int, high: int) -> int:
+        """A decimal number from `low` to `high`."""
+        text = self.text(name).strip()
+        if not text:
+            return default
+        if not _DIGITS.fullmatch(text) or not low <= int(text) <= high:
+            invalid(f"{name} is a number from {low} to {high}, not {shown(text)!r}")
+        return int(text)
+
+    def seconds(self, name: str) -> float:
+        """A time in seconds, which may have a fraction."""
+        text = self.text(name).strip()
+        if not _SECONDS.fullmatch(text):
+            invalid(f"{name} is a number of seconds, such as 30 or 0.5, not {shown(text)!r}")
+        return float(text)
+
+    def truth(self, name: str) -> bool:
+        """`true` or `false`, `1` or `0`, `yes` or `no`, in any case (Python writes `True`); the bare name is true."""
+        value = self._values.get(name, b"")
+        if value is None:
+            return True
+        if not value:
+            return False
+        truth = _TRUTH.get(value.strip().lower())
+        if truth is None:
+            invalid(f"{name} is true or false, not {shown(value)!r}")
+        return truth
+
+    def consistency(self) -> int:
+        """`consistency=linearizable|lease|stale`, the first of them by default."""
+        text = self.text("consistency").strip().lower()
+        if text not in _CONSISTENCY:
+            invalid(f"consistency is linearizable, lease or stale, not {shown(text)!r}")
+        return _CONSISTENCY[text]
+
+    def past_revision(self) -> int | None:
+        """`revision=`, to which a read looks back; None for the present."""
+        if not self.given("revision"):
+            return None
+        if self.consistency() != Consistency.LINEARIZABLE:
+            invalid("consistency is for reads of the present: what was at a revision is the same on every node")
+        return self.number("revision", 0, low=0, high=MAX_REVISION)
+
+
+def ending(params: Params) -> int | None:
+    """What a write says of when its key ends, by `ttl=` or `lease=`; None if it stays."""
+    if not params.given("ttl"):
+        return params.number("lease", 0, low=1, high=MAX_LEASE) if params.given("lease") else None
+    if params.given("lease"):
+        invalid("a key has a ttl of its own or a lease, not both")
+    return OWN_TIME | ttl_ms(params.seconds("ttl"))
+
+
+def ttl_ms(seconds: float) -> int:
+    """A time to live as the node takes it: whole milliseconds, at least one."""
+    if not 0 < seconds <= MAX_TTL_S:
+        raise HttpError(400, "INVALID_TTL", f"a ttl is above 0 and at most {MAX_TTL_S} seconds, a hundred years")
+    return max(1, round(seconds * 1000))
+
+
+def _listed(names: tuple[str, ...]) -> str:
+    return ", ".join(names) or "none at all"
+
+
+def write_condition(params: Params, headers: Mapping[bytes, bytes]) -> int | None:
+    """The mod revision that a write demands of its key: 0 for *must not exist*, None for no condition.
+
+    The condition is one of `if_revision=`, `If-Match` and `If-None-Match`. Conditions that this release cannot check
+    are refused, because they would promise a safety that the write does not have.
+    """
+    conditions = []
+    if params.given("if_revision"):
+        conditions.append(params.number("if_revision", 0, low=0, high=MAX_REVISION))
+    if b"if-match" in headers:
+        conditions.append(_if_match(headers[b"if-match"]))
+    if b"if-none-match" in headers:
+        if headers[b"if-none-match"].strip() != b"*":
+            invalid("on a write If-None-Match can only be *: the key must not exist")
+        conditions.append(0)
+    if len(conditions) > 1:
+        invalid("a write takes one condition: if_revision, If-Match or If-None-Match")
+    return conditions[0] if conditions else None
+
+
+def _if_match(value: bytes) -> int:
+    match = _ONE_ETAG.fullmatch(value.strip())
+    if match is None or not 1 <= int(match[2]) <= MAX_REVISION:
+        invalid('If-Match on a write is one ETag, which is a revision of 1 or more in quotes: "42"')
+    return int(match[2])
+
+
+def idempotency_key(headers: Mapping[bytes, bytes]) -> tuple[int, int] | None:
+    """What a command carries of the header `Idempotency-Key`: 127 bits of a hash of its text; None without one.
+
+    The hash is cryptographic, because clients choose the texts: nobody can make one whose hash is that of another
+    client's.
+    """
+    text = headers.get(b"idempotency-key")
+    if text is None:
+        return None
+    if not _VISIBLE.fullmatch(text):
+        invalid(f"Idempotency-Key is one text of 1 to {MAX_IDEMPOTENCY_KEY_BYTES} visible ASCII characters")
+    digest = hashlib.blake2b(text, digest_size=16, person=b"idempotency-key").digest()
+    return int.from_bytes(digest[:8], "little") | IS_IDEMPOTENCY_KEY, int.from_bytes(digest[8:], "little")
+
+
+def etag_listed(value: bytes, revision: int) -> bool:
+    """Whether an `If-Match` or `If-None-Match` of a read names the revision (RFC 9110, section 13.1)."""
+    value = value.strip()
+    return value == b"*" or b"%d" % revision in _ETAGS.findall(value)

@@ -1,0 +1,117 @@
+"""Which path and method goes to which handler, and what happens to a request that none of them takes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple
+
+from fastkv.api.http import cluster, console, in_place, kv, leases, listing, members, removal, txn, watch
+from fastkv.api.http.context import Context
+from fastkv.api.http.identity import identify
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import HttpError
+
+Handler = Callable[[Context, Request], None]
+
+
+class Route(NamedTuple):
+    """One resource: the operation's name in the metrics and the handler, by method."""
+
+    methods: Mapping[bytes, tuple[str, Handler]]
+    allow: bytes
+    """The Allow header of a 405."""
+
+
+def _route(**handlers: tuple[str, Handler]) -> Route:
+    methods = {method.encode(): handler for method, handler in handlers.items()}
+    if b"GET" in methods:
+        methods[b"HEAD"] = methods[b"GET"]
+    return Route(methods, b"Allow: %b\r\n" % b", ".join(sorted(methods)))
+
+
+KEY_PREFIX: Final = b"/kv/"
+KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", in_place.change))
+LEASE = _route(
+    GET=("lease_show", leases.lease),
+    PUT=("lease_keep_alive", leases.keep_alive),
+    DELETE=("lease_revoke", leases.revoke),
+)
+MEMBER = _route(PUT=("member_update", members.update), DELETE=("member_remove", members.remove))
+PROMOTION = _route(POST=("member_promote", members.promote))
+ROUTES: dict[bytes, Route] = {
+    b"/": _route(GET=("root", cluster.root)),
+    b"/kv": _route(GET=("scan", listing.list_keys), DELETE=("delete_prefix", removal.delete_prefix)),
+    b"/lease": _route(GET=("leases", leases.leases), POST=("lease", leases.grant)),
+    b"/watch": _route(GET=("watch", watch.watch)),
+    b"/txn": _route(POST=("txn", txn.transact)),
+    b"/cluster/status": _route(GET=("cluster_status", cluster.status)),
+    b"/cluster/overview": _route(GET=("cluster_overview", cluster.overview)),
+    b"/cluster/leader": _route(GET=("cluster_leader", cluster.leader), POST=("transfer", members.transfer)),
+    b"/cluster/members": _route(GET=("members", members.members), POST=("member_add", members.add)),
+    b"/cluster/access": _route(GET=("access", members.access), POST=("access_change", members.change_access)),
+    b"/cluster/nodes": _route(GET=("cluster_nodes", cluster.nodes)),
+    b"/cluster/log": _route(GET=("log", cluster.log)),
+    b"/health": _route(GET=("health", cluster.health)),
+    b"/livez": _route(GET=("livez", cluster.livez)),
+    b"/readyz": _route(GET=("readyz", cluster.readyz)),
+    b"/metrics": _route(GET=("metrics", cluster.metrics)),
+    **{path: _route(GET=("console", console.page)) for path in console.FILES},
+}
+PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
+"""What load balancers and orchestrators ask, who have no name."""
+_SAFE: Final = frozenset({b"GET", b"HEAD"})
+
+
+def _find(path: bytes) -> Route | None:
+    if path.startswith(KEY_PREFIX):
+        return KEY
+    if path.startswith(leases.PREFIX):
+        return LEASE
+    if not path.startswith(members.PREFIX):
+        return ROUTES.get(path)
+    of_member = path.removeprefix(members.PREFIX)
+    if of_member.endswith(members.PROMOTE):
+        return PROMOTION
+    return MEMBER if of_member and b"/" not in of_member else None
+
+
+def handle(context: Context, request: Request) -> None:
+    """Hand a request to its handler. If there is none, or it fails, the answer is an error."""
+    try:
+        if request.failure is not None:
+            raise request.failure
+        if request.connection.probes_only and request.path not in PROBES:
+            raise HttpError(400, "INVALID_REQUEST", "this port speaks HTTPS only: ask for https://")
+        route = _find(request.path)
+        if route is None:
+            raise HttpError(404, "NOT_FOUND", "there is no such route; GET / lists them")
+        method = route.methods.get(request.method)
+        if method is None:
+            raise HttpError(405, "METHOD_NOT_ALLOWED", "this route does not take that method", headers=route.allow)
+        request.op, handler = method
+        if request.method not in _SAFE and b"origin" in request.headers:
+            _refuse_other_sites(request)
+        if request.path in PROBES:
+            handler(context, request)
+            return
+        request.count_for(context.service.addresses.of(request.connection.network))
+        if context.service.asks_who:
+            identify(context, request, handler)
+        else:
+            handler(context, request)
+    except HttpError as error:
+        request.fail(error)
+    except Exception:
+        request.broken()
+
+
+def _refuse_other_sites(request: Request) -> None:
+    """Refuse a request that another site's page has made a browser send.
+
+    Before it sends a PUT or DELETE to another origin, a browser asks for permission, and gets none here. It sends a
+    POST at once, as from a form, and can reach whatever the user can. But it names the page's origin in the header
+    `Origin`, which this function checks. Other clients send no `Origin`.
+    """
+    origin = request.headers[b"origin"].partition(b"://")[2]
+    if origin.lower() != request.headers.get(b"host", b"").lower():
+        raise HttpError(403, "CROSS_ORIGIN", "a page of another site asked for this; nothing was done")

@@ -1,0 +1,104 @@
+"""The HTTP side of a JSON transaction: parse errors as HTTP errors, and the result of each step as JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import islice
+from typing import Any, NamedTuple
+
+from fastkv._core.codes import Status
+from fastkv._core.log.command import prefix_end
+from fastkv.api.http.records import shown
+from fastkv.api.http.request import Surroundings
+from fastkv.api.http.responses import HttpError, set_bytes
+from fastkv.wire.client import decode_record, decode_scan_page
+from fastkv.wire.counter import decode_number
+from fastkv.wire.transaction_json import Document, DocumentError, Operation, parse_transaction
+from fastkv.wire.transactions import Outcome, StepResult, decode_outcome
+
+Path = tuple[tuple[int, str], ...]
+"""The transactions around a step, outermost first: the identity of each, and the branch that contains the step."""
+
+
+class Write(NamedTuple):
+    """A write of a key, or of the keys up to `end` (empty: no bound), and its location in the document."""
+
+    start: bytes
+    end: bytes | None
+    path: Path
+    place: str
+
+
+def parse(document: object, value_limit_bytes: int) -> Document:
+    """Parse the body of `POST /txn`. Raises HttpError."""
+    try:
+        return parse_transaction(document, value_limit_bytes)
+    except DocumentError as error:
+        raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
+
+
+def results(document: Document, outcome: Outcome, revision: int, server: Surroundings) -> dict[str, Any]:
+    """Return the response to a transaction."""
+    executed = zip(document.then if outcome.succeeded else document.otherwise, outcome.results, strict=True)
+    each = [_result(operation, result, revision, server) for operation, result in executed]
+    return {"succeeded": outcome.succeeded, "revision": revision, "results": each}
+
+
+def _result(operation: Operation, result: StepResult, revision: int, server: Surroundings) -> dict[str, Any]:
+    verb, fields = operation.verb, operation.fields
+    if verb == "txn":
+        return results(fields["within"], decode_outcome(result.answer), revision, server)
+    if verb == "scan":
+        items = decode_scan_page(result.answer).items
+        return {"items": [shown(key, record, server, with_value=not fields["keys_only"]) for key, record in items]}
+    if verb == "get" and result.status == Status.OK:
+        return shown(fields["key"], decode_record(result.answer), server)
+    answer: dict[str, Any] = {}
+    name = "prefix" if "prefix" in fields else "key"
+    set_bytes(answer, name, fields[name])
+    match verb:
+        case "get":
+            answer["value"] = None
+        case "put":
+            answer.update(created=result.created, revision=revision)
+        case "delete" if name == "prefix":
+            answer["deleted"] = int.from_bytes(result.answer, "little")
+        case "delete":
+            answer["deleted"] = result.status == Status.OK
+        case "incr":
+            answer.update(value=str(decode_number(result.answer)), revision=revision)
+        case _:
+            answer.update(value_bytes=decode_number(result.answer), revision=revision)
+    if fields.get("prev"):
+        answer["prev"] = shown(None, decode_record(result.answer), server) if result.answer else None
+    return answer
+
+
+def written_twice(document: Document) -> str:
+    """Return the locations of two steps that may both execute and write the same key; empty if there are none."""
+    writes = sorted(_writes(document, ()), key=lambda write: write.start)
+    for number, one in enumerate(writes):
+        for other in islice(writes, number + 1, None):
+            if one.start != other.start and (one.end is None or (one.end and other.start >= one.end)):
+                break
+            if not _exclude(one.path, other.path):
+                return " and ".join(sorted((one.place, other.place)))
+    return ""
+
+
+def _writes(document: Document, outside: Path) -> Iterator[Write]:
+    for branch, operations in (("then", document.then), ("else", document.otherwise)):
+        path = (*outside, (id(document), branch))
+        for verb, place, fields, _ in operations:
+            if verb == "txn":
+                yield from _writes(fields["within"], path)
+            elif "prefix" in fields:
+                yield Write(fields["prefix"], prefix_end(fields["prefix"]), path, place)
+            elif verb not in ("get", "scan"):
+                yield Write(fields["key"], None, path, place)
+
+
+def _exclude(one: Path, other: Path) -> bool:
+    """Return whether two steps are in opposite branches of one transaction, so that at most one executes."""
+    parted = next(((a, b) for a, b in zip(one, other, strict=False) if a != b), None)
+    return parted is not None and parted[0][0] == parted[1][0]

@@ -1,0 +1,38 @@
+"""`POST /txn`: a transaction, of which all is done at one revision, or nothing."""
+
+from __future__ import annotations
+
+from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv.api.http.bodies import json_of
+from fastkv.api.http.context import Context
+from fastkv.api.http.kv import write_error
+from fastkv.api.http.params import Params, idempotency_key, invalid
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import HttpError
+from fastkv.api.http.steps import parse, results, written_twice
+from fastkv.wire.transactions import decode_outcome
+
+
+def transact(context: Context, request: Request) -> None:
+    """`POST /txn`: answers whether all that was required was so, and what came of each step."""
+    Params(request.query, ())
+    for name in (b"if-match", b"if-none-match"):
+        if name in request.headers:
+            invalid(f"{name.decode()} is for one key; what a transaction requires stands in its `if`")
+    document = parse(json_of(request.body), context.limits.value_bytes)
+
+    def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status == Status.WRITTEN_TWICE:
+            message = f"{written_twice(document)} write the same key; nothing was changed"
+            request.fail(HttpError(400, "WRITTEN_TWICE", message))
+        elif status != Status.OK:
+            request.fail(write_error(request, status, revision, payload))
+        elif flags & FrameFlag.UNTOLD:
+            message = "the transaction was done before, and what it answered then is not known any more"
+            request.fail(HttpError(410, "ANSWER_LOST", message, members={"revision": revision}))
+        else:
+            request.respond_json(200, results(document, decode_outcome(payload), revision, request.connection.server))
+
+    request.finish = done
+    once = idempotency_key(request.headers)
+    context.service.write(request.caller, Opcode.TXN, b"", document.encode(), request.deliver, once=once)

@@ -1,0 +1,404 @@
+"""The raw-TCP port: who may connect, what HELLO says, and the requests that the ingress does not take.
+
+GET, SESSION and the operations of `_core.operations` never come here: the compiled connection puts them straight into
+the node's ingress.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Any, Protocol
+
+import orjson
+
+from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv._core.door.connection import Connection, Role, speaks_redis
+from fastkv._core.door.frames import encode_frame
+from fastkv._core.door.replies import text_for
+from fastkv.api.protocol.backup_sender import BackupServer
+from fastkv.api.protocol.handshake import VERSION_WITHOUT_RANGES, agree
+from fastkv.api.protocol.watches import RawWatches
+from fastkv.api.redis.server import CLEAR_TEXT, RedisServer
+from fastkv.config import NodeConfig, interfaces
+from fastkv.net.certificates import common_name
+from fastkv.net.encryption import Encryption
+from fastkv.net.listening import Listening, listen
+from fastkv.net.machine import from_this_machine, network_of
+from fastkv.node import Node
+from fastkv.service.caller import NOBODY, Caller
+from fastkv.service.local import LocalService
+from fastkv.wire.client import (
+    CLIENT_ROLE,
+    PEER_ROLE,
+    PEER_ROLES,
+    URGENT_PEER_ROLE,
+    Hello,
+    HelloReply,
+    decode_hello,
+    decode_log_request,
+    encode_hello_reply,
+)
+from fastkv.wire.peer import decode_publish
+
+log = logging.getLogger(__name__)
+
+_TRACE = int(Opcode.TRACE)
+_PUBLISH = int(Opcode.PUBLISH)
+
+HELLO_TIMEOUT_S = 5.0
+RIGHTS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
+"""What callers need for requests that concern no key of theirs. `LocalService.admin` knows its own."""
+CLEAR_TEXT_REFUSED = encode_frame(
+    Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
+    b"this node takes encrypted connections only: give the client the cluster's authority, as `tls` or --ca",
+)  # fmt: skip
+
+
+class BatchTracing(Protocol):
+    """What the port needs of whoever traces the batches that peers forward."""
+
+    def heard(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
+        """A peer's frame, before the node takes it. ValueError for a TRACE that is none."""
+
+
+def _clear_text_refused(said: bytes) -> bytes:
+    return CLEAR_TEXT if speaks_redis(said) else CLEAR_TEXT_REFUSED
+
+
+class RawServer:
+    """Accepts clients and peers on one port; `redis` gets who speaks Redis' protocol there.
+
+    `on_peer` is told when a peer has dialled us.
+    """
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        node: Node,
+        service: LocalService,
+        backups: BackupServer,
+        redis: RedisServer,
+        *,
+        disk: int,
+        restored: str,
+        on_peer: Callable[[str], None],
+        on_broken: Callable[[BaseException], None],
+        tracing: BatchTracing | None = None,
+        encryption: Encryption | None = None,
+    ) -> None:
+        self._config = config
+        self._node = node
+        self._service = service
+        self._backups = backups
+        self._redis = redis
+        self._disk = disk
+        self._restored = restored
+        self._on_peer = on_peer
+        self._on_broken = on_broken
+        self._tracing = tracing
+        self._encryption = encryption
+        self._server: Listening | None = None
+        self._unknown: dict[Connection, asyncio.TimerHandle] = {}
+        self._closing = False
+        self._disks: dict[Connection, int] = {}
+        self._watches = RawWatches(service, node.ingress.request_wake)
+        self.connections: set[Connection] = set()
+
+    async def start(self, host: str, port: int) -> None:
+        """Listen. OSError where the port is taken."""
+        encryption = self._encryption
+        self._server = await listen(
+            self._accept, interfaces(host), port, certificates=encryption.ports if encryption else None,
+            clear=self._accept if encryption is not None and encryption.clear else None, refusal=_clear_text_refused,
+        )  # fmt: skip
+
+    def drop_removed(self) -> None:
+        """Tell removed nodes that they are removed: nobody replicates to them, so the log does not tell them."""
+        removed = self._node.removed_disks()
+        for connection, disk in list(self._disks.items()):
+            if disk in removed:
+                text = f"{connection.peer_id} was removed from the cluster"
+                connection.break_off(Status.REMOVED, text)
+
+    def stop_accepting(self) -> None:
+        """Stop listening, so that new clients go to another node."""
+        self._closing = True
+        if self._server is not None:
+            self._server.close()
+
+    def stop_taking(self) -> None:
+        """Take no more requests from clients. Those that were taken are answered; later ones are never carried out."""
+        for connection in self.connections:
+            connection.stop_taking()
+
+    async def close(self) -> None:
+        """Stop listening, tell clients that what is not answered was not done, and close every connection."""
+        self.stop_accepting()
+        for connection in list(self.connections):
+            connection.say_goodbye()
+        if self._server is not None:
+            await self._server.wait_closed()
+
+    def count(self, role: Role) -> int:
+        """How many connections have this role. For peers, how many nodes: each has one or two connections."""
+        those = [connection for connection in self.connections if connection.role == role]
+        return len({connection.peer_id for connection in those}) if role == Role.PEER else len(those)
+
+    def _accept(self) -> Connection:
+        limits = self._config.limits
+        return Connection(
+            self._node.outbox,
+            self._node.ingress,
+            self,
+            hello_limit_bytes=limits.hello_bytes,
+            output_limit_bytes=limits.output_bytes,
+        )
+
+    # -- what a connection tells its owner ---------------------------------------------------------------------------
+
+    def connection_made(self, connection: Connection) -> None:
+        """A new connection; it has a little time to say HELLO."""
+        self.connections.add(connection)
+        if self._closing:       # accepted just before we stopped listening
+            connection.abort()
+            return
+        if len(self.connections) + len(self._redis.connections) > self._config.limits.connections:
+            connection.break_off(Status.OVERLOADED, "this node has as many connections as it may (limits.connections)")
+            return
+        loop = asyncio.get_running_loop()
+        self._unknown[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
+
+    def connection_lost(self, connection: Connection) -> None:
+        """The connection is closed, from whichever side."""
+        self.connections.discard(connection)
+        self._disks.pop(connection, None)
+        self._backups.forget(connection)
+        self._watches.forget(connection)
+        self._forget_timer(connection)
+
+    def other_protocol(self, connection: Connection, received: bytes) -> None:
+        """A Redis client has come."""
+        transport = connection.leave()
+        if transport is not None:
+            self._redis.adopt(transport, received)
+
+    def broken(self, connection: Connection, status: int, text: str) -> None:
+        """The other side broke the protocol."""
+        log.warning("closing a connection: %s", text, extra={"peer": connection.peer_id or None, "status": status})
+
+    def hello(self, connection: Connection, request_id: int, body: bytes) -> None:
+        """The first frame: find out who connects, and accept or refuse them."""
+        try:
+            hello = decode_hello(body)
+        except ValueError as error:
+            connection.break_off(Status.INVALID_REQUEST, f"not a HELLO: {error}")
+            return
+        cluster = self._config.cluster.name
+        version, refusal = agree(hello, self._node.versions.newest, self._node.versions.in_force)
+        if not version:
+            connection.break_off(Status.UNSUPPORTED_VERSION, refusal)
+        elif hello.cluster != cluster and (hello.cluster or hello.role in PEER_ROLES):
+            text = f"this node belongs to cluster {cluster!r}, not {hello.cluster!r}"
+            connection.break_off(Status.WRONG_CLUSTER, text)
+        elif hello.restored and self._restored and hello.restored != self._restored:
+            text = (
+                f"{hello.id} was restored from another backup than this node, or to another moment: restore every node "
+                "of a cluster from the same file, in the same way"
+            )
+            connection.break_off(Status.WRONG_CLUSTER, text)
+        elif hello.role != CLIENT_ROLE and hello.role not in PEER_ROLES:
+            connection.break_off(Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)")
+        elif doubt := self._doubt(connection, hello):
+            connection.break_off(Status.UNAUTHENTICATED, doubt)
+        elif hello.role == URGENT_PEER_ROLE and not self._is_linked(hello):
+            connection.break_off(Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to")
+        elif hello.role in PEER_ROLES:
+            self._welcome_peer(connection, request_id, hello, version)
+        elif self._encryption is not None and self._encryption.is_any_node(connection.secured):
+            self._welcome(connection, request_id, hello, version, NOBODY)       # it asks for a client of its own
+        else:
+            secured = connection.secured
+            certified = common_name(secured.getpeercert()) if secured else ""
+
+            def known(caller: Caller | None, why: str) -> None:
+                if connection.role != Role.UNKNOWN:
+                    return          # it is gone, or has said another HELLO meanwhile
+                if caller is None:
+                    connection.break_off(Status.UNAUTHENTICATED, why)
+                else:
+                    self._welcome(connection, request_id, hello, version, caller)
+
+            from_here = from_this_machine(connection.about)
+            self._service.who(hello.credentials.decode(errors="replace"), certified, known, from_here=from_here)
+
+    def _welcome_peer(self, connection: Connection, request_id: int, hello: Hello, version: int) -> None:
+        if hello.role == PEER_ROLE:
+            status, text = self._node.hear_hello(hello.id, hello.disk, hello.address)
+            if status != Status.OK:
+                connection.break_off(status, text)
+                return
+            self._drop_peer(hello.id)       # of one node only the newest link counts
+        self._disks[connection] = hello.disk
+        self._welcome(connection, request_id, hello, version, NOBODY)
+        if hello.role == PEER_ROLE:
+            self._on_peer(hello.id)
+
+    def _welcome(self, connection: Connection, request_id: int, hello: Hello, version: int, caller: Caller) -> None:
+        """Give a connection its role, and answer its HELLO."""
+        limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
+        self._forget_timer(connection)
+        frame_bytes = limits.peer_frame_bytes if is_peer else limits.client_frame_bytes
+        if is_peer:
+            connection.become(Role.PEER, hello.id, frame_bytes, caller)
+        else:
+            allowance = self._service.addresses.of(network_of(connection.about))
+            connection.become(Role.CLIENT, "", frame_bytes, caller, allowance)
+        leader, address = self._service.leader()
+        reply = HelloReply(
+            version,
+            frame_bytes,
+            limits.value_bytes,
+            self._config.node_id,
+            self._config.cluster.name,
+            leader,
+            address,
+            self._disk if is_peer else 0,
+            newest if newest > VERSION_WITHOUT_RANGES else 0,
+        )
+        self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))
+
+    def _doubt(self, connection: Connection, hello: Hello) -> str:
+        """Why whoever says this HELLO is not believed to be who they say; empty where they are."""
+        secured, encryption = connection.secured, self._encryption
+        if hello.role in PEER_ROLES:
+            if encryption is None or encryption.is_node(secured, hello.id):
+                return ""
+            return f"this connection has no certificate of {hello.id} in cluster {self._config.cluster.name!r}"
+        if self._config.tls.verify_clients and not (secured and secured.getpeercert()):
+            return "this node serves only clients that have a certificate: give the client one, as `cert` or --cert"
+        return ""
+
+    def request(self, connection: Connection, opcode: int, request_id: int, body: bytes) -> None:
+        """A client's request that the ingress does not take."""
+        asked_us = self._node.outbox.tally.now_us
+        if opcode in RIGHTS and not connection.caller.may(RIGHTS[opcode]):
+            text = text_for(Status.PERMISSION_DENIED)
+            self._reply(connection, request_id, opcode, Status.PERMISSION_DENIED, text)
+        elif opcode == Opcode.SCAN:
+
+            def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
+                if status in (Status.COMPACTED, Status.FUTURE_REVISION):
+                    payload = revision.to_bytes(8, "little")
+                self._reply(connection, request_id, Opcode.SCAN, status, payload or text_for(status), asked_us)
+
+            self._service.scan(connection.caller, body, deliver)
+        elif opcode == Opcode.WATCH:
+            self._watches.asked(connection, request_id, body)
+        elif opcode == Opcode.LEASES:
+            self._leases(connection, request_id, body)
+        elif opcode == Opcode.ADMIN:
+            self._admin(connection, request_id, body)
+        elif opcode == Opcode.LOG:
+            self._log(connection, request_id, body)
+        elif opcode == Opcode.BACKUP:
+            self._backup(connection, request_id, body)
+        elif opcode == Opcode.STATUS:
+            self._reply(connection, request_id, opcode, Status.OK, orjson.dumps(self._service.status_with_leader()))
+        else:
+            self._reply(connection, request_id, opcode, Status.UNKNOWN_OPCODE, f"unknown opcode {opcode:#x}".encode())
+
+    def _admin(self, connection: Connection, request_id: int, body: bytes) -> None:
+        asked_us = self._node.outbox.tally.now_us
+
+        def deliver(status: int, answer: dict[str, Any]) -> None:
+            self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(answer), asked_us)
+
+        try:
+            asked = orjson.loads(body)
+        except orjson.JSONDecodeError:
+            asked = None
+        if isinstance(asked, dict):
+            self._service.admin(connection.caller, asked, deliver)
+        else:
+            deliver(Status.INVALID_REQUEST, {"error": "an ADMIN body is a JSON object"})
+
+    def _leases(self, connection: Connection, request_id: int, body: bytes) -> None:
+        asked_us = self._node.outbox.tally.now_us
+
+        def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
+            self._reply(connection, request_id, Opcode.LEASES, status, payload, asked_us)
+
+        if len(body) == 8:
+            self._service.leases(connection.caller, int.from_bytes(body, "little"), deliver)
+        else:
+            deliver(Status.INVALID_REQUEST, 0, 0, b"a LEASES body is a u64")
+
+    def _log(self, connection: Connection, request_id: int, body: bytes) -> None:
+        try:
+            first, limit = decode_log_request(body)
+        except ValueError as error:
+            self._reply(connection, request_id, Opcode.LOG, Status.INVALID_REQUEST, str(error).encode())
+        else:
+            answer = orjson.dumps(self._service.log(first, limit))
+            self._reply(connection, request_id, Opcode.LOG, Status.OK, answer)
+
+    def _backup(self, connection: Connection, request_id: int, body: bytes) -> None:
+        asked_us = self._node.outbox.tally.now_us
+
+        def deliver(status: int, answer: bytes) -> None:
+            self._reply(connection, request_id, Opcode.BACKUP, status, answer, asked_us)
+
+        try:
+            self._backups.asked(connection, body, deliver)
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, str(error).encode())
+
+    def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
+        """A frame of another node."""
+        try:
+            if self._tracing is not None:
+                self._tracing.heard(node_id, opcode, request_id, body)
+            if opcode == _PUBLISH:
+                self._service.receive_published(*decode_publish(body))
+            elif opcode != _TRACE:      # for tracing only, and ignored while that is off
+                self._node.peer_frame(node_id, opcode, code, request_id, body)
+        except ValueError as error:
+            # A decoder refused the frame, so it has changed nothing. The peer dials again, and Raft sends what is
+            # missing.
+            log.error("closing the link from %s: %s", node_id, error)
+            self._drop_peer(node_id)
+        except Exception as error:
+            self._on_broken(error)
+
+    # -- helpers -----------------------------------------------------------------------------------------------------
+
+    def _reply(
+        self,
+        connection: Connection,
+        request_id: int,
+        opcode: int,
+        status: int,
+        body: bytes,
+        asked_us: int | None = None,
+    ) -> None:
+        connection.reply(request_id, opcode, status, 0, body, asked_us)
+        self._node.ingress.request_wake()
+
+    def _is_linked(self, hello: Hello) -> bool:
+        """Whether the same node, with the same data directory, has a connection to this one."""
+        return any(
+            connection.peer_id == hello.id and disk == hello.disk and connection.role == Role.PEER
+            for connection, disk in self._disks.items()
+        )
+
+    def _drop_peer(self, node_id: str) -> None:
+        for connection in list(self.connections):
+            if connection.role == Role.PEER and connection.peer_id == node_id:
+                connection.abort()
+
+    def _forget_timer(self, connection: Connection) -> None:
+        timer = self._unknown.pop(connection, None)
+        if timer is not None:
+            timer.cancel()

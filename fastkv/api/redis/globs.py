@@ -1,0 +1,79 @@
+r"""Redis' patterns over bytes: `*`, `?`, `[a-c]`, `[^a]`, and `\` before a character that means itself.
+
+Each part between two stars is looked for once, from the left, and then settled (`(?>…)`). So a pattern takes as long as
+it and the key are, and no client can hold up a node with one.
+"""
+
+from __future__ import annotations
+
+import re
+from itertools import groupby
+
+from fastkv.api.redis.answers import Refused
+from fastkv.api.redis.limits import MAX_PATTERN_BYTES
+
+
+def check_pattern(pattern: bytes) -> None:
+    """Raise Refused if a pattern is too long to compile."""
+    if len(pattern) > MAX_PATTERN_BYTES:
+        raise Refused(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
+
+
+def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
+    """What `fullmatch`es if a text is like the pattern."""
+    check_pattern(pattern)
+    first, *others = _parts(pattern)
+    last = others.pop() if others else None
+    text = first + b"".join(b"(?>.*?%b)" % part for part in others if part)
+    if last is not None:
+        text += b".*" + last
+    return re.compile(text, re.DOTALL | (re.IGNORECASE if ignore_case else 0))
+
+
+def fixed_part(pattern: bytes) -> bytes:
+    """What every text that is like the pattern begins with."""
+    found = re.match(rb"[^*?\[\\]*", pattern)
+    assert found is not None, "nothing is enough"
+    return found[0]
+
+
+def _parts(pattern: bytes) -> list[bytes]:
+    """The expressions between the stars."""
+    parts, at = [b""], 0
+    while at < len(pattern):
+        byte, at = pattern[at : at + 1], at + 1
+        if byte == b"*":
+            parts.append(b"")
+        elif byte == b"?":
+            parts[-1] += b"."
+        elif byte == b"[":
+            one, at = _one_of(pattern, at)
+            parts[-1] += one
+        elif byte == b"\\" and at < len(pattern):
+            parts[-1] += re.escape(pattern[at : at + 1])
+            at += 1
+        else:
+            parts[-1] += re.escape(byte)
+    return parts
+
+
+def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
+    """The expression for a bracket, and where it ends. Redis takes one that is never closed as closed at the end."""
+    negated = pattern[at : at + 1] == b"^"
+    at += negated
+    meant: set[int] = set()
+    while at < len(pattern) and pattern[at] != ord("]"):
+        if pattern[at] == ord("\\") and at + 1 < len(pattern):
+            meant.add(pattern[at + 1])
+            at += 2
+        elif pattern[at + 1 : at + 2] == b"-" and at + 2 < len(pattern):
+            low, high = sorted((pattern[at], pattern[at + 2]))
+            meant.update(range(low, high + 1))
+            at += 3
+        else:
+            meant.add(pattern[at])
+            at += 1
+    if negated:
+        meant = set(range(256)) - meant
+    runs = [[byte for _, byte in run] for _, run in groupby(enumerate(sorted(meant)), lambda pair: pair[1] - pair[0])]
+    return b"[%b]" % b"".join(b"\\x%02x-\\x%02x" % (run[0], run[-1]) for run in runs) if meant else b"(?!)", at + 1

@@ -1,0 +1,131 @@
+"""INFO: the figures of this node, under Redis' names. What has no meaning here is left out."""
+
+from __future__ import annotations
+
+import os
+import resource
+import time
+from collections.abc import Callable, Mapping, Sequence
+
+from fastkv.api.redis.answers import Answer
+from fastkv.api.redis.connection import REDIS_VERSION
+from fastkv.api.redis.session import Session
+from fastkv.api.redis.table import Command
+from fastkv.version import __version__
+
+Fields = Mapping[str, object]
+
+EVERYTHING = frozenset({b"all", b"default", b"everything"})
+
+
+def _server(session: Session) -> Fields:
+    own_address = session.connection.about("sockname")
+    uptime_s = int(time.monotonic() - session.clients.since)
+    system = os.uname()
+    return {
+        "redis_version": REDIS_VERSION,
+        "redis_mode": "standalone",
+        "fastkv_version": __version__,
+        "fastkv_node": session.service.config.node_id,
+        "os": f"{system.sysname} {system.release} {system.machine}",
+        "arch_bits": 64,
+        "process_id": os.getpid(),
+        "tcp_port": own_address[1] if isinstance(own_address, tuple) else 0,
+        "server_time_usec": time.time_ns() // 1000,
+        "uptime_in_seconds": uptime_s,
+        "uptime_in_days": uptime_s // 86400,
+    }
+
+
+def _clients(session: Session) -> Fields:
+    return {
+        "connected_clients": len(session.clients.sessions),
+        "maxclients": session.service.config.limits.connections,
+        "blocked_clients": 0,
+    }
+
+
+def _memory(session: Session) -> Fields:
+    """The memory of the whole process: the share of the data is not counted."""
+    with open("/proc/self/statm", "rb") as file:
+        used = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    peak = max(used, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
+    return {
+        "used_memory": used,
+        "used_memory_human": _human(used),
+        "used_memory_rss": used,
+        "used_memory_rss_human": _human(used),
+        "used_memory_peak": peak,
+        "used_memory_peak_human": _human(peak),
+        "total_system_memory": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
+        "maxmemory": 0,
+        "maxmemory_human": "0B",
+        "maxmemory_policy": "noeviction",
+    }
+
+
+def _human(nbytes: int) -> str:
+    size, units = float(nbytes), "BKMGT"
+    while size >= 1024 and len(units) > 1:
+        size, units = size / 1024, units[1:]
+    return f"{size:.2f}{units[0]}"
+
+
+def _persistence(session: Session) -> Fields:
+    """Every write is on the disks of a majority before it is answered; a client that sees `loading` waits."""
+    return {"loading": int(not session.service.ready), "aof_enabled": 1, "aof_last_write_status": "ok"}
+
+
+def _stats(session: Session) -> Fields:
+    return {
+        "total_connections_received": session.clients.entered,
+        "expired_keys": session.service.status().keys_expired,
+        "evicted_keys": 0,
+    }
+
+
+def _replication(session: Session) -> Fields:
+    """A client may write to every node, so each says that it is a master."""
+    return {"role": "master", "connected_slaves": 0}
+
+
+def _cpu(session: Session) -> Fields:
+    used = resource.getrusage(resource.RUSAGE_SELF)
+    return {"used_cpu_sys": f"{used.ru_stime:.6f}", "used_cpu_user": f"{used.ru_utime:.6f}"}
+
+
+def _cluster(session: Session) -> Fields:
+    """Redis means another thing by a cluster: keys spread over nodes."""
+    return {"cluster_enabled": 0}
+
+
+def _keyspace(session: Session) -> Fields:
+    node = session.service.status()
+    return {"db0": f"keys={node.keys},expires={node.keys_expiring},avg_ttl=0"} if node.keys else {}
+
+
+SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
+    "Server": _server,
+    "Clients": _clients,
+    "Memory": _memory,
+    "Persistence": _persistence,
+    "Stats": _stats,
+    "Replication": _replication,
+    "CPU": _cpu,
+    "Cluster": _cluster,
+    "Keyspace": _keyspace,
+}
+
+
+async def info(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """INFO [section …]."""
+    asked = {argument.lower() for argument in arguments} or EVERYTHING
+    shown = [name for name in SECTIONS if asked & EVERYTHING or name.lower().encode() in asked]
+    return "\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode()
+
+
+def _section(name: str, fields: Fields) -> str:
+    return "".join([f"# {name}\r\n", *(f"{field}:{value}\r\n" for field, value in fields.items())])
+
+
+COMMANDS = (Command("info", -1, on_session=info),)

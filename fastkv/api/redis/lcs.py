@@ -1,0 +1,74 @@
+"""LCS: the longest common subsequence of two strings, by the table that every textbook has."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from fastkv.api.redis.answers import SYNTAX, Answer, Refused
+from fastkv.api.redis.keyspace import Keyspace, Value
+from fastkv.api.redis.numbers import whole
+from fastkv.api.redis.table import BOTH, Command
+
+MOST_CELLS = 250_000
+"""Of the table, which has one for each pair of bytes: nobody else is served while it is filled."""
+
+Match = tuple[int, int, int]
+"""Where a common part begins in the first string and in the second, and how long it is."""
+
+
+def lcs(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]."""
+    names, rest = arguments[:2], iter(arguments[2:])
+    options, least = set(), 0
+    for option in rest:
+        options.add(name := option.lower())
+        length = next(rest, None) if name == b"minmatchlen" else b"0"
+        if name not in (b"len", b"idx", b"minmatchlen", b"withmatchlen") or length is None:
+            raise Refused(SYNTAX)
+        least = whole(length) if name == b"minmatchlen" else least
+    if {b"len", b"idx"} <= options:
+        raise Refused("ERR If you want both the length and indexes, please just use IDX.")
+    first, second = ((value or Value(b"")).data for value in keys.get_many(names))
+    if len(first) * len(second) > MOST_CELLS:
+        raise Refused("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+    matches = _matches(first, second)
+    length_of_all = sum(length for _, _, length in matches)
+    if b"len" in options:
+        return length_of_all
+    if b"idx" not in options:
+        return b"".join(first[at : at + length] for at, _, length in reversed(matches))
+    shown = [_shown(match, with_length=b"withmatchlen" in options) for match in matches if match[2] >= least]
+    return {b"matches": shown, b"len": length_of_all}
+
+
+def _shown(match: Match, *, with_length: bool) -> Sequence[Answer]:
+    first, second, length = match
+    ranges = [[first, first + length - 1], [second, second + length - 1]]
+    return [*ranges, length] if with_length else ranges
+
+
+def _matches(first: bytes, second: bytes) -> list[Match]:
+    """The common parts from the last to the first, as Redis finds them where there are several ways."""
+    longest = [[0] * (len(second) + 1)]     # [i][j]: of the first i and j bytes
+    for byte in first:
+        above, row = longest[-1], [0]
+        for j, other in enumerate(second):
+            row.append(above[j] + 1 if byte == other else max(above[j + 1], row[j]))
+        longest.append(row)
+    found: list[Match] = []
+    i, j = len(first), len(second)
+    while i and j:
+        if first[i - 1] == second[j - 1]:
+            i, j = i - 1, j - 1
+            if found and found[-1][:2] == (i + 1, j + 1):
+                found[-1] = i, j, found[-1][2] + 1
+            else:
+                found.append((i, j, 1))
+        elif longest[i - 1][j] > longest[i][j - 1]:
+            i -= 1
+        else:
+            j -= 1
+    return found
+
+
+COMMANDS = (Command("lcs", -3, lcs, keys=BOTH, reads=True),)

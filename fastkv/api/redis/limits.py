@@ -1,0 +1,73 @@
+"""Fixed bounds on what one Redis command or connection can make a node allocate. docs/redis.md lists them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from fastkv.api.redis.answers import Answer, Refused, Status
+
+MAX_REPLY_BYTES = 64 << 20
+ELEMENT_BYTES = 16
+"""What each element of a reply counts in addition to its text."""
+MAX_QUEUED_COMMANDS = 250_000
+MAX_QUEUED_ARGUMENTS = 1 << 20
+MAX_TRANSACTION_S = 2.0
+"""CPU time for the commands of one transaction, which run without yielding to the event loop."""
+MAX_WATCHED_KEYS = 100_000
+MAX_CHANNELS_BYTES = 8 << 20
+MAX_PATTERNS_BYTES = 256 << 10
+"""Lower than for channels, because each pattern is compiled, and is tried on every message."""
+SUBSCRIPTION_BYTES = 64
+"""What each subscription counts in addition to its name."""
+MAX_PATTERN_BYTES = 2048
+MAX_NAME_BYTES = 1024
+"""Of a client's name, or its library's."""
+MAX_LOOKUPS = 256
+"""Arguments of COMMAND INFO, COMMAND DOCS and CONFIG GET."""
+
+
+class TooLarge(Refused):
+    """A limit was exceeded. Unlike other errors, this one rolls back the whole script or transaction."""
+
+
+class ReplyBudget:
+    """Counts the size of a reply while it is built, before its values are copied."""
+
+    def __init__(self, limit_bytes: int = MAX_REPLY_BYTES) -> None:
+        self._left_bytes = self._limit_bytes = limit_bytes
+
+    def spend(self, nbytes: int, elements: int = 1) -> None:
+        """Count elements with a total of `nbytes` of text. Raise TooLarge if that exceeds the limit."""
+        self._left_bytes -= nbytes + elements * ELEMENT_BYTES
+        if self._left_bytes < 0:
+            raise TooLarge(f"ERR the reply would exceed {self._limit_bytes >> 20} MiB; request less at a time")
+
+    def add(self, answer: Answer) -> None:
+        """Count a reply with all its elements. Raise TooLarge if that exceeds the limit."""
+        if isinstance(answer, (bytes, Status)):
+            self.spend(len(answer))
+        elif isinstance(answer, Refused):
+            self.spend(len(str(answer)))
+        elif isinstance(answer, (list, tuple)):
+            self._add_all(answer)
+        elif isinstance(answer, Mapping):
+            self._add_all([*answer, *answer.values()])
+        else:
+            self.spend(0)
+
+    def _add_all(self, elements: Sequence[Any]) -> None:
+        nbytes = flat = 0
+        for element in elements:
+            if isinstance(element, bytes):      # inline, because MGET has many of these
+                nbytes += len(element)
+                flat += 1
+            else:
+                self.add(element)
+        self.spend(nbytes, flat + 1)
+
+
+def check_lookups(arguments: Sequence[bytes]) -> None:
+    """Raise Refused if there are too many names, each of which is expensive to look up."""
+    if len(arguments) > MAX_LOOKUPS:
+        raise Refused(f"ERR too many names: {len(arguments)}; pass at most {MAX_LOOKUPS} at a time")

@@ -1,0 +1,157 @@
+"""The commands that go through many keys: SCAN, KEYS and RANDOMKEY.
+
+A user needs the right to read every key that the pattern can match.
+
+Keys are in order here, so that a scan goes on behind the last key that it has shown: a key that is there throughout is
+seen once. Redis' clients know the place as a number of at most 53 bits, which is a hash of that key. The node that gave
+it out remembers the key. Any other one, and one that was started anew, has to look for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import random
+from collections.abc import AsyncIterator, Callable, Sequence
+from dataclasses import replace
+
+from fastkv._core.codes import Consistency
+from fastkv._core.log.command import prefix_end
+from fastkv.api.redis.answers import SYNTAX, Answer, Encoded, Refused, encode
+from fastkv.api.redis.database import FIRST_KEY, read_page
+from fastkv.api.redis.globs import fixed_part, glob
+from fastkv.api.redis.limits import ReplyBudget
+from fastkv.api.redis.numbers import whole
+from fastkv.api.redis.session import Session
+from fastkv.api.redis.table import Command
+from fastkv.wire.client import ScanRequest
+
+EXACT_BITS = 53
+"""Some clients keep numbers as floating point, which are exact up to here."""
+AT_A_TIME = 10
+"""How many keys a SCAN looks at if it does not say."""
+CHOSEN_FROM = 100
+"""How many keys RANDOMKEY chooses from."""
+MOST_CURSOR = (1 << 64) - 1
+
+
+def cursor_at(key: bytes) -> int:
+    """The number for the place behind a key. Never 0, which is the beginning and the end."""
+    digest = hashlib.blake2b(key, digest_size=8).digest()
+    return int.from_bytes(digest, "little") >> (64 - EXACT_BITS) or 1
+
+
+def _range_of(pattern: bytes) -> ScanRequest:
+    """The keys that a pattern can name, which are often few: `user:*`."""
+    prefix = fixed_part(pattern)
+    return ScanRequest(prefix or FIRST_KEY, prefix_end(prefix) if prefix else b"", keys_only=True)
+
+
+async def _pages(session: Session, request: ScanRequest) -> AsyncIterator[Sequence[bytes]]:
+    """The keys of a range as of one moment, a page at a time."""
+    while True:
+        page = await read_page(session, request)
+        yield [key for key, _ in page.items]
+        if not page.cursor:
+            return
+        request = replace(request, cursor=page.cursor)
+        await asyncio.sleep(0)      # there may be millions, and all others get their turn in between
+
+
+async def scan(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: where to go on, and some keys."""
+    cursor = int(arguments[0]) if arguments[0].isdigit() else -1
+    if not 0 <= cursor <= MOST_CURSOR:
+        raise Refused("ERR invalid cursor")
+    pattern, count, is_of_type = _scan_options(arguments[1:])
+    request = replace(_range_of(pattern), limit=count)
+    places = session.clients.places
+    if cursor:
+        behind = places.get(cursor)
+        if behind is None:
+            behind = await _find(session, request, cursor)
+        else:       # this node has shown what is before, so that it knows all that was there then
+            request = replace(request, consistency=Consistency.STALE_READ)
+        request = replace(request, start=max(request.start, behind + b"\0"))
+    if request.end and request.start >= request.end:
+        return [b"0", []]
+    page = await read_page(session, request)
+    is_like = glob(pattern).fullmatch
+    found = [key for key, _ in page.items if is_of_type and is_like(key)]
+    if not page.cursor:
+        return [b"0", found]
+    last = page.items[-1][0]
+    places.put(cursor_at(last), last)
+    return [b"%d" % cursor_at(last), found]
+
+
+def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
+    """The pattern, how many keys to look at, and whether keys of the type that is asked for can be found at all."""
+    pattern, count, is_of_type = b"*", AT_A_TIME, True
+    if len(options) % 2:
+        raise Refused(SYNTAX)
+    for name, value in zip(options[::2], options[1::2], strict=True):
+        match name.lower():
+            case b"match":
+                pattern = value
+            case b"count":
+                count = whole(value)
+                if count < 1:
+                    raise Refused(SYNTAX)
+            case b"type":
+                is_of_type = value.lower() == b"string"
+            case _:
+                raise Refused(SYNTAX)
+    return pattern, min(count, 0xFFFF_FFFF), is_of_type
+
+
+async def _find(session: Session, request: ScanRequest, cursor: int) -> bytes:
+    """The key of a cursor that another node gave out. The beginning if that key is gone: so nothing is left out."""
+    async for keys in _pages(session, replace(request, limit=0)):
+        for key in keys:
+            if cursor_at(key) == cursor:
+                return key
+    return b""
+
+
+async def keys(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """KEYS pattern: all keys that are like it, as of one moment."""
+    is_like: Callable[[bytes], object] = glob(arguments[0]).fullmatch
+    found, count = [b""], 0
+    budget = ReplyBudget()
+    async for page in _pages(session, _range_of(arguments[0])):
+        alike = [key for key in page if is_like(key)]
+        budget.add(alike)
+        found.append(b"".join(encode(key, 2) for key in alike))
+        count += len(alike)
+    found[0] = b"*%d\r\n" % count
+    return Encoded(b"".join(found))
+
+
+async def random_key(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """RANDOMKEY: any key. Where there are many, it is one of those behind a place that is drawn."""
+    everything = ScanRequest(FIRST_KEY, limit=CHOSEN_FROM, keys_only=True)
+    page = await read_page(session, everything)
+    if page.cursor:
+        last = await read_page(session, replace(everything, limit=1, reverse=True))
+        place = _drawn([key for key, _ in page.items + last.items])
+        page = await read_page(session, replace(everything, start=place))
+    return random.choice(page.items)[0] if page.items else None
+
+
+def _drawn(some: Sequence[bytes]) -> bytes:
+    """A place between the first and the last of some keys, in the letters that they are written in."""
+    first, last = some[0], some[-1]
+    shared = next((at for at, (a, b) in enumerate(zip(first, last, strict=False)) if a != b), len(first))
+    letters = sorted({letter for key in some for letter in key[shared:]})
+    place = last + b"\0"
+    while place > last:
+        place = first[:shared] + bytes(random.choices(letters, k=random.randint(0, 8)))
+    return place or FIRST_KEY
+
+
+COMMANDS = (
+    Command("keys", 2, on_session=keys, alone=True),
+    Command("randomkey", 1, on_session=random_key, alone=True),
+    Command("scan", -2, on_session=scan, alone=True),
+)

@@ -1,0 +1,84 @@
+"""SENTINEL: how clients find a node that is up.
+
+Redis' clients ask a list of sentinels where the master of a name is, and ask again when it is lost. Here every node
+takes writes. So each is a sentinel that names itself, and a client that is given all of them goes on at the next one.
+The name is the cluster's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from fastkv.api.redis.answers import NO_ARRAY, Answer, Refused
+from fastkv.api.redis.session import Session
+from fastkv.api.redis.table import Command
+
+
+def _addresses(session: Session) -> Mapping[str, tuple[bytes, bytes]]:
+    """Host and port of each member, as the cluster knows them."""
+    nodes = session.service.cluster_status()["nodes"]
+    split = {node_id: node["address"].rpartition(":") for node_id, node in nodes.items()}
+    return {node_id: (host.strip("[]").encode(), port.encode()) for node_id, (host, _, port) in split.items()}
+
+
+def _own(session: Session) -> tuple[bytes, bytes]:
+    config = session.service.config
+    own = config.cluster.nodes[config.node_id].raft
+    return _addresses(session).get(config.node_id, (own.host.encode(), b"%d" % own.port))
+
+
+def _described(name: bytes, address: tuple[bytes, bytes], flags: bytes, others: int) -> Mapping[bytes, Answer]:
+    host, port = address
+    return {b"name": name, b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": b"%d" % others}
+
+
+def _master(session: Session) -> Mapping[bytes, Answer]:
+    name = session.service.config.cluster.name.encode()
+    return _described(name, _own(session), b"master", len(_addresses(session)) - 1)
+
+
+def _check(session: Session, name: bytes) -> None:
+    if name != session.service.config.cluster.name.encode():
+        raise Refused("ERR No such master with that name")
+
+
+async def masters(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """SENTINEL MASTERS."""
+    return [_master(session)]
+
+
+async def master(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """SENTINEL MASTER name."""
+    _check(session, arguments[0])
+    return _master(session)
+
+
+async def address(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """SENTINEL GET-MASTER-ADDR-BY-NAME name."""
+    if arguments[0] != session.service.config.cluster.name.encode():
+        return NO_ARRAY
+    return _own(session)
+
+
+async def sentinels(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """SENTINEL SENTINELS name: the other nodes."""
+    _check(session, arguments[0])
+    others = {name: where for name, where in _addresses(session).items() if name != session.service.config.node_id}
+    return [_described(name.encode(), where, b"sentinel", len(others)) for name, where in others.items()]
+
+
+async def replicas(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """SENTINEL REPLICAS name: none, because every node is a master."""
+    _check(session, arguments[0])
+    return []
+
+
+COMMANDS = (
+    Command("sentinel", -2, group=True),
+    Command("sentinel|get-master-addr-by-name", 3, on_session=address),
+    Command("sentinel|master", 3, on_session=master),
+    Command("sentinel|masters", 2, on_session=masters),
+    Command("sentinel|replicas", 3, on_session=replicas),
+    Command("sentinel|sentinels", 3, on_session=sentinels),
+    Command("sentinel|slaves", 3, on_session=replicas),
+)

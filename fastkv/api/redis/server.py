@@ -1,0 +1,223 @@
+"""The connections of Redis clients: on the raw port, where the first bytes say who speaks, and on one of their own."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Sequence
+
+from fastkv._core.codes import Status
+from fastkv._core.door.redis import RedisConnection
+from fastkv._core.door.resp import SPEAKS_HTTP
+from fastkv.api.redis import multi, scripts
+from fastkv.api.redis.answers import Refused, encode
+from fastkv.api.redis.commands import SCRIPTS
+from fastkv.api.redis.commands import answer as answer_to
+from fastkv.api.redis.counts import op_of
+from fastkv.api.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, over_limit, refused
+from fastkv.api.redis.session import Clients, Session
+from fastkv.config import NodeConfig, interfaces
+from fastkv.net.encryption import Encryption
+from fastkv.net.listening import Listening, listen
+from fastkv.node import Node
+from fastkv.service.caller import STRANGER, Caller
+from fastkv.service.request_counts import OTHER, RequestMetrics
+from fastkv.service.service import Service
+
+log = logging.getLogger(__name__)
+
+SIGN_IN_TIMEOUT_S = 5.0
+"""How long a connection may be open without having signed in, where that is asked for."""
+FULL = "ERR max number of clients reached"
+NO_CERTIFICATE = "NOAUTH this node serves only clients that have a certificate"
+FAILED = "UNCERTAIN this node could not answer; the command may or may not have been done"
+CLEAR_TEXT = (
+    b"-ERR this node takes encrypted connections only: give the client the cluster's authority, as --tls --cacert\r\n"
+)
+
+
+class RedisServer:
+    """The Redis face of one node. `others()` is how many connections count to the same limit beside these."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        node: Node,
+        service: Service,
+        *,
+        others: Callable[[], int],
+        encryption: Encryption | None = None,
+    ) -> None:
+        self._config = config
+        self._node = node
+        self._service = service
+        self._clients = Clients(service)
+        self._clients.among_nodes[scripts.CHANNEL] = SCRIPTS.learn
+        self._others = others
+        self._encryption = encryption
+        self._listening: Listening | None = None
+        self._closing = False
+        self._ticking = False
+        self._strangers: dict[RedisConnection, asyncio.TimerHandle] = {}
+        self._tasks: set[asyncio.Task[None]] = set()
+        self.requests = RequestMetrics()
+        """The commands that compiled connections do not do, and so do not count."""
+        self.connections: dict[RedisConnection, Session] = {}
+
+    async def start(self, host: str, port: int) -> None:
+        """Listen on a port of its own. OSError where it is taken."""
+        encryption = self._encryption
+        self._listening = await listen(
+            self._make, interfaces(host), port, certificates=encryption.ports if encryption else None,
+            clear=self._make if encryption is not None and encryption.clear else None, refusal=lambda _: CLEAR_TEXT,
+        )  # fmt: skip
+
+    def adopt(self, transport: asyncio.Transport, received: bytes) -> None:
+        """Go on with a connection that turned out to be a Redis client's; `received` is what it has said."""
+        connection = self._make()
+        transport.set_protocol(connection)
+        connection.connection_made(transport)
+        connection.hear(received)
+
+    def stop_accepting(self) -> None:
+        """Stop listening, so that new clients go to another node."""
+        self._closing = True
+        if self._listening is not None:
+            self._listening.close()
+
+    def stop_taking(self) -> None:
+        """Take no more commands. A connection is closed once those that were taken are answered."""
+        for connection in list(self.connections):
+            connection.finish()
+
+    async def close(self) -> None:
+        """Stop listening, let the last answers out, and close every connection."""
+        self.stop_accepting()
+        self.stop_taking()
+        if self._tasks:
+            _, late = await asyncio.wait(self._tasks, timeout=self._config.limits.request_timeout_ms / 1000)
+            for task in late:
+                task.cancel()
+        for connection in list(self.connections):
+            connection.close()
+        if self._listening is not None:
+            await self._listening.wait_closed()
+
+    def _make(self) -> RedisConnection:
+        limits = self._config.limits
+        return RedisConnection(
+            self._node.outbox,
+            self._node.ingress,
+            self,
+            request_limit_bytes=limits.client_frame_bytes,
+            output_limit_bytes=limits.output_bytes,
+            pipeline_limit_bytes=limits.pipeline_bytes,
+        )
+
+    # -- what a connection tells its owner ---------------------------------------------------------------------------
+
+    def connection_made(self, connection: RedisConnection) -> None:
+        """A new connection: find out whose it is, as far as that is known without a password."""
+        session = self.connections[connection] = self._clients.enter(connection)
+        if not self._ticking:
+            self._tick()
+        if self._closing:
+            connection.abort()
+        elif len(self.connections) + self._others() > self._config.limits.connections:
+            self._refuse(connection, FULL)
+        elif self._config.tls.verify_clients and not session.certificate:
+            self._refuse(connection, NO_CERTIFICATE)
+        else:
+
+            def known(caller: Caller | None, _: str) -> None:
+                session.speak_for(caller or STRANGER)
+                self._follow(connection, session)
+
+            loop = asyncio.get_running_loop()
+            self._strangers[connection] = loop.call_later(SIGN_IN_TIMEOUT_S, connection.abort)
+            session.identify("", known)
+
+    def connection_lost(self, connection: RedisConnection) -> None:
+        """The connection is closed, from whichever side."""
+        self._clients.leave(self.connections.pop(connection))
+        self._forget_timer(connection)
+
+    def command(self, connection: RedisConnection, arguments: Sequence[bytes], status: int = Status.OK) -> None:
+        """Execute one command, or refuse it if `status` names a limit that it exceeds. The next command waits."""
+        error = None if status == Status.OK else over_limit(status)
+        session = self.connections[connection]
+        task = asyncio.get_running_loop().create_task(self._do(connection, session, arguments, error))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    def rejected(self, connection: RedisConnection, name: bytes) -> None:
+        """Update the session after the connection has rejected commands; see `multi.after_rejection`."""
+        session = self.connections[connection]
+        multi.after_rejection(session, name)
+        self._follow(connection, session)
+
+    def refusal(self, status: int, text: bytes) -> bytes:
+        """The error for a status of the cluster's."""
+        return encode(refused(status, text), 2)
+
+    def broken(self, connection: RedisConnection, text: str) -> bytes:
+        """The last answer to whoever has sent what is no request."""
+        log.info("closing a connection: %s", text)
+        self.requests.observe(OTHER, "INVALID_REQUEST", 0.0)
+        if text == SPEAKS_HTTP:
+            return _bad_request(f"{text}; this node's port for that is {self._config.server.http_port}\n")
+        return encode(Refused(f"ERR Protocol error: {text}"), 2)
+
+    # -- helpers -----------------------------------------------------------------------------------------------------
+
+    async def _do(
+        self, connection: RedisConnection, session: Session, arguments: Sequence[bytes], error: Refused | None
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        began, code = loop.time(), "OK"
+        try:
+            told = await answer_to(session, arguments, error)
+            answer = encode(told, session.protocol)
+            if isinstance(told, Refused):
+                code = told.code
+        except Exception:
+            log.exception("a command of a Redis client failed")
+            session.spoilt = session.queue is not None
+            answer, code = encode(Refused(FAILED), session.protocol), "INTERNAL_ERROR"
+        self.requests.observe(op_of(arguments[0]), code, loop.time() - began)
+        self._follow(connection, session)
+        connection.done(answer, session.leaving)
+
+    def _tick(self) -> None:
+        """Have the connections count how long their commands take, for as long as there are any."""
+        self._ticking = bool(self.connections)
+        if self._ticking:
+            tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
+            asyncio.get_running_loop().call_later(tick_s, self._tick)
+        for connection in list(self.connections):
+            connection.tick(PATIENCE_TICKS)
+
+    def _follow(self, connection: RedisConnection, session: Session) -> None:
+        """Pass the session's caller, protocol and modes on to the compiled connection."""
+        stranger = session.caller is STRANGER
+        connection.become(
+            session.caller, session.protocol, session.address,
+            plain=session.plain, stale=session.stale, stranger=stranger,
+        )  # fmt: skip
+        if not stranger:
+            self._forget_timer(connection)
+
+    def _refuse(self, connection: RedisConnection, text: str) -> None:
+        connection.push(encode(Refused(text), 2))
+        connection.close()
+
+    def _forget_timer(self, connection: RedisConnection) -> None:
+        timer = self._strangers.pop(connection, None)
+        if timer is not None:
+            timer.cancel()
+
+
+def _bad_request(text: str) -> bytes:
+    """An error in HTTP, which a browser or curl shows."""
+    head = f"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: {len(text)}\r\nConnection: close"
+    return f"{head}\r\n\r\n{text}".encode()

@@ -1,0 +1,192 @@
+"""The commands that store and read strings."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from fastkv.api.redis.answers import OK, SYNTAX, Answer, Refused
+from fastkv.api.redis.expiry import UNITS, lease_for, put_or_end
+from fastkv.api.redis.keyspace import TOO_LONG, Keyspace, Unstorable, Value
+from fastkv.api.redis.numbers import whole
+from fastkv.api.redis.table import ALL, ONE, PAIRS, Command, OnKeys
+
+REDIS_VALUE_BYTES = 512 << 20
+"""Redis' own limit. Exceeding it is an ordinary error, which does not abort a transaction."""
+
+# -- one string --------------------------------------------------------------------------------------------------------
+
+
+def get(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """GET key."""
+    value = keys.get(arguments[0])
+    return value.data if value else None
+
+
+def _options(arguments: Sequence[bytes], exclusive: Sequence[set[bytes]]) -> dict[bytes, bytes]:
+    """Options by their name in small letters, each with its argument, if it has one. No two of a set go together."""
+    found: dict[bytes, bytes] = {}
+    rest = iter(arguments)
+    for option in rest:
+        name = option.lower()
+        if not any(name in some for some in exclusive):
+            raise Refused(SYNTAX)
+        argument = next(rest, None) if name in UNITS else b""
+        others = {other for some in exclusive if name in some for other in some} - {name}
+        if argument is None or others & found.keys():
+            raise Refused(SYNTAX)
+        found[name] = argument
+    return found
+
+
+def store(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]."""
+    key, data, *rest = arguments
+    options = _options(rest, ({b"nx", b"xx"}, {b"get"}, {*UNITS, b"keepttl"}))
+    lease: int | None = 0
+    for option in UNITS.keys() & options.keys():
+        lease = lease_for(keys, option, options[option], "set")
+    was = keys.get(key) if options.keys() & {b"nx", b"xx", b"get", b"keepttl"} else None
+    former = was.data if was else None
+    if (b"nx" in options and was) or (b"xx" in options and not was):
+        return former if b"get" in options else None
+    if b"keepttl" in options and was:
+        lease = was.lease
+    put_or_end(keys, key, data, lease)
+    return former if b"get" in options else OK
+
+
+def setnx(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """SETNX key value: 1 if there was none."""
+    return int(store(keys, (*arguments, b"nx")) is not None)
+
+
+def _set_for(name: str, option: bytes) -> OnKeys:
+    def set_for(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+        key, time, data = arguments
+        put_or_end(keys, key, data, lease_for(keys, option, time, name))
+        return OK
+
+    return set_for
+
+
+def getset(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """GETSET key value: the former value."""
+    return store(keys, (*arguments, b"get"))
+
+
+def getdel(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """GETDEL key: its value."""
+    value = keys.get(arguments[0])
+    keys.delete(arguments[0])
+    return value.data if value else None
+
+
+def getex(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: its value, whose deadline is then another one."""
+    key, *rest = arguments
+    options = _options(rest, ({*UNITS, b"persist"},))
+    value = keys.get(key)
+    if value is None:
+        return None
+    for option, argument in options.items():
+        if option in UNITS:
+            put_or_end(keys, key, value.data, lease_for(keys, option, argument, "getex"))
+        elif value.lease:
+            keys.put(key, value.data)
+    return value.data
+
+
+# -- parts of one ------------------------------------------------------------------------------------------------------
+
+
+def strlen(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """STRLEN key."""
+    value = keys.get(arguments[0])
+    return len(value.data) if value else 0
+
+
+def append(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """APPEND key value: how long it is then."""
+    key, more = arguments
+    value = keys.get(key) or Value(b"")
+    keys.put(key, value.data + more, value.lease)
+    return len(value.data) + len(more)
+
+
+def getrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """GETRANGE key start end: both included, and from the end where they are negative."""
+    key, *bounds = arguments
+    start, end = (whole(bound) for bound in bounds)
+    value = keys.get(key)
+    if value is None or (start < 0 and end < 0 and start > end):
+        return b""
+    size = len(value.data)
+    start, end = (max(0, bound + size) if bound < 0 else bound for bound in (start, end))
+    return value.data[start : end + 1]
+
+
+def setrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """SETRANGE key offset value: how long it is then. What is missing before the offset is filled with zero bytes."""
+    key, text, part = arguments
+    offset = whole(text)
+    if offset < 0:
+        raise Refused("ERR offset is out of range")
+    value = keys.get(key) or Value(b"")
+    if not part:
+        return len(value.data)
+    if offset + len(part) > REDIS_VALUE_BYTES:
+        raise Refused(TOO_LONG)
+    if offset + len(part) > keys.value_limit_bytes:
+        raise Unstorable(TOO_LONG)
+    data = value.data[:offset].ljust(offset, b"\0") + part + value.data[offset + len(part) :]
+    keys.put(key, data, value.lease)
+    return len(data)
+
+
+# -- several -----------------------------------------------------------------------------------------------------------
+
+
+def mget(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """MGET key …."""
+    return [value.data if value else None for value in keys.get_many(arguments)]
+
+
+def _pairs(arguments: Sequence[bytes], name: str) -> dict[bytes, Value]:
+    if len(arguments) % 2:
+        raise Refused(f"ERR wrong number of arguments for '{name}' command")
+    return {key: Value(data) for key, data in zip(arguments[::2], arguments[1::2], strict=True)}
+
+
+def mset(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """MSET key value …."""
+    keys.put_all(_pairs(arguments, "mset"))
+    return OK
+
+
+def msetnx(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    """MSETNX key value …: 1, or 0 and nothing done if one of them is there."""
+    values = _pairs(arguments, "msetnx")
+    if any(keys.get_many(values)):
+        return 0
+    keys.put_all(values)
+    return 1
+
+
+COMMANDS = (
+    Command("get", 2, get, keys=ONE, reads=True),
+    Command("set", -3, store, keys=ONE, writes=True),
+    Command("setnx", 3, setnx, keys=ONE, reads=True, writes=True),
+    Command("setex", 4, _set_for("setex", b"ex"), keys=ONE, writes=True),
+    Command("psetex", 4, _set_for("psetex", b"px"), keys=ONE, writes=True),
+    Command("getset", 3, getset, keys=ONE, reads=True, writes=True),
+    Command("getdel", 2, getdel, keys=ONE, reads=True, writes=True),
+    Command("getex", -2, getex, keys=ONE, reads=True, writes=True),
+    Command("strlen", 2, strlen, keys=ONE, reads=True),
+    Command("append", 3, append, keys=ONE, reads=True, writes=True),
+    Command("getrange", 4, getrange, keys=ONE, reads=True),
+    Command("substr", 4, getrange, keys=ONE, reads=True),
+    Command("setrange", 4, setrange, keys=ONE, reads=True, writes=True),
+    Command("mget", -2, mget, keys=ALL, reads=True),
+    Command("mset", -3, mset, keys=PAIRS, writes=True),
+    Command("msetnx", -3, msetnx, keys=PAIRS, reads=True, writes=True),
+)

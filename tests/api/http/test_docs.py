@@ -1,0 +1,52 @@
+"""docs/http.md says what the code does, and docs/failures.md which errors there are."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+import fastkv.api.http
+from fastkv.api.http import cluster, listing, protocol, reader, server
+from fastkv.api.http.protocol import State
+from fastkv.api.http.responses import _HTTP_STATUS
+from tests import failures_page
+
+PACKAGE = Path(fastkv.api.http.__file__).parent
+TEXT = (PACKAGE.parents[2] / "docs" / "http.md").read_text()
+
+
+def raised() -> set[tuple[int, str]]:
+    """Status and code of each error that stands in the package's source."""
+    pairs = {(status, code) for code, status in _HTTP_STATUS.items()}
+    for path in PACKAGE.glob("*.py"):
+        for status, code in re.findall(r'(?:HttpError|refuse)\(\s*(\d{3}),\s*"([A-Z_]+)"', path.read_text()):
+            pairs.add((int(status), code))
+    return pairs
+
+
+def test_every_error_is_documented_and_exists() -> None:
+    assert raised() | {(500, "PROTOCOL_ERROR")} == failures_page.HTTP
+
+
+@pytest.mark.parametrize("endpoint", cluster.ENDPOINTS)
+def test_every_route_is_documented(endpoint: str) -> None:
+    assert f"| `{endpoint}` |" in TEXT
+
+
+@pytest.mark.parametrize("name", listing.LIST_PARAMS)
+def test_every_parameter_is_documented(name: str) -> None:
+    assert re.search(rf"^\| .*`{name}`", TEXT, re.MULTILINE)
+
+
+def test_limits_are_those_of_the_code() -> None:
+    assert f"| request line and headers | {reader.HEAD_LIMIT_BYTES // 1024} KiB |" in TEXT
+    assert f"{server.BODIES_LIMIT_BYTES >> 20} MiB |" in TEXT
+    assert f"at most {protocol.MAX_DISPATCHED} of a connection" in TEXT
+    for state, sentence in [
+        (State.RECEIVING, "a request has to arrive within"),
+        (State.IDLE, "an idle connection is closed after"),
+        (State.STALLED, "a client that does not read is cut after"),
+    ]:
+        assert f"| {sentence} | {server.TIME_LIMITS_S[state]:.0f} s |" in TEXT

@@ -1,0 +1,69 @@
+"""`/lease`: grant, keep alive, end, look."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.service import pieces
+from tests.api.http.over_node import NodeFace
+
+
+def test_keys_end_with_their_lease(node: NodeFace) -> None:
+    granted = node.request("POST", "/lease", '{"ttl": 10}')
+    lease = granted.json["lease"]
+    assert (granted.status, granted.json) == (201, {"lease": lease, "ttl": 10.0})
+    node.request("PUT", f"/kv/leased/a?lease={lease}", b"v")
+    node.request("PUT", f"/kv/leased%FF?lease={lease}", b"v")
+    assert node.request("GET", "/kv/leased/a").json["lease"] == lease
+
+    node.pass_time(6)
+    of_it = {"lease": lease, "ttl": 4.0, "granted_ttl": 10.0, "key_count": 2}
+    assert of_it in node.request("GET", "/lease").json["leases"]
+    assert node.request("PUT", f"/lease/{lease}").json == {"lease": lease, "ttl": 10.0}
+    node.pass_time(6)
+    shown = node.request("GET", f"/lease/{lease}").json
+    assert sorted(shown.pop("keys"), key=str) == [{"key": "leased/a"}, {"key_base64": "bGVhc2Vk/w=="}]
+    assert shown == of_it
+    node.pass_time(4)
+    assert node.request("GET", "/kv?prefix=leased").json["items"] == []
+    for method in ("GET", "PUT", "DELETE"):
+        assert node.request(method, f"/lease/{lease}").json["code"] == "LEASE_NOT_FOUND"
+
+
+def test_many_are_told_in_pieces(node: NodeFace, monkeypatch: pytest.MonkeyPatch) -> None:
+    granted = [node.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
+    at_once = node.request("GET", "/lease").json
+    monkeypatch.setattr(pieces, "PIECE", 2)
+    assert node.request("GET", "/lease").json == at_once
+    assert {one["lease"] for one in at_once["leases"]} >= set(granted)
+
+
+def test_a_lease_is_ended_with_its_keys(node: NodeFace) -> None:
+    once = {"Idempotency-Key": "grant"}
+    lease = node.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"]
+    assert node.request("POST", "/lease", '{"ttl": 0.5}', once).json["lease"] == lease
+    revision = node.request("PUT", f"/kv/revoked?lease={lease}", b"v").json["revision"]
+    answer = node.request("DELETE", f"/lease/{lease}")
+    assert (answer.status, answer.json) == (200, {"lease": lease, "revoked": True, "revision": revision + 1})
+    assert node.request("GET", "/kv/revoked").status == 404
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body", "code"),
+    [
+        ("POST", "/lease", None, "INVALID_JSON"),
+        ("POST", "/lease", "10", "INVALID_PARAMETER"),
+        ("POST", "/lease", '{"ttl": "10"}', "INVALID_PARAMETER"),
+        ("POST", "/lease", "{}", "INVALID_PARAMETER"),
+        ("POST", "/lease", '{"ttl": 0}', "INVALID_TTL"),
+        ("POST", "/lease", '{"ttl": 1e300}', "INVALID_TTL"),
+        ("GET", "/lease/", None, "INVALID_PARAMETER"),
+        ("PUT", "/lease/x", None, "INVALID_PARAMETER"),
+        ("DELETE", "/lease/0", None, "INVALID_PARAMETER"),
+        ("GET", "/lease/9223372036854775808", None, "INVALID_PARAMETER"),
+        ("PUT", "/lease/1?ttl=5", None, "INVALID_PARAMETER"),
+    ],
+)
+def test_what_is_refused(node: NodeFace, method: str, path: str, body: str | None, code: str) -> None:
+    answer = node.request(method, path, body)
+    assert (answer.status, answer.json["code"]) == (400, code)

@@ -1,0 +1,145 @@
+"""`POST /txn`: all of it or nothing, what came of each step, and where a mistake is."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from tests.api.http.harness import Answer
+from tests.api.http.over_node import NodeFace
+
+
+def ask(node: NodeFace, document: Any, **headers: str) -> Answer:
+    return node.request("POST", "/txn", json.dumps(document), headers)
+
+
+def test_every_step_says_what_came_of_it(node: NodeFace) -> None:
+    before = node.request("PUT", "/kv/steps/a", b"5").json["revision"]
+    steps = [
+        {"put": {"key": "steps/b", "value": "two", "ttl": 9}},
+        {"put": {"key_base64": "/w==", "value_base64": "/g==", "prev": True}},
+        {"incr": "steps/a"},
+        {"get": {"key": "steps/b"}},
+        {"get": "steps/none"},
+        {"append": {"key": "steps/c", "value": "xyz"}},
+        {"delete": "steps/none"},
+        {"delete": {"prefix": "steps/none/"}},
+        {"scan": {"prefix": "steps/", "limit": 1, "keys_only": True}},
+        {"txn": {"if": [{"key": "steps/a", "value": "5"}], "else": [{"delete": {"key": "steps/d", "prev": True}}]}},
+    ]
+    answer = ask(node, {"if": [{"key": "steps/a", "revision": before}], "then": steps})
+    at = before + 1
+    assert (answer.status, answer.json["succeeded"], answer.json["revision"]) == (200, True, at)
+    assert answer.json["results"] == [
+        {"key": "steps/b", "created": True, "revision": at},
+        {"key_base64": "/w==", "created": True, "revision": at, "prev": None},
+        {"key": "steps/a", "value": "6", "revision": at},
+        {"key": "steps/b", "value": "two", "revision": at, "version": 1, "ttl": 9.0},
+        {"key": "steps/none", "value": None},
+        {"key": "steps/c", "value_bytes": 3, "revision": at},
+        {"key": "steps/none", "deleted": False},
+        {"prefix": "steps/none/", "deleted": 0},
+        {"items": [{"key": "steps/a", "revision": at, "version": 2}]},
+        {"succeeded": False, "revision": at, "results": [{"key": "steps/d", "deleted": False, "prev": None}]},
+    ]
+    assert node.request("GET", "/kv/%FF").json["value_base64"] == "/g=="
+
+
+@pytest.mark.parametrize(
+    ("required", "holds"),
+    [
+        ({"key": "if/a", "value": "m"}, True),
+        ({"key": "if/a", "value_base64": "bQ==", "op": "!="}, False),
+        ({"key": "if/a", "value": "l", "op": ">"}, True),
+        ({"key": "if/a", "version": 3, "op": "<"}, True),
+        ({"key": "if/a", "create_revision": 0}, False),
+        ({"key": "if/a", "lease": 0}, True),
+        ({"key": "if/a", "exists": True}, True),
+        ({"key": "if/none", "exists": False}, True),
+        ({"key": "if/none", "revision": 0}, True),
+        ({"prefix": "if/", "exists": True}, True),
+        ({"prefix": "if/none", "exists": True}, False),
+        ({"prefix": "", "version": 1000, "op": "<"}, True),
+    ],
+)
+def test_what_is_required(node: NodeFace, required: dict[str, Any], holds: bool) -> None:
+    node.request("PUT", "/kv/if/a", b"m")
+    node.request("DELETE", "/kv/if/b")
+    answer = ask(node, {"if": [required], "then": [{"get": "if/a"}]})
+    node.request("DELETE", "/kv/if/a")
+    assert (answer.status, answer.json["succeeded"], len(answer.json["results"])) == (200, holds, holds)
+
+
+@pytest.mark.parametrize(
+    ("document", "code", "said"),
+    [
+        ([], "INVALID_PARAMETER", "this has to be an object with if, then, else"),
+        ({"than": []}, "INVALID_PARAMETER", "there is no member 'than' here"),
+        ({"if": {}}, "INVALID_PARAMETER", "if has to be a list"),
+        ({"if": [{"key": "a"}]}, "INVALID_PARAMETER", "if[0]: this has to have a key or a prefix, and one of"),
+        ({"if": [{"key": "a", "value": 4}]}, "INVALID_PARAMETER", "if[0]: value has to be a string"),
+        ({"if": [{"key": "a", "revision": "4"}]}, "INVALID_PARAMETER", "if[0]: revision has to be a whole number"),
+        ({"if": [{"key": "a", "revision": True}]}, "INVALID_PARAMETER", "if[0]: revision has to be a whole number"),
+        ({"if": [{"key": "a", "revision": 4, "op": "~"}]}, "INVALID_PARAMETER", "if[0]: op has to be one of = != < >"),
+        ({"if": [{"key": "a", "exists": True, "op": "<"}]}, "INVALID_PARAMETER", "if[0]: exists is true or false"),
+        ({"then": [{"get": "a"}, {"get": 1}]}, "INVALID_PARAMETER", "then[1].get: this has to be an object"),
+        ({"then": [{"get": "a", "put": {}}]}, "INVALID_PARAMETER", "then[0]: a step has to have one of the members"),
+        ({"then": [{"get": ""}]}, "INVALID_KEY", "then[0].get: a key has 1 to 511 bytes"),
+        ({"then": [{"get": "k" * 512}]}, "KEY_TOO_LARGE", "then[0].get: key has at most 511 bytes"),
+        ({"else": [{"put": {"key": "a"}}]}, "INVALID_PARAMETER", "else[0].put: there has to be a value"),
+        ({"then": [{"put": {"value": "a"}}]}, "INVALID_PARAMETER", "then[0].put: there has to be a key"),
+        ({"then": [{"put": {"key": "a", "value_base64": "?"}}]}, "INVALID_PARAMETER", "value_base64 is not base64"),
+        ({"then": [{"put": {"key": "a", "value": "", "value_base64": ""}}]}, "INVALID_PARAMETER", "is given twice"),
+        ({"then": [{"put": {"key": "a", "value": "", "ttl": 0}}]}, "INVALID_TTL", "then[0].put: a ttl is above 0"),
+        ({"then": [{"put": {"key": "a", "value": "", "ttl": "x"}}]}, "INVALID_PARAMETER", "ttl has to be a number"),
+        ({"then": [{"put": {"key": "a", "value": "v" * ((1 << 20) + 1)}}]}, "VALUE_TOO_LARGE", "then[0].put: a value"),
+        ({"then": [{"incr": {"key": "a", "ttl_base64": "MQ=="}}]}, "INVALID_PARAMETER", "no member 'ttl_base64'"),
+        ({"then": [{"incr": {"key": "a", "by": 1 << 63}}]}, "INVALID_PARAMETER", "then[0].incr: by has to be a whole"),
+        ({"then": [{"delete": {"prefix": ""}}]}, "INVALID_PARAMETER", "an empty one would be every key"),
+        ({"then": [{"txn": {"then": [{"get": 1}]}}]}, "INVALID_PARAMETER", "then[0].txn.then[0].get: this has to be"),
+        ({"then": [{"get": "a"}] * 25_001}, "TRANSACTION_TOO_LARGE", "then: a transaction has at most 25000"),
+        (
+            {"then": [{"delete": "a/1"}, {"txn": {"else": [{"delete": {"prefix": "a/"}}]}}]},
+            "WRITTEN_TWICE",
+            "then[0].delete and then[1].txn.else[0].delete write the same key",
+        ),
+        ({"then": [{"put": {"key": "a", "value": "", "lease": 9999}}]}, "LEASE_NOT_FOUND", "no such lease"),
+    ],
+)
+def test_a_mistake_has_its_place(node: NodeFace, document: Any, code: str, said: str) -> None:
+    revision = node.revision()
+    answer = ask(node, document)
+    assert answer.json["code"] == code
+    assert said in answer.json["error"]
+    assert node.revision() == revision
+
+
+def test_opposite_branches_may_write_the_same_key(node: NodeFace) -> None:
+    put = {"put": {"key": "opposite", "value": "v"}}
+    assert ask(node, {"then": [put], "else": [put]}).status == 200
+
+
+def test_transactions_end_somewhere(node: NodeFace) -> None:
+    document: Any = {}
+    for _ in range(5):
+        document = {"then": [{"txn": document}]}
+    assert ask(node, document).json["code"] == "TRANSACTION_TOO_LARGE"
+    assert node.request("POST", "/txn", '{"then":[{"txn":' * 100_000).json["code"] == "INVALID_JSON"
+
+
+def test_it_is_done_once(node: NodeFace) -> None:
+    document = {"then": [{"incr": "txn/once"}, {"get": "txn/once"}]}
+    first, second = (ask(node, document, **{"Idempotency-Key": "txn"}) for _ in range(2))
+    assert first.json == second.json
+    assert node.request("GET", "/kv/txn/once").json["value"] == "1"
+    assert ask(node, {"then": [{"incr": "b"}]}, **{"Idempotency-Key": "txn"}).json["code"] == "IDEMPOTENCY_KEY_REUSED"
+    long = {"then": [{"put": {"key": "txn/long", "value": "v" * 5000}}, {"get": "txn/long"}]}
+    revision = ask(node, long, **{"Idempotency-Key": "long"}).json["revision"]
+    lost = ask(node, long, **{"Idempotency-Key": "long"})
+    assert (lost.status, lost.json["code"], lost.json["revision"]) == (410, "ANSWER_LOST", revision)
+
+
+def test_a_condition_of_the_header_is_refused(node: NodeFace) -> None:
+    assert ask(node, {}, **{"If-Match": '"1"'}).status == 400

@@ -1,0 +1,91 @@
+"""`GET /kv/{key}?after=REVISION`: answers once there is something else than the client knows."""
+
+from __future__ import annotations
+
+from concurrent.futures import Future, ThreadPoolExecutor
+
+import pytest
+
+from tests.api.http.harness import Answer, get, read_response
+from tests.api.http.over_node import NodeFace
+
+
+def asked(node: NodeFace, pool: ThreadPoolExecutor, path: str) -> Future[Answer]:
+    """A request that the node has begun to wait for."""
+    future = pool.submit(node.request, "GET", path)
+    node.until(lambda: len(node.bench.node.watches) == 1 or future.done())
+    return future
+
+
+def test_it_answers_when_the_key_has_changed(node: NodeFace) -> None:
+    revision = node.request("PUT", "/kv/w/a", b"1").json["revision"]
+    node.request("PUT", "/kv/w/other", b"1")
+    with ThreadPoolExecutor(1) as pool:
+        waiting = asked(node, pool, f"/kv/w/a?after={revision}&wait=60")
+        node.request("PUT", "/kv/w/other", b"2")
+        assert not waiting.done()
+        node.request("PUT", "/kv/w/a", b"2")
+        assert waiting.result().json["value"] == "2"
+        assert node.request("GET", f"/kv/w/a?after={revision}&wait=60").json["value"] == "2"    # at once
+
+        waiting = asked(node, pool, f"/kv/w/a?after={revision + 3}&wait=60")
+        node.request("DELETE", "/kv/w/a")
+        gone = waiting.result()
+        assert (gone.status, gone.json["revision"]) == (404, revision + 4)
+        assert node.request("GET", f"/kv/w/a?after={revision + 3}&wait=60").status == 404       # at once
+        waiting = asked(node, pool, f"/kv/w/a?after={gone.json['revision']}&wait=60")
+        node.request("PUT", "/kv/w/a", b"3")
+        assert waiting.result().json["value"] == "3"
+    assert node.call(lambda: len(node.bench.node.watches)) == 0
+
+
+def test_a_key_of_long_ago_needs_no_history(node: NodeFace) -> None:
+    revision = node.request("PUT", "/kv/w/old", b"1").json["revision"]
+    node.request("PUT", "/kv/w/other", b"2")
+    node.call(lambda: node.bench.machine.table.history.trim(0, 0))
+    with ThreadPoolExecutor(1) as pool:
+        waiting = asked(node, pool, f"/kv/w/old?after={revision}&wait=60")
+        node.request("PUT", "/kv/w/old", b"2")
+        assert waiting.result().json["value"] == "2"
+        waiting = asked(node, pool, "/kv/w/new?after=0&wait=60")
+        node.request("PUT", "/kv/w/new", b"1")
+        assert waiting.result().json["value"] == "1"
+    assert node.request("GET", "/kv/w/never?after=1&wait=60").status == 404     # nobody knows whether it was there
+
+
+def test_it_answers_with_what_there_is_when_the_time_is_over(node: NodeFace) -> None:
+    revision = node.request("PUT", "/kv/w/b", b"1").json["revision"]
+    assert node.request("GET", f"/kv/w/b?after={revision}&wait=0.01").json["value"] == "1"
+    unchanged = {"If-None-Match": f'"{revision}"'}
+    assert node.request("GET", f"/kv/w/b?after={revision}&wait=0.01", headers=unchanged).status == 304
+    assert node.request("GET", "/kv/w/none?after=0&wait=0").json["revision"] == revision
+
+
+def test_who_leaves_or_sends_nothing_more_waits_no_longer(node: NodeFace) -> None:
+    revision = node.request("PUT", "/kv/w/c", b"1").json["revision"]
+    request = get(f"/kv/w/c?after={revision}&wait=60")
+    assert b'"value":"1"' in node.raw(request)
+    with node.connect() as connection:
+        connection.sendall(request)
+        node.until(lambda: len(node.bench.node.watches) == 1)
+    node.until(lambda: len(node.bench.node.watches) == 0)
+    with node.connect() as connection:
+        connection.sendall(get("/livez"))
+        assert read_response(connection)[0].startswith(b"HTTP/1.1 200")
+
+
+@pytest.mark.parametrize(
+    ("query", "code"),
+    [
+        ("after=99999999", "FUTURE_REVISION"),
+        ("after=x", "INVALID_PARAMETER"),
+        ("wait=3", "INVALID_PARAMETER"),
+        ("after=1&wait=601", "INVALID_PARAMETER"),
+        ("after=1&wait=soon", "INVALID_PARAMETER"),
+        ("after=1&revision=1", "INVALID_PARAMETER"),
+        ("after=1&consistency=stale", "INVALID_PARAMETER"),
+    ],
+)
+def test_what_is_refused(node: NodeFace, query: str, code: str) -> None:
+    answer = node.request("GET", f"/kv/a?{query}")
+    assert (answer.status, answer.json["code"]) == (400, code)

@@ -1,0 +1,69 @@
+"""The raw port's watches: none outlives its connection, and none that has ended is kept."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, cast
+
+from fastkv._core.codes import Status
+from fastkv._core.door.connection import Connection
+from fastkv.api.protocol.watches import RawWatches
+from fastkv.node.watches import Tell
+from fastkv.service.service import Service
+from fastkv.wire.watches import WatchRequest, encode_watch
+
+EVERYTHING = encode_watch(WatchRequest(b"", b""))
+
+
+class Client:
+    """A connection that keeps what it is answered."""
+
+    caller = None
+    unread = 0
+
+    def __init__(self) -> None:
+        self.answers: list[tuple[int, int]] = []
+
+    def reply(self, request_id: int, opcode: int, status: int, flags: int, body: bytes) -> None:
+        self.answers.append((request_id, status))
+
+
+class Changes:
+    """A service that tells nobody anything by itself; refuses at once where `status` is not OK."""
+
+    def __init__(self) -> None:
+        self.status = Status.OK
+        self.under_way: dict[int, Tell] = {}
+        self._begun = 0
+
+    def watch(self, caller: Any, wanted: Any, after: Any, tell: Tell, unread: Any) -> Callable[[], None]:
+        self._begun += 1
+        number = self._begun
+        tell(self.status, 0, b"")
+        if self.status == Status.OK:
+            self.under_way[number] = tell
+        return lambda: cast("None", self.under_way.pop(number, None))
+
+
+def begun() -> tuple[RawWatches, Changes, Client, Connection]:
+    changes, client = Changes(), Client()
+    return RawWatches(cast("Service", changes), lambda: None), changes, client, cast("Connection", client)
+
+
+def test_a_number_that_is_used_again_ends_the_watch_that_had_it() -> None:
+    watches, changes, client, connection = begun()
+    watches.asked(connection, 7, EVERYTHING)
+    watches.asked(connection, 7, EVERYTHING)
+    assert list(changes.under_way) == [2]
+    watches.forget(connection)
+    assert not changes.under_way, "or it would go on for as long as the node runs"
+    assert client.answers == [(7, Status.OK)] * 2
+
+
+def test_nothing_is_kept_of_a_watch_that_was_refused() -> None:
+    watches, changes, client, connection = begun()
+    changes.status = Status.NO_LEADER
+    for number in range(3):
+        watches.asked(connection, number, EVERYTHING)
+    assert client.answers == [(number, Status.NO_LEADER) for number in range(3)]
+    assert not watches._ends[connection]

@@ -1,0 +1,116 @@
+"""Every reply and every structure of a connection is bounded, before its memory is allocated."""
+
+from __future__ import annotations
+
+import tracemalloc
+
+import pytest
+
+from fastkv.api.redis import limits, scans
+from fastkv.api.redis.answers import OK, Refused
+from tests.api.redis.conftest import Client
+
+MIB = 1 << 20
+MANY = "local s, t = redis.call('get', 'big'), {} for i = 1, 2500 do t[i] = %s end "
+
+
+def is_error(answer: object, text: str) -> bool:
+    return isinstance(answer, Refused) and text in str(answer)
+
+
+@pytest.mark.parametrize(
+    ("commands", "error"),
+    [
+        ([("MGET", *["big"] * 2500)], "reply would exceed"),
+        ([("MULTI",), ("INCR", "n"), *[("GET", "big")] * 2500, ("EXEC",)], "EXECABORT"),
+        ([("MULTI",), ("INCR", "n"), *[("GETRANGE", "big", 1, -1)] * 2500, ("EXEC",)], "EXECABORT"),
+        ([("MULTI",), ("INCR", "n"), *[("SETRANGE", i, MIB - 1, "x") for i in range(2500)], ("EXEC",)], "EXECABORT"),
+        ([("MULTI",), ("INCR", "n"), *[("COPY", "big", i) for i in range(2500)], ("EXEC",)], "EXECABORT"),
+        ([("EVAL", MANY % "s" + "redis.call('incr', 'n') return t", 1, "n")], "reply would exceed"),
+        ([("EVAL", MANY % "{ok = s}" + "return t", 0)], "reply would exceed"),
+        ([("EVAL", MANY % "'big'" + "return redis.call('mget', unpack(t))", 0)], "reply would exceed"),
+        ([("EVAL", MANY % "s" + "return redis.call('mset', unpack(t))", 0)], "arguments of a command exceed"),
+        ([("EVAL", MANY % "s" + "return cjson.encode(t)", 0)], "Cannot serialise more than"),
+    ],
+    ids=["mget", "get", "getrange", "setrange", "copy", "lua", "lua status", "lua mget", "lua mset", "cjson"],
+)
+def test_a_short_request_cannot_allocate_gigabytes(say: Client, commands: list[tuple[str, ...]], error: str) -> None:
+    assert say("SET", "big", b"x" * MIB) == OK
+    tracemalloc.start()
+    try:
+        *_, answer = [say(*command) for command in commands]
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert is_error(answer, error), str(answer)[:200]
+    assert peak_bytes < 100 * MIB
+    assert say("DBSIZE") == 1, "nothing was written"
+
+
+def test_a_long_reply_within_the_limit_is_complete(say: Client) -> None:
+    say("SET", "big", b"x" * MIB)
+    assert say("MGET", *["big"] * 63) == [b"x" * MIB] * 63
+
+
+@pytest.mark.parametrize("write", [("SET", "k" * 512, "v"), ("SET", "k", bytes(MIB + 1))], ids=["key", "value"])
+def test_a_write_that_cannot_be_stored_aborts_its_transaction(say: Client, write: tuple[str, ...]) -> None:
+    say("MULTI"), say("INCR n"), say(*write)
+    assert is_error(say("EXEC"), "EXECABORT")
+    assert say("GET n") is None
+
+
+@pytest.mark.parametrize(
+    ("name", "limit"), [("MAX_QUEUED_COMMANDS", 10), ("MAX_QUEUED_ARGUMENTS", 20), ("MAX_TRANSACTION_S", 0)]
+)
+def test_a_transaction_is_bounded(say: Client, monkeypatch: pytest.MonkeyPatch, name: str, limit: int) -> None:
+    monkeypatch.setattr(limits, name, limit)
+    say("MULTI")
+    for _ in range(11):
+        say("INCR n")
+    assert is_error(say("EXEC"), "EXECABORT")
+    assert say("GET n") is None
+
+
+def test_watched_keys_are_bounded(say: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "MAX_WATCHED_KEYS", 2)
+    assert say("WATCH a b") == say("WATCH a") == OK
+    assert is_error(say("WATCH c"), "at most 2 keys")
+    say("MULTI")
+    assert is_error(say("EXEC"), "EXECABORT")
+
+
+@pytest.mark.parametrize(("command", "length", "fitting"), [("SUBSCRIBE", MIB, 7), ("PSUBSCRIBE", 1984, 128)])
+def test_subscriptions_are_bounded(say: Client, command: str, length: int, fitting: int) -> None:
+    *names, extra = [(b"%d" % number).ljust(length, b"x") for number in range(fitting + 1)]
+    assert len(say(command, *names)) == fitting
+    assert is_error(say(command, extra), "unsubscribe first")
+    say(command.replace("SUB", "UNSUB"), names[0])
+    assert say(command, extra)[0][2] == fitting
+
+
+def test_keys_is_bounded(say: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scans, "ReplyBudget", lambda: limits.ReplyBudget(100))
+    say("MSET", "a" * 50, 1, "b" * 50, 2)
+    assert is_error(say("KEYS *"), "reply would exceed")
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        (("KEYS", "?" * 2049), "at most 2048 bytes"),
+        (("PSUBSCRIBE", "a", "?" * 2049), "at most 2048 bytes"),
+        (("CLIENT", "SETNAME", "n" * 1025), "longer than 1024 bytes"),
+        (("COMMAND", "INFO", *["client"] * 257), "too many names"),
+        (("COMMAND", "DOCS", *["client"] * 257), "too many names"),
+        (("CONFIG", "GET", *["*"] * 257), "too many names"),
+    ],
+    ids=["keys", "psubscribe", "setname", "info", "docs", "config"],
+)
+def test_expensive_arguments_are_bounded(say: Client, command: tuple[str, ...], error: str) -> None:
+    assert is_error(say(*command), error)
+    assert not say.session.listens_to
+
+
+def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(say: Client) -> None:
+    say("MULTI")
+    assert is_error(say("CLIENT REPLY SKIP"), "not allowed inside a transaction")

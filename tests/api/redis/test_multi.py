@@ -1,0 +1,135 @@
+"""MULTI is one transaction, and WATCH sees every change. `test_like_redis` compares the answers with Redis'."""
+
+from __future__ import annotations
+
+from itertools import count
+
+from fastkv._core.codes import Opcode
+from fastkv.api.redis.answers import NO_ARRAY, OK, Refused
+from fastkv.service.caller import NOBODY
+from tests.reference.deletions import group_of
+from tests.reference.steps import decode
+
+
+def test_all_of_it_has_one_revision(say):
+    say("MULTI")
+    for command in ("SET a 1", "INCR a", "SET b x EX 10", "APPEND b y", "DEL c"):
+        assert say(command) == "QUEUED"
+    before = say.bench.machine.revision
+    assert say("EXEC") == [OK, 2, OK, 2, 0]
+    assert say.bench.machine.revision == before + 1
+    assert (say("MGET a b"), say("TTL b")) == ([b"2", b"xy"], 10)
+
+
+def test_an_error_within_it_undoes_nothing(say):
+    say("MULTI")
+    for command in ("SET a x", "INCR a", "APPEND a y"):
+        say(command)
+    first, refusal, last = say("EXEC")
+    assert (first, str(refusal), last) == (OK, "ERR value is not an integer or out of range", 2)
+
+
+def test_a_key_that_ends_has_changed(say):
+    say("PSETEX a 100 x")
+    say("WATCH a")
+    say.pass_time(0.1)
+    say("MULTI")
+    say("SET b 1")
+    assert say("EXEC") is NO_ARRAY
+    assert say("EXISTS b") == 0
+
+
+def test_a_key_that_came_and_went_has_changed(say):
+    other = say.another()
+    for key, answer in (("lock", NO_ARRAY), ("unwatched", [OK])):
+        say("WATCH lock")
+        other(f"SET {key} 1")
+        other(f"DEL {key}")
+        say("MULTI")
+        say("SET b 1")
+        assert say("EXEC") == answer
+
+
+def overtaken_by(key, say, monkeypatch):
+    """Have somebody make and delete a key just before the next transaction that writes gets into the log."""
+    write = say.service.write
+
+    def overtaken(caller, opcode, no_key, steps, deliver):
+        if decode(steps).compares:
+            monkeypatch.undo()
+            write(NOBODY, Opcode.PUT, key, b"1", lambda *answer: None)
+            write(NOBODY, Opcode.DELETE, key, b"", lambda *answer: None)
+        write(caller, opcode, no_key, steps, deliver)
+
+    monkeypatch.setattr(say.service, "write", overtaken)
+
+
+def test_a_key_that_comes_and_goes_while_exec_is_under_way_has_changed(say, monkeypatch):
+    for _ in range(2):      # the first transaction that asks for deletions begins their table
+        say("WATCH lock")
+        say("MULTI")
+        say("SET b 1")
+        overtaken_by(b"lock", say, monkeypatch)
+        assert say("EXEC") is NO_ARRAY
+        assert say("EXISTS b") == 0
+
+
+def test_another_key_that_comes_and_goes_meanwhile_changes_nothing(say, monkeypatch):
+    alike = next(key for key in (b"%d" % number for number in count()) if group_of(key) == group_of(b"lock"))
+    for done, key in enumerate([b"other", b"other", alike], 1):
+        say("WATCH lock")
+        say("MULTI")
+        say("INCR b")
+        overtaken_by(key, say, monkeypatch)
+        assert say("EXEC") == [done]
+
+
+def test_another_client_is_faster(say):
+    other = say.another()
+    say("SET stock 1")
+    say("WATCH stock")
+    say("MULTI")
+    say("DECR stock")
+    assert other("DECR stock") == 0
+    assert say("EXEC") is NO_ARRAY
+    assert (say("GET stock"), say("INCR stock")) == (b"0", 1)
+
+
+def test_it_cannot_grow_without_end(say):
+    say("MULTI")
+    answers = [say("SET", "k", "x" * (1 << 20)) for _ in range(5)]
+    assert str(answers[-1]) == "ERR the transaction is longer than limits.client_frame_bytes"
+    assert str(say("EXEC")).startswith("EXECABORT")
+    assert say("EXISTS k") == 0
+
+
+def test_what_is_plain_waits_for_exec(say):
+    assert say.session.plain
+    say("MULTI")
+    assert not say.session.plain
+    assert not isinstance(say("DISCARD"), Refused)
+    assert say.session.plain
+
+
+def test_any_of_many_missing_keys_is_noticed(say):
+    say("WATCH", *range(100))
+    say("WATCH last")
+    other = say.another()
+    other("SET 99 v")
+    other("DEL 99")
+    say("MULTI")
+    say("SET done 1")
+    assert say("EXEC") is NO_ARRAY
+
+
+def test_nothing_is_done_if_the_history_cannot_tell(say):
+    say("WATCH lock")
+    other = say.another()
+    other("SET lock v")
+    other("DEL lock")
+    history = say.bench.machine.table.history
+    history.trim(0, history.now + 1)
+    assert history.compacted == say.bench.machine.revision
+    say("MULTI")
+    say("SET done 1")
+    assert say("EXEC") is NO_ARRAY

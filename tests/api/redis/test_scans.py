@@ -1,0 +1,140 @@
+"""Going through many keys: nothing is left out, and patterns mean what they mean to a real Redis."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+
+import pytest
+
+from fastkv.api.redis import session as sessions
+from fastkv.api.redis.answers import encode
+from fastkv.api.redis.commands import answer
+from fastkv.api.redis.globs import glob
+from fastkv.api.redis.scans import cursor_at
+from tests.api.redis.conftest import Client
+from tests.api.redis.real import RealRedis, installed
+from tests.seeds import seeds
+
+WRONG = """
+scan|scan a|scan 0 count 0|scan 0 count a|scan 0 count -1|scan 0 type|scan 0 foo|scan 0 foo a|scan 0 match
+scan 18446744073709551616|scan 0 type list|scan 0|scan 00|keys|keys a b|keys a*|randomkey a|randomkey
+""".replace("\n", "|").strip("|").split("|")
+
+
+@pytest.fixture(scope="module")
+def redis(tmp_path_factory):
+    server = RealRedis(tmp_path_factory.mktemp("redis"))
+    yield server
+    server.close()
+
+
+def store(say: Client, keys) -> None:
+    keys = list(keys)
+    for at in range(0, len(keys), 500):
+        say("mset", *(word for key in keys[at : at + 500] for word in (key, "v")))
+
+
+def scanned(say: Client, *options: str, meanwhile=lambda: None) -> list[bytes]:
+    cursor, found = b"0", []
+    while True:
+        cursor, keys = say("scan", cursor, *options)
+        found += keys
+        if cursor == b"0":
+            return found
+        meanwhile()
+
+
+@installed
+def test_the_words_are_those_of_redis(say: Client, redis: RealRedis) -> None:
+    redis(b"flushall")
+    assert [encode(say(what), 2) for what in WRONG] == [redis(*what.encode().split()) for what in WRONG]
+
+
+@installed
+@pytest.mark.parametrize("seed", seeds(30, quick=5))
+def test_patterns_mean_what_they_mean_to_redis(redis: RealRedis, seed: int) -> None:
+    some = random.Random(seed)
+
+    def word(letters: bytes, most: int) -> bytes:
+        return bytes(some.choices(letters, k=some.randint(1, most)))
+
+    redis(b"flushall")
+    keys = {word(b"abc-^[]\\*?", 6) for _ in range(200)}
+    redis(b"mset", *(part for key in keys for part in (key, b"")))
+    for _ in range(100):
+        pattern = word(b"abc--^[[]]\\**?", 8)
+        is_like = glob(pattern).fullmatch
+        ours = {key for key in keys if is_like(key)}
+        assert encode(len(ours), 2) == redis(b"keys", pattern).replace(b"*", b":").split(b"\n")[0] + b"\n", pattern
+
+
+def test_a_pattern_takes_no_longer_than_its_length_and_the_keys() -> None:
+    # Were each star tried with each place of the others, this would never end.
+    assert not glob(b"a*" * 200 + b"b").fullmatch(b"a" * 511)
+
+
+def test_a_scan_shows_every_key_once(say: Client) -> None:
+    keys = [b"%04d" % number for number in range(1234)]
+    store(say, keys)
+    assert scanned(say) == keys
+    assert scanned(say, "count", "100") == keys
+    assert scanned(say, "match", "012?", "count", "3") == [b"%04d" % number for number in range(120, 130)]
+    assert scanned(say, "type", "list") == []
+
+
+def test_what_is_there_throughout_is_seen_while_others_come_and_go(say: Client) -> None:
+    keys = [b"k" * 500 + b"%010d" % number for number in range(200)]        # as long as keys can be, nearly
+    store(say, keys)
+    some = random.Random(1)
+
+    def meanwhile() -> None:
+        say("del", some.choice(keys[1::2]), some.choice(keys[1::2]))
+        say("set", some.choice(keys[::2]) + b"!", "")
+
+    found = scanned(say, meanwhile=meanwhile)
+    assert set(keys[::2]) <= set(found)
+    assert len(set(found)) == len(found)
+
+
+def test_any_node_goes_on_with_a_cursor(say: Client) -> None:
+    store(say, [b"%04d" % number for number in range(3000)])
+    cursor, _ = say("scan 0 count 900")
+    say.session.clients.places = sessions.Places()      # as on another node, or behind a restart
+    _, keys = say("scan", cursor, "count", "2")
+    assert keys == [b"0900", b"0901"]
+    say("del 0901")
+    assert say("scan", cursor_at(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
+
+
+def test_all_keys_of_one_moment(say: Client) -> None:
+    store(say, [b"a%04d" % number for number in range(2500)] + [b"b", b"\xff"])
+    assert encode(say("keys *"), 2).startswith(b"*2502\r\n$5\r\na0000\r\n$5\r\na0001\r\n")
+    assert encode(say("keys a000?"), 3).count(b"\r\n") == 21
+    assert encode(say("keys", b"\xff"), 3) == b"*1\r\n$1\r\n\xff\r\n"
+
+
+def test_others_get_their_turn_while_all_keys_are_read(say: Client) -> None:
+    store(say, [b"%05d" % number for number in range(20_000)])
+    turns = 0
+
+    async def count_turns() -> None:
+        nonlocal turns
+        reading = asyncio.ensure_future(answer(say.session, [b"keys", b"*9*"]))
+        while not reading.done():
+            turns += 1
+            await asyncio.sleep(0)
+
+    say._loop.run_until_complete(count_turns())
+    assert turns > 10
+
+
+def test_any_key_may_be_the_random_one(say: Client) -> None:
+    assert say("randomkey") is None
+    store(say, "abc")
+    assert {say("randomkey") for _ in range(100)} == {b"a", b"b", b"c"}
+    say("flushall")
+    store(say, [b"%05d" % number for number in range(5000)])
+    found = {say("randomkey") for _ in range(100)}
+    assert min(found) < b"01000"
+    assert max(found) > b"04000"

@@ -1,0 +1,224 @@
+"""Scripts: the same answers as from Redis, and no way out of the sandbox."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.api.redis.answers import Refused, encode
+from tests.api.redis.conftest import Client
+from tests.api.redis.real import RealRedis, installed
+
+SCRIPTS = r"""
+return redis.call('get', 'none')
+return redis.call('get', 's')
+return redis.call('incr', 's')
+return redis.pcall('incr', 's')
+return redis.call('nope')
+return redis.pcall('nope')
+return redis.call('get')
+return redis.call('get', 'a', 'b')
+return redis.call()
+return redis.call({})
+return redis.call('set', 'a', true)
+return redis.call('set', 'a', 'b')
+return redis.call('set', 'a', 'b').ok
+return redis.call('set', 'a', 'b', 'ex', '0')
+return redis.call('expire', 's', 5, 'odd')
+return {redis.call('set', 'a', 1.5), redis.call('get', 'a')}
+return {redis.call('set', 'a', 1e19), redis.call('get', 'a'), redis.call('append', 'a', 0.1), redis.call('get', 'a')}
+return redis.call('mget', 's', 'none', 's')
+return redis.call('mget', 's', 'none')[2] == false
+return redis.call('multi')
+return redis.call('eval', 'return 1', 0)
+return redis.call('script', 'load', 'x')
+return redis.call('watch', 'a')
+return redis.call('time')[1] + 0 >= 0
+redis.call('set', 'w', 1) error('x')
+return redis.call('get', 'w')
+return {err = 'MY bad'}
+return {err = ''}
+return {err = 'a\nb'}
+return {ok = 'fine'}
+return redis.error_reply('oops')
+return redis.error_reply('My Error')
+return redis.error_reply('-X y')
+return redis.error_reply('-Xy')
+return redis.error_reply()
+return redis.error_reply(5)
+return redis.status_reply('y')
+return redis.status_reply()
+return redis.sha1hex('')
+return redis.sha1hex()
+return redis.log(redis.LOG_WARNING, 'x')
+return redis.log('x')
+return redis.log(9, 'x')
+return redis.REDIS_VERSION
+return redis.replicate_commands()
+return redis.setresp(3)
+return
+return nil
+return false
+return true
+return 3.7
+return -3.7
+return 1e20
+return 0/0
+return 'a\0b'
+return {1, 2, nil, 4}
+return {nil, 1}
+return {1, {2, 'x', false, true}, 2.9, {}}
+local t = {} t[1] = 1 t.x = 2 return t
+x = 1
+return x
+string.x = 1
+redis.call = 1
+return print
+error('boom')
+error('boom', 0)
+error('boom', 2)
+error(5)
+error({err = 'E boom'})
+local function f() error('deep') end  f()
+local a, b = pcall(error, {err = 'E x'}) return {type(b), b}
+local a, b = pcall(error, 'E x') return b
+local a, b = pcall(error, {1}) return type(b)
+local a, b = pcall(redis.call, 'incr', 's') return b
+return pcall(redis.call, 'nope')
+return #ARGV + nil
+syntax error here
+return (
+return cjson.encode({1, 2, {a = 'x/y'}})
+return cjson.encode({})
+return cjson.encode({a = {b = {}}})
+return cjson.encode({[1] = 1, [3] = 3})
+return cjson.encode({a = 1.5})
+return cjson.encode({b = true})
+return cjson.encode({1, cjson.null})
+return cjson.encode('\195\164\127\1"\\')
+return cjson.encode(0.1)
+return cjson.encode(1/3)
+return cjson.encode(1e300)
+local text = cjson.encode(function() end)
+return cjson.decode('{"a": [1, 2.5, null]}').a[2]
+return cjson.decode('[1, [2, "x"]]')
+return cjson.decode('[null]')[1] == cjson.null
+return {#KEYS, #ARGV, KEYS[1], ARGV[1], ARGV[2]}
+KEYS[1] = 'x' return KEYS[1]
+return KEYS.x
+return ('x'):rep(3)
+return tonumber('5') + 0.5
+return unpack({1, 2})
+return {math.floor(2.5), math.max(1, 2), #tostring({}) > 5, select('#', 1, nil)}
+return table.concat({1, 2}, ',')
+""".strip().splitlines()
+"""Each in a line, and run with a key and two arguments."""
+
+LEADS_OUT = [
+    "io", "debug", "package", "require", "module", "dofile", "loadfile", "loadstring", "load", "python", "getfenv",
+    "setfenv", "_G", "rawset", "xpcall", "coroutine", "newproxy", "string.dump", "os.execute", "os.getenv",
+]  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def redis(tmp_path_factory):
+    server = RealRedis(tmp_path_factory.mktemp("redis"))
+    yield server
+    server.close()
+
+
+def both(say: Client, redis: RealRedis, *command: bytes) -> tuple[bytes, bytes]:
+    return encode(say(*command), 2), redis(*command)
+
+
+@installed
+def test_scripts_answer_as_in_redis(say: Client, redis: RealRedis) -> None:
+    redis(b"flushall")
+    both(say, redis, b"set", b"s", b"text")
+    different = {}
+    for script in [*SCRIPTS, "\n\nredis.call('incr', 's')", "#!lua\nreturn 1", "#!py\nreturn 1", "\x1bLua"]:
+        ours, real = both(say, redis, b"eval", script.encode(), b"1", b"k", b"v", b"w")
+        if ours != real:
+            different[script] = ours, real
+    assert not different
+
+
+@installed
+@pytest.mark.parametrize(
+    "command",
+    [
+        "EVAL return",
+        "EVAL return x",
+        "EVAL return -1",
+        "EVAL return 2 a",
+        "EVALSHA x 0",
+        "EVALSHA 0000000000000000000000000000000000000000 0",
+        "EVALSHA 0000000000000000000000000000000000000000 x",
+        "SCRIPT LOAD return",
+        "SCRIPT LOAD (",
+        "SCRIPT EXISTS 63143b6f8007b98c53ca2149822777b3566f9241 x",
+        "EVALSHA 63143B6F8007B98C53CA2149822777B3566F9241 0",
+        "SCRIPT FLUSH odd",
+        "SCRIPT FLUSH sync x",
+        "SCRIPT EXISTS",
+        "SCRIPT nope",
+        "SCRIPT KILL",
+        "SCRIPT FLUSH",
+        "SCRIPT EXISTS 63143b6f8007b98c53ca2149822777b3566f9241",
+        "EVAL_RO redis.call('set','a',1) 0",
+        "EVAL_RO redis.call('get','a') 0",
+    ],
+)
+def test_commands_about_scripts_answer_as_in_redis(say: Client, redis: RealRedis, command: str) -> None:
+    ours, real = both(say, redis, *command.encode().split())
+    assert ours == real
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "while true do end",
+        "while true do pcall(function() while true do end end) end",
+        "local function f() return pcall(f) end while true do f() end",
+        "return setmetatable({}, {__index = function() while true do end end})[1]",
+    ],
+)
+def test_a_script_ends(say: Client, script: str) -> None:
+    assert "the script ran for more than 50 ms" in str(say("EVAL", script, 0))
+    assert say("EVAL", "return 5", 0) == 5
+
+
+def test_what_a_script_answers_cannot_run_on(say: Client) -> None:
+    endless = "{__index = function() while true do end end, __len = function() while true do end end}"
+    assert say("EVAL", f"return setmetatable({{1}}, {endless})", 0) == [1]
+    assert "stack limit" in str(say("EVAL", "local t = {} t[1] = t return t", 0))
+
+
+def test_a_script_has_so_much_memory(say: Client) -> None:
+    for script in ("return ('x'):rep(1e9)", "local t = {} for i = 1, 1e9 do t[i] = ('x'):rep(1e6) .. i end"):
+        assert "not enough memory" in str(say("EVAL", script, 0))
+        assert say("EVAL", "return 5", 0) == 5
+
+
+@pytest.mark.parametrize("name", LEADS_OUT)
+def test_what_leads_out_is_not_there(say: Client, name: str) -> None:
+    answer = say("EVAL", f"return type({name})", 0)
+    assert answer == b"nil" or "nonexistent global" in str(answer)
+
+
+def test_scripts_change_nothing_for_each_other(say: Client) -> None:
+    say("EVAL", "getmetatable('').__index = {}", 0)
+    for script in ("getmetatable(string).__index = {}", "setmetatable(string, {})", "string.rep = nil"):
+        assert isinstance(say("EVAL", script, 0), Refused)
+    assert say("EVAL", "return ('x'):rep(2)", 0) == b"xx"
+
+
+def test_a_script_is_one_transaction(say: Client) -> None:
+    script = "redis.call('set', KEYS[1], 1) redis.call('set', 'other', redis.call('get', 'third') or 'none') return 1"
+    before = say.bench.machine.revision
+    assert say("EVAL", script, 1, "k") == 1
+    assert say.bench.machine.revision == before + 1
+    assert say("MGET k other") == [b"1", b"none"]
+    say("MULTI")
+    say("EVAL", "return redis.call('incr', KEYS[1])", 1, "k")
+    say("INCR k")
+    assert say("EXEC") == [2, 3]

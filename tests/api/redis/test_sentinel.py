@@ -1,0 +1,21 @@
+"""Every node tells clients where to find it, as Redis' sentinels tell of masters."""
+
+from __future__ import annotations
+
+from fastkv.api.redis.answers import NO_ARRAY
+from tests.api.redis.conftest import Client
+
+
+def test_each_node_names_itself_under_the_name_of_its_cluster(say: Client) -> None:
+    name = say.service.config.cluster.name
+    host, port = say("sentinel", "get-master-addr-by-name", name)
+    (master,) = say("sentinel masters")
+    assert master == say("sentinel", "master", name)
+    assert (master[b"name"], master[b"ip"], master[b"port"]) == (name.encode(), host, port)
+    assert master[b"flags"] == b"master"
+    assert say("sentinel", "replicas", name) == []
+
+
+def test_another_name_is_not_known(say: Client) -> None:
+    assert say("sentinel get-master-addr-by-name mymaster") is NO_ARRAY
+    assert str(say("sentinel sentinels mymaster")) == "ERR No such master with that name"

@@ -1,0 +1,237 @@
+"""Redis clients on real sockets: their commands are done in order, and answered in order, however they arrive."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import replace
+
+import hiredis
+import pytest
+import uvloop
+
+from fastkv.api.redis import server as module
+from fastkv.api.redis.commands import answer
+from fastkv.api.redis.server import RedisServer
+from fastkv.config import Limits, NodeConfig
+from fastkv.service.local import LocalService
+from fastkv.service.request_counts import RawRequests
+from tests.api.http.over_node import Driven
+
+PATIENCE_S = 60
+
+
+class Conversation:
+    """A client that sends exactly what a test wants sent."""
+
+    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.writer = writer
+        self.reader = reader
+        self._parser = hiredis.Reader()
+
+    def send(self, *commands: str | bytes) -> None:
+        """Bytes as they are; a text is a command with its arguments."""
+        self.writer.write(b"".join(
+            each if isinstance(each, bytes) else hiredis.pack_command(tuple(each.split())) for each in commands
+        ))  # fmt: skip
+
+    async def answer(self) -> object:
+        """The next answer; None is Redis' nil. EOFError where the connection ends before."""
+        while (answer := self._parser.gets()) is False:
+            data = await self.reader.read(1 << 16)
+            if not data:
+                raise EOFError
+            self._parser.feed(data)
+        return answer
+
+    async def answers(self, count: int) -> list[object]:
+        return [await self.answer() for _ in range(count)]
+
+    async def ended(self) -> bool:
+        """Whether the server closes without another word."""
+        try:
+            return await self.reader.read(1) == b""
+        except ConnectionError:
+            return True
+
+
+class Served:
+    """A Redis port over a node of its own."""
+
+    def __init__(self, limits: Limits) -> None:
+        loop = asyncio.get_running_loop()
+        self.bench = Driven(loop, protocol_version=4)
+        self.bench.begin()
+        self.config = replace(NodeConfig(), limits=limits)
+        self.service = LocalService(self.config, self.bench.node, lambda: b"", dict, dict)
+        self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0)
+
+    @property
+    def port(self) -> int:
+        assert self.server._listening is not None
+        return int(self.server._listening.sockets[0].getsockname()[1])
+
+    async def connect(self) -> Conversation:
+        return Conversation(*await asyncio.open_connection("127.0.0.1", self.port))
+
+
+@asynccontextmanager
+async def serving(limits: Limits | None = None) -> AsyncIterator[Served]:
+    served = Served(limits or Limits())
+    await served.server.start("127.0.0.1", 0)
+    try:
+        yield served
+    finally:
+        await served.server.close()
+
+
+def run(scenario: Callable[[], Awaitable[None]]) -> None:
+    async def bounded() -> None:
+        async with asyncio.timeout(PATIENCE_S):
+            await scenario()
+
+    uvloop.run(bounded())
+
+
+def test_commands_written_at_once_are_answered_in_order():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            client.send("GET k", "DEL k", "NONSENSE 1", b"get 'k'\r\n", "DEL a b c")
+            nothing, deleted, unknown, typed, several = await client.answers(5)
+            assert (nothing, deleted, typed, several) == (None, 0, None, 0)
+            assert str(unknown).startswith("ERR unknown command 'NONSENSE'")
+
+    run(scenario)
+
+
+def test_bytes_that_are_no_request_are_told_after_what_came_before():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            client.send("DEL k", b"*1\r\n:1\r\n", "DEL k")
+            assert await client.answer() == 0
+            assert str(await client.answer()) == "ERR Protocol error: expected '$', got ':'"
+            assert await client.ended()
+
+    run(scenario)
+
+
+def test_who_says_all_at_once_and_ends_hears_all_answers():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            client.send(*["DEL k"] * 50)
+            client.writer.write_eof()
+            assert await client.answers(50) == [0] * 50
+            assert await client.ended()
+
+    run(scenario)
+
+
+@pytest.mark.parametrize("first", [b"POST / HTTP/1.1", b"GET /it's HTTP/1.0", b"SET k HTTP/1.1", b"PRI * HTTP/2.0"])
+def test_no_line_of_http_is_taken_for_a_command(first: bytes):
+    async def scenario():
+        async with serving() as served:
+            browser, client = await served.connect(), await served.connect()
+            browser.send(first + b"\r\n\r\nSET k v\r\n")
+            assert (await browser.reader.read()).startswith(b"HTTP/1.1 400 ")
+            client.send("GET k")
+            assert await client.answer() is None
+
+    run(scenario)
+
+
+def test_connections_over_the_limit_are_told_so():
+    async def scenario():
+        async with serving(Limits(connections=8)) as served:
+            clients = [await served.connect() for _ in range(8)]
+            for client in clients:
+                client.send("DEL k")
+                assert await client.answer() == 0
+            more = await served.connect()
+            assert str(await more.answer()) == "ERR max number of clients reached"
+            assert await more.ended()
+
+    run(scenario)
+
+
+def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
+    async def scenario():
+        async with serving() as served:
+
+            def stop_then_answer(*asked):
+                served.server.stop_taking()
+                return answer(*asked)
+
+            monkeypatch.setattr(module, "answer_to", stop_then_answer)
+            busy, idle = await served.connect(), await served.connect()
+            busy.send("EXISTS k", "EXISTS l")
+            assert await busy.answer() == 0
+            assert str(await busy.answer()).startswith("NOTDONE the node is shutting down")
+            assert await busy.ended()
+            assert await idle.ended()
+
+    run(scenario)
+
+
+def test_who_reads_nothing_is_not_listened_to(monkeypatch):
+    transports = []
+
+    class Observed(module.RedisConnection):
+        def connection_made(self, transport):
+            transports.append(transport)
+            super().connection_made(transport)
+
+    monkeypatch.setattr(module, "RedisConnection", Observed)
+
+    async def scenario():
+        async with serving(Limits(output_bytes=64 << 10, pipeline_bytes=64 << 10)) as served:
+            slow, other = await served.connect(), await served.connect()
+            command = hiredis.pack_command(("x" * 100, "y" * 100))
+            count = 200_000
+            slow.send(command * count)
+            other.send("DEL k")
+            assert await other.answer() == 0
+            served_slow = transports[0]
+            while served_slow.is_reading() or not served_slow.get_write_buffer_size():
+                assert slow.writer.transport.get_write_buffer_size(), "the server has read everything"
+                await asyncio.sleep(0)
+            other.send("DEL k")
+            assert await other.answer() == 0
+            assert slow.writer.transport.get_write_buffer_size()
+            answers = await slow.answers(100)
+            assert all(str(answer).startswith("ERR unknown command") for answer in answers)
+            slow.writer.transport.abort()
+
+    run(scenario)
+
+
+def test_strangers_are_dropped(monkeypatch):
+    monkeypatch.setattr(module, "SIGN_IN_TIMEOUT_S", 0.05)
+
+    async def scenario():
+        async with serving() as served:
+            monkeypatch.setattr(served.service, "who", lambda _, __, known, **___: known(None, "say who you are"))
+            silent = await served.connect()
+            assert await silent.ended()
+
+    run(scenario)
+
+
+def test_commands_are_counted_by_their_names():
+    async def scenario():
+        async with serving() as served:
+            client = await served.connect()
+            client.send("MGET a b", "mget a", "GET a", "EXPIRE a x", "nonsense", "CLIENT ID")
+            await client.answers(6)
+            assert served.server.requests.totals == {
+                ("redis_mget", "OK"): 2,
+                ("redis_expire", "INVALID_REQUEST"): 1,
+                ("other", "INVALID_REQUEST"): 1,
+                ("redis_client", "OK"): 1,
+            }
+            assert RawRequests(served.bench.node.outbox.tally).totals["get", "KEY_NOT_FOUND"] == 1
+
+    run(scenario)

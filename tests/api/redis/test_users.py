@@ -1,0 +1,131 @@
+"""Clients that have to say who they are, with passwords, tokens and Redis' own words."""
+
+from __future__ import annotations
+
+import hashlib
+from unittest.mock import Mock
+
+import pytest
+
+from fastkv.service import callers
+from tests.api.redis.conftest import Client
+from tests.api.redis.test_server import run, serving
+from tests.reference.resp import encode
+from tests.server.test_callers import PASSWORD, known_users, made
+
+WRONG = "WRONGPASS invalid username-password pair or user is disabled."
+ROLE = {"set": "role", "name": "web", "read": ["web:*"], "write": ["web:*"], "rights": []}
+TOKEN = {"set": "token", "name": "t1", "user": "bob", "sha256": hashlib.sha256(b"s3cret").hexdigest()}
+
+
+@pytest.fixture
+def stranger(say: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
+    """A client of a node whose users are alice, who may do everything, and bob, who has a few keys and a token."""
+    monkeypatch.setattr(callers, "WRONG_COSTS_S", 0)
+    say.service.callers = made(known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"]}, TOKEN))
+    return say.another()
+
+
+def test_a_stranger_may_only_say_who_it_is(stranger: Client) -> None:
+    for command in ("get a", "ping", "client list", "subscribe a", "multi"):
+        assert str(stranger(command)) == "NOAUTH Authentication required."
+    assert str(stranger("hello 3")).startswith("NOAUTH HELLO must be called with the client already authenticated")
+    assert not stranger.session.plain
+    assert str(stranger("auth", "alice", "guess")) == WRONG
+    assert stranger("auth", "alice", PASSWORD) == "OK"
+    assert stranger("acl whoami") == b"alice"
+    assert stranger.session.plain
+    assert stranger("reset") == "RESET"
+    assert str(stranger("ping")) == "NOAUTH Authentication required."
+
+
+def test_hello_signs_in_as_well(stranger: Client) -> None:
+    assert str(stranger("hello", 3, "auth", "alice", "guess")) == WRONG
+    assert stranger.session.protocol == 2
+    assert stranger("hello", 3, "auth", "alice", PASSWORD)[b"proto"] == 3
+
+
+@pytest.mark.parametrize("command", ["auth t1.s3cret", "auth default t1.s3cret", "hello 3 auth default t1.s3cret"])
+def test_a_token_is_a_password_without_a_user(stranger: Client, command: str) -> None:
+    stranger(command)
+    assert stranger("acl whoami") == b"bob"
+
+
+def test_users_have_their_keys_and_the_channels_of_these_names(stranger: Client) -> None:
+    stranger("auth t1.s3cret")
+    assert stranger("set web:a 1") == "OK"
+    assert stranger("scan 0 match web:*") == [b"0", [b"web:a"]]
+    assert stranger("publish web:news hi") == 0
+    refused = [
+        "set a 1", "get a", "flushall", "keys *", "scan 0", "scan 0 match w*", "publish news hi", "subscribe news",
+        "psubscribe *", "subscribe __keyspace@0__:a", "subscribe __keyevent@0__:set", "psubscribe __keyspace@0__:w*",
+    ]  # fmt: skip
+    assert [command for command in refused if not str(stranger(command)).startswith("NOPERM")] == []
+    assert str(stranger("subscribe web:news")).startswith("((b'subscribe', b'web:news', 1)")
+
+
+def test_a_subscription_that_comes_to_nothing_leaves_no_watch(stranger: Client) -> None:
+    stranger("auth t1.s3cret")
+    assert str(stranger("subscribe __keyspace@0__:web:a news")).startswith("NOPERM")
+    stranger.session.clients.leave(stranger.session)
+    stranger("subscribe __keyspace@0__:web:a")
+    assert len(stranger.bench.node.watches) == 0
+
+
+def test_stale_reads_need_the_same_rights(stranger: Client) -> None:
+    stranger("auth t1.s3cret")
+    stranger("readonly")
+    assert stranger("mget web:a") == [None]
+    assert str(stranger("mget web:a a")).startswith("NOPERM")
+
+
+def test_a_long_command_may_follow_auth_at_once() -> None:
+    async def scenario() -> None:
+        async with serving() as served:
+            served.service.callers = made(known_users())
+            client = await served.connect()
+            client.send(encode([b"AUTH", b"alice", PASSWORD.encode()]), f"SET k {'x' * 200_000}")
+            assert await client.answers(2) == [b"OK", b"OK"]
+
+    run(scenario)
+
+
+def test_users_see_and_end_their_own_connections(stranger: Client) -> None:
+    other = stranger.another()
+    other("auth", "alice", PASSWORD)
+    stranger("auth t1.s3cret")
+    assert stranger("client list").count(b"\n") == 1
+    assert other("client list").count(b"\n") == 3       # and the one of before there were users
+    assert stranger("client", "kill", "id", other.session.id) == 0
+    assert other("client", "kill", "id", stranger.session.id) == 1
+
+
+@pytest.mark.parametrize("command", ["hello 3 auth alice my s3cret", "migrate host 1 k 0 1 auth s3cret"])
+def test_an_error_does_not_repeat_a_password(stranger: Client, command: str) -> None:
+    assert stranger("auth", "alice", PASSWORD) == "OK"
+    answer = str(stranger(command))
+    assert answer.startswith("ERR ")
+    assert "s3cret" not in answer
+
+
+def test_pubsub_reports_only_what_the_user_may_subscribe_to(stranger: Client) -> None:
+    other = stranger.another()
+    other("auth", "alice", PASSWORD)
+    other("subscribe web:news news __keyspace@0__:web:a __keyspace@0__:a __keyevent@0__:set")
+    other("psubscribe web:* w* __keyspace@0__:web:* __keyspace@0__:*")
+    stranger("auth t1.s3cret")
+    assert stranger("pubsub channels") == [b"web:news", b"__keyspace@0__:web:a"]
+    assert stranger("pubsub numsub web:news news") == [b"web:news", 1, b"news", 0]
+    assert stranger("pubsub numpat") == 2
+
+
+def test_exec_confirms_the_permissions_once_for_all_its_messages(
+    stranger: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A read round for each message could outlast the client's timeout, and the client would repeat the transaction."""
+    confirm = Mock(wraps=stranger.service.confirm_permissions)
+    monkeypatch.setattr(stranger.service, "confirm_permissions", confirm)
+    for command in ("auth t1.s3cret", "multi", "publish web:news 1", "publish web:news 2"):
+        stranger(command)
+    assert (stranger("exec"), confirm.call_count) == ([0, 0], 1)
+    assert (stranger("publish web:news 3"), confirm.call_count) == (0, 2)
