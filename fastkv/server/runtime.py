@@ -19,9 +19,9 @@ from typing import TYPE_CHECKING
 import uvloop
 
 from fastkv._core.door.connection import Role
+from fastkv.api.binary.backup_sender import BackupServer
+from fastkv.api.binary.server import RawServer
 from fastkv.api.http import HttpServer
-from fastkv.api.protocol.backup_sender import BackupServer
-from fastkv.api.protocol.server import RawServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError

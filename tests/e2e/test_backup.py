@@ -16,7 +16,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
-from fastkv.api.protocol.backup_sender import MAX_BACKUPS
+from fastkv.api.binary.backup_sender import MAX_BACKUPS
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.connection import Connection

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.api.protocol.handshake import agree
+from fastkv.api.binary.handshake import agree
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, Hello
 
 

@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from fastkv._core.codes import Status
 from fastkv._core.door.connection import Connection
-from fastkv.api.protocol.watches import RawWatches
+from fastkv.api.binary.watches import RawWatches
 from fastkv.node.watches import Tell
 from fastkv.service.service import Service
 from fastkv.wire.watches import WatchRequest, encode_watch

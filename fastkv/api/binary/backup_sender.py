@@ -18,7 +18,7 @@ from typing import Protocol
 
 from fastkv._core.codes import Status
 from fastkv._core.door.replies import text_for
-from fastkv.api.protocol.relay import Relay
+from fastkv.api.binary.relay import Relay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull
 from fastkv.node import Node

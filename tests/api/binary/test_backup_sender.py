@@ -14,8 +14,8 @@ import pytest
 
 from fastkv._core.codes import Status
 from fastkv._core.state.state_hash import hash_of
-from fastkv.api.protocol import backup_sender
-from fastkv.api.protocol.backup_sender import MAX_BACKUPS, SO_MAX_PACING_RATE, BackupServer
+from fastkv.api.binary import backup_sender
+from fastkv.api.binary.backup_sender import MAX_BACKUPS, SO_MAX_PACING_RATE, BackupServer
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.node import Node
 from fastkv.storage.lmdb.store import LmdbStore

@@ -17,9 +17,9 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.door.connection import Connection, Role, speaks_redis
 from fastkv._core.door.frames import encode_frame
 from fastkv._core.door.replies import text_for
-from fastkv.api.protocol.backup_sender import BackupServer
-from fastkv.api.protocol.handshake import VERSION_WITHOUT_RANGES, agree
-from fastkv.api.protocol.watches import RawWatches
+from fastkv.api.binary.backup_sender import BackupServer
+from fastkv.api.binary.handshake import VERSION_WITHOUT_RANGES, agree
+from fastkv.api.binary.watches import RawWatches
 from fastkv.api.redis.server import CLEAR_TEXT, RedisServer
 from fastkv.config import NodeConfig, interfaces
 from fastkv.net.certificates import common_name
