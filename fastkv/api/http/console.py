@@ -17,7 +17,7 @@ from fastkv.api.http.params import Params
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import NO_STORE, HttpError
 
-DIRECTORY = Path(__file__).parent / "console_files"
+DIRECTORY = Path(__file__).parent / "static"
 TYPES = {
     ".html": b"text/html; charset=utf-8",
     ".css": b"text/css; charset=utf-8",
