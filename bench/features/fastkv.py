@@ -10,7 +10,7 @@ import fastkv
 from bench.rivals.fastkv import FastKV
 from bench.rivals.rival import RivalError
 from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end
 from fastkv.client import load
 from fastkv.client.addresses import parse_endpoints

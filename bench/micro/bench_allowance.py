@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from bench.micro.measure import Measure
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.tally import Tally
 
 
 def bench_ask(measure: Measure) -> None:

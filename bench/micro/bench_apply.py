@@ -23,7 +23,7 @@ from bench.micro.data import (
 )
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Compared, Kind, Opcode, Relation, Status
-from fastkv._core.door.replies import count_results
+from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table

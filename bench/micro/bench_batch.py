@@ -6,7 +6,7 @@ from bench.micro.data import key, value
 from bench.micro.measure import Measure
 from fastkv._core.client.batch import Batch, sorted_out, writes
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 
 COUNT = 256
 

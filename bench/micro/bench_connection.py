@@ -10,8 +10,8 @@ from bench.micro.data import batch_of, numbers
 from bench.micro.door import LIMIT_BYTES, SHAPES, Door, get_stream, put_stream
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.connection import Role
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.connection import Role
+from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append import encode_append
 
 

@@ -7,7 +7,7 @@ import pytest
 from bench.micro.data import SIZES, put, puts
 from bench.micro.measure import Measure
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 
 LIMIT_BYTES = 1 << 20
 

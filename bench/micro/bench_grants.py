@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro.data import key
 from bench.micro.measure import Measure
-from fastkv._core.door.grants import Grants
+from fastkv._core.frontend.grants import Grants
 from fastkv._core.operations import Touch
 
 ASKED = 1000

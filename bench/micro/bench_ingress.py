@@ -11,8 +11,8 @@ from bench.micro.data import KEYS, SIZES, endless_puts, numbers
 from bench.micro.door import Door, get_body
 from bench.micro.measure import Measure
 from fastkv._core.codes import Consistency, Opcode
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.replies import Waiters
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
 
 

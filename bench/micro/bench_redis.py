@@ -11,7 +11,7 @@ from bench.micro.bench_resp import request
 from bench.micro.data import key, value
 from bench.micro.door import LIMIT_BYTES, Door, SocketTransport
 from bench.micro.measure import Measure
-from fastkv._core.door.redis import RedisConnection
+from fastkv._core.frontend.redis import RedisConnection
 
 DEPTH = 16
 

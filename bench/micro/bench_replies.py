@@ -10,7 +10,7 @@ from bench.micro.data import SIZES, results_of
 from bench.micro.door import SHAPES, Door
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.replies import CallbackSink, Outbox, Waiters
+from fastkv._core.frontend.replies import CallbackSink, Outbox, Waiters
 
 
 @pytest.fixture(params=SHAPES, ids=[f"c{clients}x{depth}" for clients, depth in SHAPES])

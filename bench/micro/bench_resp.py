@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro.data import SIZES, key, value
 from bench.micro.measure import Measure
-from fastkv._core.door.resp import RequestReader
+from fastkv._core.frontend.resp import RequestReader
 
 
 def request(*arguments: bytes) -> bytes:

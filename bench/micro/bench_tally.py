@@ -10,7 +10,7 @@ from itertools import repeat
 from bench.micro.data import exhaust
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 from fastkv.node import NodeStatus
 from fastkv.raft import LEADER, Member, Membership
 from fastkv.server.metrics import Figures, NodeMetrics

@@ -14,10 +14,10 @@ from typing import Any
 from bench.micro.data import Applied, key, put
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, Opcode
-from fastkv._core.door.connection import Connection, Role
-from fastkv._core.door.frames import FrameReader, encode_frame
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.replies import Outbox
+from fastkv._core.frontend.connection import Connection, Role
+from fastkv._core.frontend.frames import FrameReader, encode_frame
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox
 
 LIMIT_BYTES = 1 << 24
 SOCKET_BUFFER_BYTES = 1 << 21

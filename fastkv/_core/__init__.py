@@ -1,6 +1,6 @@
 """The compiled leaf: what runs once for each operation. Imports nothing from the rest of fastkv.
 
-    door/    connections, frames, the batches that requests join, and answers
+    frontend/    connections, frames, the batches that requests join, and answers
     log/     entries and batches, AppendEntries, records on disk, and the thread that writes them
     state/   keys and their records, transactions, leases, the last changes and deletions, sessions, the state hash, and
              the check of a store's file

@@ -22,7 +22,7 @@ from functools import partial
 from typing import cast
 
 from fastkv._core.codes import Opcode
-from fastkv._core.door.frames import FrameReader, FrameTooLarge
+from fastkv._core.frontend.frames import FrameReader, FrameTooLarge
 from fastkv.wire.client import PEER_ROLES, decode_hello
 
 HELLO_LIMIT_BYTES = 1 << 16

@@ -13,7 +13,7 @@ from itertools import cycle, islice
 from typing import Any, Literal
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.load.as_redis import RedisGenerator, RedisWorkload
 from fastkv._core.load.loadgen import drive
 from fastkv._core.load.workload import Workload

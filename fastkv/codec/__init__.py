@@ -41,7 +41,7 @@ if TYPE_CHECKING or COMPILED:
         ScanFlag,
         Status,
     )  # fmt: skip
-    from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
+    from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
     from fastkv._core.log.command import encode_command, prefix_end
     from fastkv._core.operations import OPERATIONS
     from fastkv._core.state.history import Cause

@@ -1,4 +1,4 @@
-"""Frames of the binary protocol: the pure form of `_core/door/frames.pyx`."""
+"""Frames of the binary protocol: the pure form of `_core/frontend/frames.pyx`."""
 
 from __future__ import annotations
 

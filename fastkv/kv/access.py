@@ -13,7 +13,7 @@ from typing import Any
 
 import orjson
 
-from fastkv._core.door.grants import Grants
+from fastkv._core.frontend.grants import Grants
 from fastkv._core.log.command import prefix_end
 
 ADMIN = "admin"

@@ -23,7 +23,7 @@ from typing import Any
 import orjson
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state import StateMachine
 from fastkv.node.descriptions import describe

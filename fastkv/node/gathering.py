@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from fastkv._core.door.ingress import Ingress
+from fastkv._core.frontend.ingress import Ingress
 from fastkv.node.guard import Guard
 from fastkv.raft import LEADER, Raft
 

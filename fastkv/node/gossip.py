@@ -13,7 +13,7 @@ from typing import Any
 import orjson
 
 from fastkv._core.codes import Opcode
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.node.audit import Audit
 from fastkv.node.ports import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft

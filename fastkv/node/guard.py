@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from fastkv._core.codes import Status
-from fastkv._core.door.ingress import Ingress
+from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state import StateMachine
 from fastkv.raft import LEADER, Raft
 

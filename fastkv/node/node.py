@@ -17,8 +17,8 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.replies import Outbox
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store

@@ -19,8 +19,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fastkv._core.codes import Status
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.read_batch import ReadBatch
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.read_batch import ReadBatch
 from fastkv.kv.state import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.ports import NodeParameters

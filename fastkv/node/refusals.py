@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fastkv._core.codes import Status
-from fastkv._core.door.ingress import Ingress
+from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state import StateMachine
 from fastkv.kv.store import StoreAway, StoreFull
 from fastkv.node.audit import Audit

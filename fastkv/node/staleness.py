@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from fastkv._core.door.ingress import Ingress
+from fastkv._core.frontend.ingress import Ingress
 from fastkv.raft import Raft
 
 UNKNOWN_AGE_MS: Final = 0xFFFF_FFFF

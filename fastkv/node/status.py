@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from fastkv._core.codes import Status
-from fastkv._core.door.ingress import Ingress
+from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state import StateMachine
 from fastkv.node.audit import Audit
 from fastkv.node.cluster_time import ClusterTime

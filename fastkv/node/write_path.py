@@ -12,8 +12,8 @@ from collections import deque
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import encode_frame
-from fastkv._core.door.replies import Waiters
+from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
 from fastkv.kv.state import StateMachine
 from fastkv.log_types import Segment

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from fastkv._core.codes import RESULT_BYTES, FrameFlag, Status
-from fastkv._core.door.replies import Waiters, count_results
+from fastkv._core.frontend.replies import Waiters, count_results
 from fastkv._core.log.entry import EntryBatch
 
 REPLY_BYTES = 1 << 20

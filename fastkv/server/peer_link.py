@@ -30,7 +30,7 @@ from functools import partial
 from typing import Final, cast
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
+from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv.net.encryption import Encryption
 from fastkv.net.names import Names
 from fastkv.node import Addresses

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 
 import uvloop
 
-from fastkv._core.door.connection import Role
+from fastkv._core.frontend.connection import Role
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import RawServer
 from fastkv.api.http import HttpServer

@@ -27,7 +27,7 @@ from opentelemetry.trace import Span, SpanKind, StatusCode, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.api.http.request import Request
 from fastkv.node import Transport
 from fastkv.redaction import HIDDEN

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.tally import Tally
 
 FIRST_ROOM = 1024
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.grants import Grants
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.grants import Grants
 
 
 @dataclass(eq=False, slots=True)

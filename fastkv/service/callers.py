@@ -19,8 +19,8 @@ from functools import partial
 from typing import Any, TypeVar
 
 from fastkv._core.codes import Status
-from fastkv._core.door.grants import Grants
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.grants import Grants
+from fastkv._core.frontend.replies import text_for
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.access import ADMIN, Access, Role, Token
 from fastkv.node import Node

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from fastkv._core.codes import Consistency, Status
-from fastkv._core.door.replies import CallbackSink, text_for
+from fastkv._core.frontend.replies import CallbackSink, text_for
 from fastkv._core.operations import Touch
 from fastkv._core.state.finder import WouldWait
 from fastkv.config import NodeConfig

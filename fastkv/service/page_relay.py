@@ -12,7 +12,7 @@ import struct
 from functools import partial
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import CursorExpired
 from fastkv.net.certificates import NODES_NAME
 from fastkv.net.encryption import Encryption

@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import Protocol
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.tally import BOUNDS_S, Tally
+from fastkv._core.frontend.tally import BOUNDS_S, Tally
 from fastkv._core.operations import OPERATIONS
 
 REQUEST_BOUNDS_S = BOUNDS_S

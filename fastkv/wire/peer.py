@@ -14,7 +14,7 @@ from typing import Any, Final
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.codes import Opcode
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.append import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
 from fastkv.log_types import Segment

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.load.workload import Workload
 from fastkv.client import load
 from tests.client.fake_node import FakeNode, Request, threaded

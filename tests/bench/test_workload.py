@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, Consistency, Kind, Opcode
-from fastkv._core.door.frames import FrameReader
+from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.load.workload import KINDS, Workload
 from fastkv._core.log.command import decode_command
 from fastkv.client.load import MIXES

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
 from fastkv._core.codes import Opcode
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.chaos.links import CLIENT, PASS, Links, Pipe, Rule
 from fastkv.chaos.ports import free_ports
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body

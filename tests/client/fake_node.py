@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from typing import Self, cast
 
 from fastkv._core.codes import Consistency, FrameFlag, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.frames import FrameReader, encode_frame
+from fastkv._core.frontend.replies import text_for
 from fastkv._core.log.command import DecodedCommand, decode_command
 from fastkv._core.operations import OPERATIONS
 from fastkv.wire.client import (

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.client.addresses import Address
 from fastkv.client.backup import RECEIVE_BYTES, Download
 from fastkv.client.settings import Settings

@@ -21,7 +21,7 @@ from fastkv._core.client import batch as core_batch
 from fastkv._core.client import items as core_items
 from fastkv._core.client import pairs as core_pairs
 from fastkv._core.client import text as core_text
-from fastkv._core.door import frames as core_frames
+from fastkv._core.frontend import frames as core_frames
 from fastkv._core.log import command as core_command
 from fastkv._core.state import history as core_history
 from fastkv.client import Item, connection

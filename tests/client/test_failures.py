@@ -10,7 +10,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
 from fastkv.net.race import STAGGER_S

@@ -9,7 +9,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.client import AsyncClient, Item
 from tests.client.fake_node import FRAME_LIMIT_BYTES, FakeNode, Request
 

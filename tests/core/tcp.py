@@ -13,11 +13,11 @@ import uvloop
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.connection import Connection, Role
-from fastkv._core.door.frames import FrameReader, encode_frame
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.replies import Outbox
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.connection import Connection, Role
+from fastkv._core.frontend.frames import FrameReader, encode_frame
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
 
 HELLO_LIMIT = 4096

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.tally import Tally
 
 
 def test_without_limits_everything_is_counted_and_allowed() -> None:

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from fastkv._core.client.batch import reads, sorted_out, writes
 from fastkv._core.client.items import ItemMaker
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.client import Item
 from fastkv.wire.client import Record, encode_get, encode_record

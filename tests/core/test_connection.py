@@ -8,10 +8,10 @@ import struct
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.door.allowance import TOO_MUCH, Allowance
-from fastkv._core.door.connection import Role, speaks_redis
-from fastkv._core.door.frames import encode_frame
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.allowance import TOO_MUCH, Allowance
+from fastkv._core.frontend.connection import Role, speaks_redis
+from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.frontend.replies import text_for
 from fastkv._core.log.command import encode_command
 from tests.core.tcp import FRAME_LIMIT, HELLO_LIMIT, Answer, run, serving
 

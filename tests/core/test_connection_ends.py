@@ -10,9 +10,9 @@ from collections import Counter
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.door import stream
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend import stream
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_reads

@@ -12,7 +12,7 @@ import uvloop
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
+from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from tests.core.strategies import frames
 from tests.reference import frames as twin
 

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv._core.door.grants import Grants
+from fastkv._core.frontend.grants import Grants
 from fastkv._core.operations import Touch
 
 KEYS = [b"", b"a", b"a/", b"a/b", b"a/c", b"b", b"b\xff", b"c"]

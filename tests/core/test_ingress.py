@@ -8,8 +8,8 @@ import pytest
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode, Status
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.replies import CallbackSink, Outbox, text_for
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import CallbackSink, Outbox, text_for
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, Entry
 from fastkv._core.state.apply import Table

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.replies import CallbackSink, Outbox, Sink, Waiters, count_results, text_for
+from fastkv._core.frontend.replies import CallbackSink, Outbox, Sink, Waiters, count_results, text_for
 
 Answer = tuple[int, int, int, bytes]
 

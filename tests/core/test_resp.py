@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from fastkv._core.door.resp import ProtocolBroken, RequestReader
+from fastkv._core.frontend.resp import ProtocolBroken, RequestReader
 from tests.reference import resp as twin
 
 LIMIT_BYTES = 1 << 20

@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.door.frames import encode_frame
-from fastkv._core.door.tally import BOUNDS_S, Tally
+from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.frontend.tally import BOUNDS_S, Tally
 from fastkv._core.log.command import encode_command
 from tests.core.tcp import run, serving
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, FrameFlag, Kind, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.client import load
 from fastkv.client.addresses import Address

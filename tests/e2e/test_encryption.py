@@ -13,7 +13,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.client import load
 from fastkv.client.load_tls import LoadTls
 from fastkv.net.authority import SHARED, Authority

@@ -11,7 +11,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Opcode
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from tests.e2e.cluster import Node, eventually, running_cluster
 
 pytestmark = pytest.mark.e2e

@@ -16,7 +16,7 @@ import redis
 
 import fastkv
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import encode_frame
+from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import PermissionDenied
 from fastkv.net.authority import Authority
 from fastkv.net.certificates import EVERY_NODE

@@ -15,7 +15,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster

@@ -16,7 +16,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from fastkv._core.codes import Opcode
-from fastkv._core.door.frames import FrameReader
+from fastkv._core.frontend.frames import FrameReader
 from fastkv.raft.messages import APPEND_REPLY, VOTE, VOTE_REPLY
 from fastkv.storage.wal.format import (
     ENTRIES,

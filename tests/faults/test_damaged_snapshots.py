@@ -10,7 +10,7 @@ import pytest
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.codes import Status
-from fastkv._core.door.frames import FrameReader
+from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.state.state_hash import hash_of
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from fastkv._core.codes import Consistency, FrameFlag, Opcode
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.client import load
 from fastkv.client.addresses import Address
 from fastkv.wire.client import decode_stale_prefix, encode_get

@@ -14,7 +14,7 @@ from collections import Counter
 from functools import partial
 
 from fastkv._core.codes import Consistency, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.client import load
 from fastkv.client.addresses import Address
 from fastkv.wire.client import decode_record, encode_get

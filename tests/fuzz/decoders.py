@@ -24,10 +24,10 @@ from fastkv._core.client.batch import reads, sorted_out, writes
 from fastkv._core.client.items import ItemMaker
 from fastkv._core.client.text import lines
 from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Relation
-from fastkv._core.door.frames import FrameReader, FrameTooLarge, encode_frame
-from fastkv._core.door.replies import count_results
-from fastkv._core.door.resp import ProtocolBroken
-from fastkv._core.door.resp import RequestReader as RedisReader
+from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
+from fastkv._core.frontend.replies import count_results
+from fastkv._core.frontend.resp import ProtocolBroken
+from fastkv._core.frontend.resp import RequestReader as RedisReader
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS

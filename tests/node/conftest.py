@@ -9,8 +9,8 @@ from collections.abc import Callable
 import pytest
 
 from fastkv._core.codes import Kind, Opcode
-from fastkv._core.door.frames import FrameReader
-from fastkv._core.door.replies import CallbackSink
+from fastkv._core.frontend.frames import FrameReader
+from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import encode_command
 from fastkv.kv.state import StateMachine
 from fastkv.node import Node, NodeParameters

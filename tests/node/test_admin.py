@@ -8,7 +8,7 @@ import orjson
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.log_types import Segment
 from fastkv.node.admin import change_of

@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import FrameReader
+from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
 from fastkv.node.ports import NodeParameters
 from fastkv.node.snapshots import MAKING_TIMEOUTS, SnapshotFetch, SnapshotServer

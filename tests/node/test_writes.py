@@ -7,8 +7,8 @@ import struct
 import pytest
 
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
-from fastkv._core.door.frames import FrameReader
-from fastkv._core.door.replies import count_results
+from fastkv._core.frontend.frames import FrameReader
+from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.kv.state import StateMachine

@@ -1,4 +1,4 @@
-"""Frames, with all of the stream at hand at once: the twin of `fastkv._core.door.frames`."""
+"""Frames, with all of the stream at hand at once: the twin of `fastkv._core.frontend.frames`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests of Redis clients, with all of the stream at hand at once: the twin of `fastkv._core.door.resp`."""
+"""Requests of Redis clients, with all of the stream at hand at once: the twin of `fastkv._core.frontend.resp`."""
 
 from __future__ import annotations
 

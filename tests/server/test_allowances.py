@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 from fastkv.net.machine import network_of
 from fastkv.service.allowances import FIRST_ROOM, Allowances
 

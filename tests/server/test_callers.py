@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 from fastkv.kv.access import Access, changed
 from fastkv.service import callers
 from fastkv.service.allowances import Allowances

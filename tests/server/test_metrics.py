@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 from fastkv.api.http.routes import KEY, MEMBER, ROUTES
 from fastkv.raft import FOLLOWER
 from fastkv.server.metrics import Figures, NodeMetrics

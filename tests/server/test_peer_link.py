@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.net.names import Names
 from fastkv.raft.messages import HEARTBEAT, TIMEOUT_NOW, Message
 from fastkv.server import peer_link

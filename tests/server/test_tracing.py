@@ -13,7 +13,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.trace import StatusCode
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv.api.http.protocol import State
 from fastkv.server import tracing
 from fastkv.server.tracing import CONTEXT_BYTES, CONTEXTS_LIMIT, TracedLinks, Tracing

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from fastkv._core.door.frames import FrameReader
-from fastkv._core.door.replies import CallbackSink
+from fastkv._core.frontend.frames import FrameReader
+from fastkv._core.frontend.replies import CallbackSink
 from fastkv.node.watches import Tell, Wanted, Watch
 from fastkv.raft import LEADER
 from fastkv.server.ticker import Ticker

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
-from fastkv._core.door.grants import Grants
+from fastkv._core.frontend.grants import Grants
 from fastkv._core.log.command import encode_command
 from fastkv.kv.access import range_of
 from fastkv.service.caller import Caller

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fastkv._core.codes import Kind, Opcode
-from fastkv._core.door.frames import FrameReader
+from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS

@@ -24,7 +24,7 @@ from fastkv._core.codes import (
     ScanFlag,
     Status,
 )
-from fastkv._core.door.frames import FrameReader, encode_frame
+from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.log_types import Segment

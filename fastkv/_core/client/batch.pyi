@@ -2,7 +2,7 @@ from asyncio import Future
 from typing import Any, final
 
 from fastkv._core.client.items import ItemMaker
-from fastkv._core.door.frames import FrameReader
+from fastkv._core.frontend.frames import FrameReader
 
 @final
 class Batch:

@@ -12,7 +12,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.client.items cimport ItemMaker
 from fastkv._core.codes cimport CommandFlag, FRAME_HEADER_BYTES, FrameFlag, MAX_KEY_BYTES, Opcode, Status
 from fastkv._core.cursor cimport load_u32, load_u64, store_u16, store_u32, store_u64
-from fastkv._core.door.frames cimport Frame, FrameReader
+from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.log.command cimport command_bytes, describe_command, write_command
 from fastkv._core.operations cimport Command, Operation, asked_by
 

@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from fastkv._core.codes import Status
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.replies import text_for
 from fastkv.api.binary.relay import Relay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull

@@ -14,9 +14,9 @@ from typing import Any, Protocol
 import orjson
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.connection import Connection, Role, speaks_redis
-from fastkv._core.door.frames import encode_frame
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.connection import Connection, Role, speaks_redis
+from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.frontend.replies import text_for
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import VERSION_WITHOUT_RANGES, agree
 from fastkv.api.binary.watches import RawWatches

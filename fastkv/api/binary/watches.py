@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.connection import Connection
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.connection import Connection
+from fastkv._core.frontend.replies import text_for
 from fastkv.node.watches import Wanted
 from fastkv.service.service import Service
 from fastkv.wire.watches import decode_watch

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv._core.door.allowance import TOO_MUCH, Allowance
+from fastkv._core.frontend.allowance import TOO_MUCH, Allowance
 from fastkv.api.http.events import Asked
 from fastkv.api.http.responses import (
     EVENTS,

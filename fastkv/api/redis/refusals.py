@@ -13,8 +13,8 @@ Clients resend commands by themselves in three cases (docs/redis.md has each cli
 from __future__ import annotations
 
 from fastkv._core.codes import Status
-from fastkv._core.door.allowance import TOO_MUCH
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.allowance import TOO_MUCH
+from fastkv._core.frontend.replies import text_for
 from fastkv.api.redis.answers import NOT_AN_INTEGER, Refused
 
 TIMEOUT_TICKS = 5

@@ -7,8 +7,8 @@ import logging
 from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
-from fastkv._core.door.redis import RedisConnection
-from fastkv._core.door.resp import SPEAKS_HTTP
+from fastkv._core.frontend.redis import RedisConnection
+from fastkv._core.frontend.resp import SPEAKS_HTTP
 from fastkv.api.redis import multi, scripts
 from fastkv.api.redis.answers import Refused, encode
 from fastkv.api.redis.commands import SCRIPTS

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from fastkv._core.codes import Status
-from fastkv._core.door.connection import Connection
+from fastkv._core.frontend.connection import Connection
 from fastkv.api.binary.watches import RawWatches
 from fastkv.node.watches import Tell
 from fastkv.service.service import Service

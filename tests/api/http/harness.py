@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.http import HttpServer
 from fastkv.config import Limits, NodeConfig

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 from fastkv.api.http import protocol, server
 from fastkv.api.http.protocol import State
 from fastkv.config import Limits

@@ -10,9 +10,9 @@ import hiredis
 import pytest
 import redis
 
-from fastkv._core.door import stream
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend import stream
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.tally import Tally
 from fastkv.config import Limits
 from tests.api.redis.test_readonly import said
 from tests.api.redis.test_server import Conversation, Served, run, serving

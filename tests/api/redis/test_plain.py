@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.door.grants import Grants
+from fastkv._core.frontend.grants import Grants
 from fastkv.api.redis.session import Session
 from fastkv.config import Limits
 from fastkv.service.caller import Caller

@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import Status
-from fastkv._core.door import redis as door
+from fastkv._core.frontend import redis as door
 from fastkv.api.redis.refusals import CODES
 from fastkv.config import Limits
 from tests.api.redis.test_plain import turns

@@ -13,7 +13,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport COMMAND_HEADER_BYTES, CommandFlag, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
-from fastkv._core.door.resp cimport Argument
+from fastkv._core.frontend.resp cimport Argument
 from fastkv._core.operations cimport Command
 from fastkv._core.state.leases cimport OWN_TIME, is_possible
 

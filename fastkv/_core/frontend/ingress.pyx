@@ -22,11 +22,11 @@ from fastkv._core.log.command cimport command_bytes, describe_command, write_com
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.steps cimport Needs, check_command, complete_command
 from fastkv._core.operations cimport Command, Operation, asked_by, longest_argument
-from fastkv._core.door.lone_reads cimport LoneRead
-from fastkv._core.door.read_batch cimport ReadBatch
-from fastkv._core.door.replies cimport Sink, Waiters
+from fastkv._core.frontend.lone_reads cimport LoneRead
+from fastkv._core.frontend.read_batch cimport ReadBatch
+from fastkv._core.frontend.replies cimport Sink, Waiters
 
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.replies import text_for
 from fastkv._core.state.finder import WouldWait
 
 cdef enum:

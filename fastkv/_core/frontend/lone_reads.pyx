@@ -9,10 +9,10 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.codes cimport Opcode, Status
 from fastkv._core.cursor cimport store_u64
-from fastkv._core.door.replies cimport Sink
+from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.replies import text_for
 from fastkv._core.state.finder import WouldWait
 
 

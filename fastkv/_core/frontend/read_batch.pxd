@@ -3,7 +3,7 @@
 from libc.stdint cimport uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.door.replies cimport Waiter, Waiters
+from fastkv._core.frontend.replies cimport Waiter, Waiters
 
 
 cdef class ReadBatch:

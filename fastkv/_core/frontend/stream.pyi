@@ -1,7 +1,7 @@
 import ssl
 from typing import Any
 
-from fastkv._core.door.replies import Outbox, Sink
+from fastkv._core.frontend.replies import Outbox, Sink
 
 STALL_TIMEOUT_S: float
 STALL_CHECK_S: float

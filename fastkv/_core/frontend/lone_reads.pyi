@@ -1,4 +1,4 @@
-from fastkv._core.door.replies import Sink
+from fastkv._core.frontend.replies import Sink
 from fastkv._core.state.apply import Table
 
 class LoneRead:

@@ -3,8 +3,8 @@
 from libc.stdint cimport uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.door.allowance cimport Allowance
-from fastkv._core.door.replies cimport Sink
+from fastkv._core.frontend.allowance cimport Allowance
+from fastkv._core.frontend.replies cimport Sink
 
 
 cdef class Stream(Sink):

@@ -6,8 +6,8 @@ from fastkv._core.state.apply cimport Table
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.operations cimport Command, Operation
-from fastkv._core.door.read_batch cimport ReadBatch
-from fastkv._core.door.replies cimport Sink, Waiters
+from fastkv._core.frontend.read_batch cimport ReadBatch
+from fastkv._core.frontend.replies cimport Sink, Waiters
 
 
 cdef class WriteBatch:

@@ -10,7 +10,7 @@ from libc.string cimport memcpy
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
-from fastkv._core.door.received cimport GROWTH, READ_BYTES, Received
+from fastkv._core.frontend.received cimport GROWTH, READ_BYTES, Received
 
 
 class FrameTooLarge(ValueError):

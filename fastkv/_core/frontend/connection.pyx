@@ -15,16 +15,16 @@ from libc.string cimport memcpy
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES, FrameFlag, Opcode, Status
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
-from fastkv._core.door.allowance cimport Allowance
-from fastkv._core.door.frames cimport Frame, FrameReader
-from fastkv._core.door.ingress cimport Ingress
-from fastkv._core.door.replies cimport Outbox
-from fastkv._core.door.stream cimport Stream
-from fastkv._core.door.tally cimport count_answer, look_at_clock
+from fastkv._core.frontend.allowance cimport Allowance
+from fastkv._core.frontend.frames cimport Frame, FrameReader
+from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.frontend.replies cimport Outbox
+from fastkv._core.frontend.stream cimport Stream
+from fastkv._core.frontend.tally cimport count_answer, look_at_clock
 
-from fastkv._core.door.allowance import TOO_MUCH as _TOO_MUCH
-from fastkv._core.door.frames import FrameTooLarge
-from fastkv._core.door.replies import text_for
+from fastkv._core.frontend.allowance import TOO_MUCH as _TOO_MUCH
+from fastkv._core.frontend.frames import FrameTooLarge
+from fastkv._core.frontend.replies import text_for
 
 # A write cannot be refused once it is applied. If this much more is unread than makes reads fail, a result longer than
 # SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.

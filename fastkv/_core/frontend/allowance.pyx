@@ -6,7 +6,7 @@ up to that of a second, and each request takes one. So a request costs a few add
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from fastkv._core.door.tally cimport Tally, look_at_clock
+from fastkv._core.frontend.tally cimport Tally, look_at_clock
 
 cdef uint64_t ONE = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
 

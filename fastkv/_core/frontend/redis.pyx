@@ -23,18 +23,18 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Consistency, Opcode, Status
-from fastkv._core.door.allowance cimport Allowance
-from fastkv._core.door.ingress cimport Ingress
-from fastkv._core.door.plain cimport Plain, puts_of, read_plain, write_plain
-from fastkv._core.door.received cimport READ_BYTES
-from fastkv._core.door.replies cimport Outbox
-from fastkv._core.door.resp cimport RequestReader
-from fastkv._core.door.stream cimport Stream
-from fastkv._core.door.tally cimport count_answer, look_at_clock
+from fastkv._core.frontend.allowance cimport Allowance
+from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.frontend.plain cimport Plain, puts_of, read_plain, write_plain
+from fastkv._core.frontend.received cimport READ_BYTES
+from fastkv._core.frontend.replies cimport Outbox
+from fastkv._core.frontend.resp cimport RequestReader
+from fastkv._core.frontend.stream cimport Stream
+from fastkv._core.frontend.tally cimport count_answer, look_at_clock
 from fastkv._core.operations cimport asked_by
 
-from fastkv._core.door.allowance import TOO_MUCH as _TOO_MUCH
-from fastkv._core.door.resp import ProtocolBroken
+from fastkv._core.frontend.allowance import TOO_MUCH as _TOO_MUCH
+from fastkv._core.frontend.resp import ProtocolBroken
 
 cdef enum:
     BYTES_AT_ONCE = 1 << 18         # of writes of a connection under way: a pipeline waits, and is not refused

@@ -6,7 +6,7 @@ from libc.string cimport memcpy
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u16, load_u64
-from fastkv._core.door.replies cimport Sink, Waiter, Waiters
+from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
 from fastkv._core.state.apply cimport LOOKED_AHEAD, Table
 from fastkv._core.state.leases cimport OWN_TIME
 from fastkv._core.state.memtable cimport APPROACHED, hash_of

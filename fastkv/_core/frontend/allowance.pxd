@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from fastkv._core.door.tally cimport Tally
+from fastkv._core.frontend.tally cimport Tally
 
 
 cdef class Allowance:

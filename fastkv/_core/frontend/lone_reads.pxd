@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from fastkv._core.door.replies cimport Sink
+from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
 

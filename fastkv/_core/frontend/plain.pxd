@@ -3,7 +3,7 @@
 from libc.stdint cimport uint8_t, uint16_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.door.resp cimport Argument
+from fastkv._core.frontend.resp cimport Argument
 from fastkv._core.operations cimport Command
 
 

@@ -1,4 +1,4 @@
-from fastkv._core.door.tally import Tally
+from fastkv._core.frontend.tally import Tally
 
 TOO_MUCH: bytes
 

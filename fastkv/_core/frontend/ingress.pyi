@@ -1,7 +1,7 @@
 from collections.abc import Callable
 
-from fastkv._core.door.read_batch import ReadBatch
-from fastkv._core.door.replies import Sink, Waiters
+from fastkv._core.frontend.read_batch import ReadBatch
+from fastkv._core.frontend.replies import Sink, Waiters
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table
 

@@ -3,10 +3,10 @@ import enum
 import socket
 from typing import Any, Protocol, type_check_only
 
-from fastkv._core.door.allowance import Allowance
-from fastkv._core.door.ingress import Ingress
-from fastkv._core.door.replies import Outbox
-from fastkv._core.door.stream import Stream
+from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.replies import Outbox
+from fastkv._core.frontend.stream import Stream
 
 class Role(enum.IntFlag):
     UNKNOWN = 0

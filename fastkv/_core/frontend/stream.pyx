@@ -13,8 +13,8 @@ from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.door.allowance cimport Allowance
-from fastkv._core.door.replies cimport Outbox, Sink
+from fastkv._core.frontend.allowance cimport Allowance
+from fastkv._core.frontend.replies cimport Outbox, Sink
 
 cdef extern from "<sys/socket.h>" nogil:
     ssize_t c_send "send"(int fd, const void* data, size_t nbytes, int flags)
