@@ -23,7 +23,7 @@ from typing import Any
 
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 from fastkv.client import load
 from fastkv.client.encryption import credentials_of
 from fastkv.client.load_tls import LoadTls

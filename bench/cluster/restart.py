@@ -19,7 +19,7 @@ from dataclasses import dataclass
 
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 from fastkv.client import load
 
 PROBE = "probe"

@@ -32,7 +32,7 @@ from typing import Any
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.codes import Status
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 from fastkv.client import load
 
 KEYS = 100_000

@@ -6,7 +6,7 @@ import random
 
 from bench.micro.data import exhaust
 from bench.micro.measure import Measure
-from fastkv._core.load.histogram import Histogram
+from fastkv._core.loadgen.histogram import Histogram
 
 COUNT = 1024
 

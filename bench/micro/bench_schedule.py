@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bench.micro.measure import Measure
-from fastkv._core.load.schedule import Schedule
+from fastkv._core.loadgen.schedule import Schedule
 
 COUNT = 1024
 

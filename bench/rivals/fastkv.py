@@ -21,7 +21,7 @@ class FastKV:
 
     def missing(self) -> str | None:
         try:
-            import fastkv._core.load.loadgen  # noqa: F401
+            import fastkv._core.loadgen.loadgen  # noqa: F401
         except ImportError:
             return "fastkv's compiled core (python setup.py build_ext --inplace)"
         return None
@@ -57,7 +57,7 @@ class FastKV:
 
     def _run_raw(self, wanted: Load, data: Data, seconds: float) -> Measurement:
         from fastkv._core.codes import Consistency
-        from fastkv._core.load.workload import Workload
+        from fastkv._core.loadgen.workload import Workload
         from fastkv.client import load
 
         leader = self._nodes.wait_for_leader()

@@ -73,8 +73,8 @@ def bench(
       fastkv bench --redis --workload mixed --fill
     """
     require_server()
-    from fastkv._core.load.as_redis import RedisWorkload
-    from fastkv._core.load.workload import Workload
+    from fastkv._core.loadgen.as_redis import RedisWorkload
+    from fastkv._core.loadgen.workload import Workload
     from fastkv.cli import litter
     from fastkv.cli.clients import load_options
     from fastkv.cli.endpoints import leader_address

@@ -14,9 +14,9 @@ from typing import Any, Literal
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv._core.load.as_redis import RedisGenerator, RedisWorkload
-from fastkv._core.load.loadgen import drive
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.as_redis import RedisGenerator, RedisWorkload
+from fastkv._core.loadgen.loadgen import drive
+from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.load_redis import greet
 from fastkv.client.load_tls import LoadTls, SecuredSocket

@@ -12,7 +12,7 @@ import socket
 import ssl
 from dataclasses import dataclass
 
-from fastkv._core.load import openssl
+from fastkv._core.loadgen import openssl
 
 VERIFY_PEER = 1
 PEM = 1

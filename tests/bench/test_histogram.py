@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.load.histogram import Histogram
+from fastkv._core.loadgen.histogram import Histogram
 
 pytestmark = pytest.mark.long
 

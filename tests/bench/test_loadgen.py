@@ -11,7 +11,7 @@ import pytest
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 from fastkv.client import load
 from tests.client.fake_node import FakeNode, Request, threaded
 

@@ -7,7 +7,7 @@ from statistics import fmean, pstdev
 
 import pytest
 
-from fastkv._core.load.schedule import Schedule
+from fastkv._core.loadgen.schedule import Schedule
 
 pytestmark = pytest.mark.long
 

@@ -10,7 +10,7 @@ import pytest
 
 from fastkv._core.codes import FRAME_HEADER_BYTES, Consistency, Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
-from fastkv._core.load.workload import KINDS, Workload
+from fastkv._core.loadgen.workload import KINDS, Workload
 from fastkv._core.log.command import decode_command
 from fastkv.client.load import MIXES
 from fastkv.wire.client import decode_scan_request

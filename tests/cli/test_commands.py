@@ -20,7 +20,7 @@ from click.testing import CliRunner, Result
 import fastkv.cli.bench
 import fastkv.cli.items
 import fastkv.cli.kv
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 from fastkv.cli import cli
 from fastkv.cli.advice import advice
 from fastkv.cli.local.plan import DEFAULT_CLUSTER

@@ -8,8 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from fastkv._core.frontend.resp import RequestReader
-from fastkv._core.load.as_redis import RedisGenerator, RedisWorkload
-from fastkv._core.load.loadgen import drive
+from fastkv._core.loadgen.as_redis import RedisGenerator, RedisWorkload
+from fastkv._core.loadgen.loadgen import drive
 from fastkv.client.encryption import credentials_of
 from fastkv.client.load_redis import greet
 

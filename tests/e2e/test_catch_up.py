@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import fastkv
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 from fastkv.client import load
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers

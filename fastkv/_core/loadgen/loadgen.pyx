@@ -23,19 +23,19 @@ from cpython.exc cimport PyErr_CheckSignals
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES, FrameFlag, Opcode, Status
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
-from fastkv._core.load.epoll cimport (
+from fastkv._core.loadgen.epoll cimport (
     EPOLL_CTL_ADD, EPOLL_CTL_DEL, EPOLL_CTL_MOD, EPOLLIN, EPOLLOUT, clock_ns, epoll_create1, epoll_ctl, epoll_event,
     epoll_wait,
 )
-from fastkv._core.load.histogram cimport Histogram
-from fastkv._core.load.openssl cimport holds_more, recv_by, send_by
-from fastkv._core.load.schedule cimport Place, Schedule
-from fastkv._core.load.workload cimport (
+from fastkv._core.loadgen.histogram cimport Histogram
+from fastkv._core.loadgen.openssl cimport holds_more, recv_by, send_by
+from fastkv._core.loadgen.schedule cimport Place, Schedule
+from fastkv._core.loadgen.workload cimport (
     WANT_GET, WANT_INSERT, WANT_MODIFY, WANT_PUT, WANT_SCAN, WANT_TRANSACT, Wanted, Workload,
 )
 
 from fastkv._core import codes
-from fastkv._core.load import workload as workloads
+from fastkv._core.loadgen import workload as workloads
 
 cdef enum:
     RECEIVE_BYTES = 262144

@@ -3,9 +3,9 @@
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES
-from fastkv._core.load.histogram cimport Histogram
-from fastkv._core.load.schedule cimport Place, Schedule
-from fastkv._core.load.workload cimport Workload
+from fastkv._core.loadgen.histogram cimport Histogram
+from fastkv._core.loadgen.schedule cimport Place, Schedule
+from fastkv._core.loadgen.workload cimport Workload
 
 cdef enum:
     STATUSES = 64

@@ -13,7 +13,7 @@ from libc.string cimport memcpy, memset
 
 from fastkv._core.codes cimport COMMAND_HEADER_BYTES, FRAME_HEADER_BYTES, MAX_KEY_BYTES, Opcode
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
-from fastkv._core.load.splitmix cimport splitmix64
+from fastkv._core.loadgen.splitmix cimport splitmix64
 
 cdef enum:
     GET_HEADER_BYTES = 4

@@ -13,8 +13,8 @@ from posix.time cimport CLOCK_MONOTONIC, itimerspec
 from posix.unistd cimport close as close_fd
 from posix.unistd cimport read as read_fd
 
-from fastkv._core.load.epoll cimport TFD_NONBLOCK, TFD_TIMER_ABSTIME, timerfd_create, timerfd_settime
-from fastkv._core.load.splitmix cimport splitmix64
+from fastkv._core.loadgen.epoll cimport TFD_NONBLOCK, TFD_TIMER_ABSTIME, timerfd_create, timerfd_settime
+from fastkv._core.loadgen.splitmix cimport splitmix64
 
 
 cdef class Schedule:

@@ -11,8 +11,8 @@ from libc.string cimport memcmp, memcpy
 from fastkv._core.codes cimport Consistency, FRAME_HEADER_BYTES, Status
 from fastkv._core.cursor cimport store_u16, store_u64
 from fastkv._core.decimal cimport read_decimal, write_decimal
-from fastkv._core.load.loadgen cimport Link, _Generator
-from fastkv._core.load.workload cimport Workload
+from fastkv._core.loadgen.loadgen cimport Link, _Generator
+from fastkv._core.loadgen.workload cimport Workload
 
 cdef enum:
     MSET_KEYS = 3

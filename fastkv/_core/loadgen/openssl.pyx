@@ -8,7 +8,7 @@ from libc cimport errno as system
 from libc.errno cimport EAGAIN, EIO
 from libc.stdint cimport uintptr_t
 
-from fastkv._core.load.epoll cimport MSG_NOSIGNAL, recv, send
+from fastkv._core.loadgen.epoll cimport MSG_NOSIGNAL, recv, send
 
 ctypedef int (*Write)(void* secured, const void* data, int nbytes) noexcept nogil
 ctypedef int (*Read)(void* secured, void* room, int nbytes) noexcept nogil

@@ -15,7 +15,7 @@ How a load is described: `fastkv.client.load`, which opens the sockets.
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol, type_check_only
 
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.workload import Workload
 
 @type_check_only
 class Connected(Protocol):

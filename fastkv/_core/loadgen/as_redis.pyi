@@ -1,7 +1,7 @@
 from typing import final
 
-from fastkv._core.load.loadgen import _Generator
-from fastkv._core.load.workload import Workload
+from fastkv._core.loadgen.loadgen import _Generator
+from fastkv._core.loadgen.workload import Workload
 
 @final
 class RedisWorkload(Workload):
