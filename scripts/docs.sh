@@ -25,5 +25,5 @@ cd "$ROOT"
 export DISABLE_MKDOCS_2_WARNING=true NO_MKDOCS_2_WARNING=true
 case $command in
     build | serve) exec "$VENV/bin/python" -m mkdocs "$command" --strict "$@" ;;
-    update) exec "$VENV/bin/python" -m fastkv.cli.manual ;;
+    update) exec "$VENV/bin/python" -m fastkv.cli.docgen ;;
 esac

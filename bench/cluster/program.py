@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from bench import machine
-from fastkv.cli.local.postgres import in_postgres
+from fastkv.cli.local_cluster.postgres import in_postgres
 
 
 def options_of(name: str, about: str | None, *, rounds: int = 0) -> argparse.ArgumentParser:

@@ -10,10 +10,18 @@ from typing import Any
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.local import detached
-from fastkv.cli.local.plan import DEFAULT_CLUSTER, Plan, check_members, check_ports, clean, clean_postgres, make_plan
-from fastkv.cli.local.running import running_nodes
-from fastkv.cli.local.supervisor import supervise
+from fastkv.cli.local_cluster import detached
+from fastkv.cli.local_cluster.plan import (
+    DEFAULT_CLUSTER,
+    Plan,
+    check_members,
+    check_ports,
+    clean,
+    clean_postgres,
+    make_plan,
+)
+from fastkv.cli.local_cluster.running import running_nodes
+from fastkv.cli.local_cluster.supervisor import supervise
 from fastkv.cli.options import (
     GivenPath,
     NumberRange,

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any, TypeVar
 
 from fastkv.cli.clients import async_client
-from fastkv.cli.local.probe import leader_of
+from fastkv.cli.local_cluster.probe import leader_of
 from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.errors import FastKVError, Unavailable

@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 from fastkv.cli import main
-from fastkv.cli.local.plan import Plan
+from fastkv.cli.local_cluster.plan import Plan
 
 real_command = Plan.command
 

@@ -14,9 +14,9 @@ import fastkv.cli.changes
 from fastkv import errors
 from fastkv.cli import cli
 from fastkv.cli.advice import ADVICE
-from fastkv.cli.local.detached import BadRecordError
-from fastkv.cli.local.plan import CannotStartError
-from fastkv.cli.transfer.entries import BadImportError
+from fastkv.cli.import_export.entries import BadImportError
+from fastkv.cli.local_cluster.detached import BadRecordError
+from fastkv.cli.local_cluster.plan import CannotStartError
 from fastkv.client import ClientClosed, Item
 from fastkv.client.results import Number
 from fastkv.errors import FastKVError, NotANumber, OutcomeUnknown, PreconditionFailed

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import fastkv.cli.endpoints
-from fastkv.cli.local.probe import leader_of
+from fastkv.cli.local_cluster.probe import leader_of
 from fastkv.errors import FastKVError, Unavailable
 from tests.cli.test_commands import run
 

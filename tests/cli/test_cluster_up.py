@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from fastkv.cli.local.probe import fetch_status
-from fastkv.cli.local.processes import ProcessRecord
+from fastkv.cli.local_cluster.probe import fetch_status
+from fastkv.cli.local_cluster.processes import ProcessRecord
 from fastkv.config import HostPort
 from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv
@@ -90,7 +90,7 @@ def test_a_node_that_ends_is_reported_with_the_command_that_starts_it_again(fast
 
 
 def test_the_printed_command_is_the_real_one_in_a_real_start() -> None:
-    from fastkv.cli.local.plan import Plan
+    from fastkv.cli.local_cluster.plan import Plan
 
     plan = Plan(Path("/c/o n.yaml"), Path("/d"), {}, ("--log-level", "debug"))
     assert plan.command("node-2") == [

@@ -23,7 +23,7 @@ import fastkv.cli.kv
 from fastkv._core.loadgen.workload import Workload
 from fastkv.cli import cli
 from fastkv.cli.advice import advice
-from fastkv.cli.local.plan import DEFAULT_CLUSTER
+from fastkv.cli.local_cluster.plan import DEFAULT_CLUSTER
 from fastkv.client import Item
 from fastkv.client.requests import item_of
 from fastkv.errors import FastKVError, InvalidKey, OutcomeUnknown, PreconditionFailed, Timeout, Unavailable

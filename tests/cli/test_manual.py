@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.cli.manual.configuration import rewritten
-from fastkv.cli.manual.described import Command, commands
+from fastkv.cli.docgen.configuration import rewritten
+from fastkv.cli.docgen.described import Command, commands
 from fastkv.config import ENVIRONMENT
 
 EVERY = list(commands(cli))

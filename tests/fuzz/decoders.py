@@ -41,10 +41,10 @@ from fastkv.api.http.steps import parse as parse_transaction
 from fastkv.api.redis.answers import Refused
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.numbers import fraction
+from fastkv.cli.import_export.entries import BadImportError
+from fastkv.cli.import_export.recognise import read_entries
 from fastkv.cli.transaction.document import read_document
 from fastkv.cli.transaction.lines import read_lines
-from fastkv.cli.transfer.entries import BadImportError
-from fastkv.cli.transfer.recognise import read_entries
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError

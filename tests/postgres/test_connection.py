@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.cli import cli
-from fastkv.cli.local.postgres import in_postgres
+from fastkv.cli.local_cluster.postgres import in_postgres
 from fastkv.config import load_config
 from fastkv.errors import ConfigError
 from fastkv.kv.store import Changes, StoreAway, StoreMeta

@@ -13,12 +13,12 @@ from typing import Any, BinaryIO
 import click
 
 from fastkv.cli.clients import connect
+from fastkv.cli.import_export import expiry, table
+from fastkv.cli.import_export.entries import from_base64
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import GivenPath, cluster_options, consistency_option
 from fastkv.cli.output import argument_bytes, as_fields, reported, say_json, shown
 from fastkv.cli.progress import progress
-from fastkv.cli.transfer import expiry, table
-from fastkv.cli.transfer.entries import from_base64
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError

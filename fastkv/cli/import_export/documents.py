@@ -12,9 +12,8 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Any, TextIO
 
-from fastkv.cli.json_codec import loads
-from fastkv.cli.transfer import expiry
-from fastkv.cli.transfer.entries import (
+from fastkv.cli.import_export import expiry
+from fastkv.cli.import_export.entries import (
     BadImportError,
     Entry,
     Refused,
@@ -23,7 +22,8 @@ from fastkv.cli.transfer.entries import (
     plain,
     refused_key,
 )
-from fastkv.cli.transfer.etcd import is_etcd, read_etcd
+from fastkv.cli.import_export.etcd import is_etcd, read_etcd
+from fastkv.cli.json_codec import loads
 
 NAMES = "expected an object with key (or key_base64) and value (or value_base64)"
 FIELDS = frozenset({"key", "key_base64", "value", "value_base64"})

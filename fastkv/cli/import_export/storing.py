@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
+from fastkv.cli.import_export.entries import Entry, Refused, refused_key
 from fastkv.cli.progress import Report
-from fastkv.cli.transfer.entries import Entry, Refused, refused_key
 from fastkv.client import AsyncClient, Item
 from fastkv.errors import RequestError
 from fastkv.wire.transactions import LONGEST_TTL_MS

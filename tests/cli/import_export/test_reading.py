@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.cli.transfer import table
-from fastkv.cli.transfer.cells import escape
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, to_base64
-from fastkv.cli.transfer.recognise import read_entries
-from fastkv.cli.transfer.text import open_text
+from fastkv.cli.import_export import table
+from fastkv.cli.import_export.cells import escape
+from fastkv.cli.import_export.entries import BadImportError, Entry, Refused, to_base64
+from fastkv.cli.import_export.recognise import read_entries
+from fastkv.cli.import_export.text import open_text
 
 TABLE = 'key,value\nuser:john,John Doe\nuser:mary,"Major, Mary"\ncity,Zürich\nlines,"a\r\nb"\nempty,\n'
 PAIRS = {

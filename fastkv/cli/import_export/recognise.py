@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Literal, TextIO
 
-from fastkv.cli.transfer.documents import is_json, read_json
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused
-from fastkv.cli.transfer.table import read_table
-from fastkv.cli.transfer.text import HEAD_BYTES
+from fastkv.cli.import_export.documents import is_json, read_json
+from fastkv.cli.import_export.entries import BadImportError, Entry, Refused
+from fastkv.cli.import_export.table import read_table
+from fastkv.cli.import_export.text import HEAD_BYTES
 
 Format = Literal["auto", "json", "csv"]
 

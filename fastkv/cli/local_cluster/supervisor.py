@@ -12,8 +12,8 @@ from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 from fastkv.background_stream import BackgroundStream
-from fastkv.cli.local.plan import Plan, node_environment
-from fastkv.cli.local.probe import PROBE_INTERVAL_S, agreed_leader, fetch_all
+from fastkv.cli.local_cluster.plan import Plan, node_environment
+from fastkv.cli.local_cluster.probe import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.output import Exit
 from fastkv.server.signals import stopping
 

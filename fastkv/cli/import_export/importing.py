@@ -19,15 +19,15 @@ from typing import Any, BinaryIO
 import click
 
 from fastkv.cli.clients import async_client
+from fastkv.cli.import_export.entries import Entry, Refused
+from fastkv.cli.import_export.from_redis import RunningRedis
+from fastkv.cli.import_export.rdb import is_rdb, read_rdb
+from fastkv.cli.import_export.recognise import Format, read_entries
+from fastkv.cli.import_export.storing import Leased, Outcome, Policy, store
+from fastkv.cli.import_export.text import open_text
 from fastkv.cli.options import Duration, GivenPath, cluster_options
 from fastkv.cli.output import Exit, reported, say_json
 from fastkv.cli.progress import progress
-from fastkv.cli.transfer.entries import Entry, Refused
-from fastkv.cli.transfer.from_redis import RunningRedis
-from fastkv.cli.transfer.rdb import is_rdb, read_rdb
-from fastkv.cli.transfer.recognise import Format, read_entries
-from fastkv.cli.transfer.storing import Leased, Outcome, Policy, store
-from fastkv.cli.transfer.text import open_text
 from fastkv.errors import FastKVError
 
 REDIS = ("redis://", "rediss://", "unix://")

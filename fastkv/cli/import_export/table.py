@@ -15,9 +15,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TextIO
 
-from fastkv.cli.transfer import expiry
-from fastkv.cli.transfer.cells import as_formula, escape, unescape
-from fastkv.cli.transfer.entries import (
+from fastkv.cli.import_export import expiry
+from fastkv.cli.import_export.cells import as_formula, escape, unescape
+from fastkv.cli.import_export.entries import (
     BadImportError,
     Entry,
     Refused,

@@ -6,7 +6,7 @@ import contextlib
 import os
 from pathlib import Path
 
-from fastkv.cli.local.processes import ProcessRecord
+from fastkv.cli.local_cluster.processes import ProcessRecord
 
 LOCK = "LOCK"
 """In a node's directory: it has the id of the process that uses the directory, and that process keeps it open."""

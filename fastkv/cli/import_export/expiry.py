@@ -9,7 +9,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import lru_cache
 
-from fastkv.cli.transfer.entries import Entry, UnreadableError
+from fastkv.cli.import_export.entries import Entry, UnreadableError
 from fastkv.config.values import measured
 
 WRITTEN = ("ttl", "expires_at", "lease")

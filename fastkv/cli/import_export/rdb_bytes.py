@@ -6,7 +6,7 @@ import os
 from functools import cache
 from typing import BinaryIO
 
-from fastkv.cli.transfer.entries import BadImportError
+from fastkv.cli.import_export.entries import BadImportError
 
 CHUNK_BYTES = 1 << 20
 LONGEST_STRING_BYTES = 512 << 20

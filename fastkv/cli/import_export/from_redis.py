@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import Any
 from urllib.parse import urlsplit
 
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused, incomplete, refused_key
+from fastkv.cli.import_export.entries import BadImportError, Entry, Refused, incomplete, refused_key
 
 AT_A_TIME = 1000
 NO_DEADLINE, NO_KEY = -1, -2

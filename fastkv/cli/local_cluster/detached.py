@@ -14,10 +14,10 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from fastkv.cli.local.plan import CannotStartError, Plan, node_environment
-from fastkv.cli.local.probe import PROBE_INTERVAL_S, agreed_leader, fetch_all
-from fastkv.cli.local.processes import Handle, ProcessRecord, stop_all, wait_any
-from fastkv.cli.local.running import running_nodes
+from fastkv.cli.local_cluster.plan import CannotStartError, Plan, node_environment
+from fastkv.cli.local_cluster.probe import PROBE_INTERVAL_S, agreed_leader, fetch_all
+from fastkv.cli.local_cluster.processes import Handle, ProcessRecord, stop_all, wait_any
+from fastkv.cli.local_cluster.running import running_nodes
 from fastkv.config import HostPort, parse_host_port
 from fastkv.errors import FastKVError
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.cli.transfer.entries import BadImportError, Entry, Refused
-from fastkv.cli.transfer.rdb import read_rdb
+from fastkv.cli.import_export.entries import BadImportError, Entry, Refused
+from fastkv.cli.import_export.rdb import read_rdb
 from tests.api.redis.real import RealRedis, installed
 
 pytestmark = installed

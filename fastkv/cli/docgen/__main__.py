@@ -1,13 +1,13 @@
-"""`python -m fastkv.cli.manual`: write the generated pages of the repository anew. `scripts/docs.sh update` is this."""
+"""`python -m fastkv.cli.docgen`: write the generated pages of the repository anew. `scripts/docs.sh update` is this."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 from fastkv.cli import cli
-from fastkv.cli.manual.configuration import rewritten
-from fastkv.cli.manual.described import commands
-from fastkv.cli.manual.markdown import markdown_page
+from fastkv.cli.docgen.configuration import rewritten
+from fastkv.cli.docgen.described import commands
+from fastkv.cli.docgen.markdown import markdown_page
 
 DOCS = Path(__file__).parents[3] / "docs"
 

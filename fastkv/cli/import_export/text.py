@@ -9,7 +9,7 @@ from __future__ import annotations
 import codecs
 from typing import BinaryIO, TextIO
 
-from fastkv.cli.transfer.entries import BadImportError
+from fastkv.cli.import_export.entries import BadImportError
 
 HEAD_BYTES = 1 << 16
 MARKS = (

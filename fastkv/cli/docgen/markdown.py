@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from fastkv.cli.manual.described import Command, Paragraph, is_example
+from fastkv.cli.docgen.described import Command, Paragraph, is_example
 
 HEAD = """\
-<!-- Made by `scripts/docs.sh update` from the commands themselves (fastkv/cli/manual). Do not edit. -->
+<!-- Made by `scripts/docs.sh update` from the commands themselves (fastkv/cli/docgen). Do not edit. -->
 # The command line
 
 `fastkv` is the same as `python -m fastkv`. Every command has `--help`. With `--json` it answers in JSON, errors too.

@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from fastkv.cli.local.postgres import in_postgres
+from fastkv.cli.local_cluster.postgres import in_postgres
 from fastkv.config import NodeConfig, config_path, given_data_dir, load_config, load_file
 from fastkv.config.document import read_document
 from fastkv.config.fields import rules
