@@ -1,4 +1,4 @@
-"""Charts of what was measured, as SVG: from the JSON that `bench.rivals` and `bench.cluster.growth` write.
+"""Charts of what was measured, as SVG: from the JSON that `bench.compare` and `bench.cluster.growth` write.
 
     python -m bench.charts --rivals rivals.json --growth growth.json --output docs/images
 
@@ -157,7 +157,7 @@ def _names(rows: Sequence[Row], key: str) -> list[str]:
 def main(arguments: Sequence[str]) -> int:
     """Write the charts for the files that were given."""
     parser = argparse.ArgumentParser(prog="python -m bench.charts", description=__doc__)
-    parser.add_argument("--rivals", type=Path, help="what `python -m bench.rivals --output` wrote")
+    parser.add_argument("--rivals", type=Path, help="what `python -m bench.compare --output` wrote")
     parser.add_argument("--growth", type=Path, help="what `python -m bench.cluster.growth --output` wrote")
     parser.add_argument("--output", type=Path, required=True, help="a directory")
     options = parser.parse_args(arguments)

@@ -14,11 +14,11 @@ from pathlib import Path
 from bench import account
 from bench.account import perf, threads, way
 from bench.cluster.idle import REST_S
+from bench.compare.fastkv import FastKV
+from bench.compare.floor import Floor
+from bench.compare.loads import Data, Load
+from bench.compare.rival import Measurement, RivalError
 from bench.processes import Servers
-from bench.rivals.fastkv import FastKV
-from bench.rivals.floor import Floor
-from bench.rivals.loads import Data, Load
-from bench.rivals.rival import Measurement, RivalError
 from fastkv.config.settings import RaftSettings
 
 RIVALS = {rival.name: rival for rival in (FastKV, Floor)}

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from bench.cluster import program
 from bench.cluster.nodes import CHECKOUT, running
+from bench.compare.etcd import Etcd
 from bench.processes import Servers
-from bench.rivals.etcd import Etcd
 from fastkv.chaos.ports import free_ports
 
 REST_S = 5.0

@@ -24,13 +24,13 @@ from functools import partial
 from pathlib import Path
 
 from bench.cluster import program
+from bench.compare.loads import Data, Load
 from bench.features.busy import Busy, EndingKeys, KeptLeases, Watchers
 from bench.features.etcd import FeaturedEtcd
 from bench.features.fastkv import FeaturedFastKV
 from bench.features.redis import FeaturedRedis
 from bench.features.store import Store
 from bench.processes import Servers
-from bench.rivals.loads import Data, Load
 
 STORES: Mapping[str, type[Store]] = {"etcd": FeaturedEtcd, "redis": FeaturedRedis, "fastkv": FeaturedFastKV}
 FEATURES: Mapping[str, tuple[Callable[[Store, int], Busy], int]] = {

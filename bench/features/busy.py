@@ -10,8 +10,8 @@ from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import Self
 
+from bench.compare.rival import RivalError
 from bench.features.store import Store
-from bench.rivals.rival import RivalError
 
 ENDING_S = 3600
 """The keys that end do so in the course of this time, evenly."""

@@ -8,12 +8,12 @@ import socket
 from collections.abc import Sequence
 from functools import cached_property
 
+from bench.compare import h2load
+from bench.compare.etcd import GRPC_HEADERS, Etcd, encoded, post
+from bench.compare.grpc import framed, number_field
+from bench.compare.loads import Load
+from bench.compare.rival import RivalError
 from bench.features.grpc_stream import Stream
-from bench.rivals import h2load
-from bench.rivals.etcd import GRPC_HEADERS, Etcd, encoded, post
-from bench.rivals.grpc import framed, number_field
-from bench.rivals.loads import Load
-from bench.rivals.rival import RivalError
 
 TIMEOUT_S = 30.0
 GRANT = Load("put", 64, 16)

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from functools import cached_property
 
 import fastkv
-from bench.rivals.fastkv import FastKV
-from bench.rivals.rival import RivalError
+from bench.compare.fastkv import FastKV
+from bench.compare.rival import RivalError
 from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end

@@ -6,8 +6,8 @@ import socket
 import struct
 from collections.abc import Sequence
 
-from bench.rivals.grpc import framed
-from bench.rivals.rival import RivalError
+from bench.compare.grpc import framed
+from bench.compare.rival import RivalError
 
 TIMEOUT_S = 30.0
 STREAM = 1

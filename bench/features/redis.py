@@ -6,8 +6,8 @@ import socket
 from collections.abc import Sequence
 from functools import cached_property
 
-from bench.rivals.redis import Redis
-from bench.rivals.rival import RivalError
+from bench.compare.redis import Redis
+from bench.compare.rival import RivalError
 
 TIMEOUT_S = 30.0
 

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol
 
+from bench.compare.loads import Data, Load
+from bench.compare.rival import Measurement
 from bench.processes import Servers
-from bench.rivals.loads import Data, Load
-from bench.rivals.rival import Measurement
 
 
 class Store(Protocol):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from bench.compare.floor import Floor, FloorResp
+from bench.compare.loads import Data, Load
 from bench.processes import Servers
-from bench.rivals.floor import Floor, FloorResp
-from bench.rivals.loads import Data, Load
 
 pytestmark = pytest.mark.long
 

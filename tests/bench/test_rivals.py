@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
+from bench.compare import __main__ as program
+from bench.compare import h2load, report, wrk
+from bench.compare.etcd import Etcd
+from bench.compare.grpc import field, framed, number_field
+from bench.compare.loads import Data, Load
+from bench.compare.redis_benchmark import _set_batches
+from bench.compare.rival import Measurement, RivalError
 from bench.processes import Servers
-from bench.rivals import __main__ as program
-from bench.rivals import h2load, report, wrk
-from bench.rivals.etcd import Etcd
-from bench.rivals.grpc import field, framed, number_field
-from bench.rivals.loads import Data, Load
-from bench.rivals.redis_benchmark import _set_batches
-from bench.rivals.rival import Measurement, RivalError
 
 pytestmark = pytest.mark.long
 
@@ -193,7 +193,7 @@ def test_what_is_missing_is_named_and_not_installed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(shutil, "which", lambda name: None)
-    monkeypatch.setattr("bench.rivals.etcd.program", lambda: None)
+    monkeypatch.setattr("bench.compare.etcd.program", lambda: None)
     assert program.main(["--rivals", "etcd,redis"]) == 2
     said = capsys.readouterr().err
     assert all(word in said for word in ("etcd-server", "nghttp2-client", "redis-server", "Debian: wrk"))

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from bench.rivals import redis_benchmark
-from bench.rivals.fastkv import FastKV
-from bench.rivals.loads import Data, Load
-from bench.rivals.rival import Measurement
+from bench.compare import redis_benchmark
+from bench.compare.fastkv import FastKV
+from bench.compare.loads import Data, Load
+from bench.compare.rival import Measurement
 
 
 class FastKVResp(FastKV):

@@ -6,8 +6,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
+from bench.compare.loads import Data, Load
 from bench.processes import Servers
-from bench.rivals.loads import Data, Load
 
 
 class RivalError(Exception):

@@ -7,10 +7,10 @@ import socket
 import subprocess
 from pathlib import Path
 
+from bench.compare import redis_benchmark
+from bench.compare.loads import Data, Load
+from bench.compare.rival import Measurement
 from bench.processes import Servers
-from bench.rivals import redis_benchmark
-from bench.rivals.loads import Data, Load
-from bench.rivals.rival import Measurement
 from fastkv.chaos.ports import free_ports
 
 MAX_CLIENTS = 16_384

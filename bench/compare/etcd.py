@@ -14,11 +14,11 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+from bench.compare import h2load, wrk
+from bench.compare.grpc import field, framed
+from bench.compare.loads import TRANSACTION_KEYS, Data, Load
+from bench.compare.rival import Measurement, RivalError
 from bench.processes import Servers
-from bench.rivals import h2load, wrk
-from bench.rivals.grpc import field, framed
-from bench.rivals.loads import TRANSACTION_KEYS, Data, Load
-from bench.rivals.rival import Measurement, RivalError
 from fastkv.chaos.ports import free_ports
 
 MEMBERS = 3

@@ -1,4 +1,4 @@
-"""`python -m bench.rivals`: see the package's docstring."""
+"""`python -m bench.compare`: see the package's docstring."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Any
 
 from bench import machine
+from bench.compare import h2load, report, wrk
+from bench.compare.etcd import Etcd
+from bench.compare.fastkv import FastKV
+from bench.compare.fastkv_resp import FastKVResp
+from bench.compare.floor import Floor, FloorResp
+from bench.compare.loads import Data, Load
+from bench.compare.redis import Redis
+from bench.compare.rival import Measurement, Rival, RivalError
 from bench.processes import Servers
-from bench.rivals import h2load, report, wrk
-from bench.rivals.etcd import Etcd
-from bench.rivals.fastkv import FastKV
-from bench.rivals.fastkv_resp import FastKVResp
-from bench.rivals.floor import Floor, FloorResp
-from bench.rivals.loads import Data, Load
-from bench.rivals.redis import Redis
-from bench.rivals.rival import Measurement, Rival, RivalError
 
 RIVALS: dict[str, type[Rival]] = {rival.name: rival for rival in (Etcd, Redis, Floor, FloorResp, FastKV, FastKVResp)}
 BUSY = 0.25
@@ -33,7 +33,7 @@ DEFAULT_LOADS = (
 
 def parse(arguments: list[str]) -> argparse.Namespace:
     """The command line, checked."""
-    parser = argparse.ArgumentParser(prog="python -m bench.rivals", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench.compare", description=__doc__)
     parser.add_argument("--rivals", default="etcd,redis,fastkv", help=f"of {', '.join(RIVALS)} (default: %(default)s)")
     parser.add_argument("--floor", action="store_true", help="and the floor, for puts with one in flight")
     parser.add_argument("--loads", default=DEFAULT_LOADS, help="as put-c64x16, http-get-c64 (default: %(default)s)")

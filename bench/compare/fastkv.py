@@ -6,10 +6,10 @@ import json
 from pathlib import Path
 
 from bench.cluster.nodes import Nodes
+from bench.compare import wrk
+from bench.compare.loads import Data, Load
+from bench.compare.rival import Measurement, RivalError
 from bench.processes import Servers
-from bench.rivals import wrk
-from bench.rivals.loads import Data, Load
-from bench.rivals.rival import Measurement, RivalError
 
 NODES = 3
 

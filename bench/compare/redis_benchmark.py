@@ -10,9 +10,9 @@ import subprocess
 import time
 from collections.abc import Iterator
 
+from bench.compare.loads import TRANSACTION_KEYS, Data, Load
+from bench.compare.rival import Measurement, RivalError
 from bench.processes import Servers
-from bench.rivals.loads import TRANSACTION_KEYS, Data, Load
-from bench.rivals.rival import Measurement, RivalError
 
 FILL_BATCH = 1000
 WARM_UP_OPERATIONS = 5000

@@ -6,10 +6,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
+from bench.compare import redis_benchmark
+from bench.compare.loads import Data, Load
+from bench.compare.rival import Measurement, RivalError
 from bench.processes import Servers
-from bench.rivals import redis_benchmark
-from bench.rivals.loads import Data, Load
-from bench.rivals.rival import Measurement, RivalError
 from fastkv.chaos.ports import free_ports
 
 SOURCES = Path(__file__).parents[1] / "floor"

@@ -13,8 +13,8 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.rivals.loads import Load
-from bench.rivals.rival import Measurement, RivalError
+from bench.compare.loads import Load
+from bench.compare.rival import Measurement, RivalError
 
 _SCRIPT = """
 wrk.method = %(method)s
