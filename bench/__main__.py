@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from bench.cluster.nodes import running
-from fastkv.cli.endpoints import leader_address
+from fastkv.cli.node_status import leader_address
 from fastkv.cli.options import DEFAULT_ENDPOINTS
 from fastkv.cli.output import Exit
 from fastkv.errors import Unavailable

@@ -13,14 +13,14 @@ import sys
 from importlib.machinery import EXTENSION_SUFFIXES, SOURCE_SUFFIXES, FileFinder, SourceFileLoader
 
 _BY_DIRECTORY = {
-    "": "log_types",
-    "api/http": "bodies events kv params protocol reader records request responses routes",
-    "node": "applying audit cluster_time eligibility gathering gossip guard inbox installation node persistence "
-    "ports reads refusals resting sending staleness watches write_path writes",
-    "raft": "election follower leader leader_lease log messages office progress quorum raft reads ready spares "
-    "transfer writes",
-    "server": "peer_link ticker turns",
-    "service": "request_counts",
+    "": "raft_log_types",
+    "api/http": "body_parser kv params parser parser_events protocol records request responses routes",
+    "node": "admission applier auth_guard batching cluster_time eligibility gossip hash_check idle interfaces node "
+    "pending_writes persistence raft_io reads sending snapshot_install staleness watches write_path",
+    "raft": "election follower leader leader_lease leader_state leader_transfer log messages progress quorum raft "
+    "read_index ready thrifty unstable",
+    "server": "peer_link scheduler ticker",
+    "service": "request_metrics",
     "storage/wal": "format index wal",
     "wire": "peer",
 }

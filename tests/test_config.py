@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from fastkv.config import HostPort, NodeAddress, NodeConfig, is_loopback, load_config, parse_host_port
 from fastkv.config.fields import rules
 from fastkv.config.loader import ENVIRONMENT, VARIABLES
+from fastkv.config.parsers import Rule
 from fastkv.config.settings import GIB, KIB, MIB, SECTIONS
-from fastkv.config.values import Rule
 from fastkv.errors import ConfigError
 
 ROOT = Path(__file__).parent.parent

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from fastkv.config import NodeConfig, load_config
-from fastkv.config.values import Rule, read_host, read_path
+from fastkv.config.parsers import Rule, read_host, read_path
 from fastkv.errors import ConfigError
 
 BYTES = Rule(int, "", "bytes", minimum=0, maximum=1 << 50)

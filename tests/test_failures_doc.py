@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from fastkv._core.codes import Status
-from fastkv.cli.advice import ADVICE
+from fastkv.cli.hints import ADVICE
 from fastkv.errors import error_for
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_NOT_YET
 from tests.api.http.test_docs import raised

@@ -11,7 +11,7 @@ import pytest
 ROOT = Path(__file__).parent.parent
 
 KNOWN = {
-    frozenset({"fastkv.client.aio", "fastkv.client.many", "fastkv.client.together"}): (
+    frozenset({"fastkv.client.aio", "fastkv.client.bulk_writes", "fastkv.client.multi_key"}): (
         "the client's methods call what goes through many requests, which is given the client and names its type"
     ),
     frozenset(

@@ -48,9 +48,9 @@ PORTS = {("storage", "fastkv.kv.store"), ("wire", "fastkv.raft.messages")}
 """The exceptions: storage provides what the state machine needs of a store, and wire carries what Raft says."""
 
 RAFT_MAY_IMPORT = {
-    "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append",
+    "__future__", "bisect", "collections", "collections.abc", "dataclasses", "enum", "fastkv._core.log.append_entries",
     "fastkv._core.codes",
-    "fastkv._core.log.entry", "fastkv.log_types", "itertools", "json", "math", "operator", "random", "typing",
+    "fastkv._core.log.entry", "fastkv.raft_log_types", "itertools", "json", "math", "operator", "random", "typing",
 }  # fmt: skip
 """Everything that consensus may know of: no clock, no sockets, no files, no threads."""
 
@@ -175,7 +175,7 @@ def test_the_client_uses_compiled_code_only_through_the_codec() -> None:
     """The load generator is exempt: it is part of `fastkv bench`, which needs the server."""
     sources = [path for path in PYTHON_FILES if layer_of(path) in ("client", "cli", "errors", "net")]
     direct = {short(path) for path in sources for _, name in imported(path) if name.startswith("fastkv._core")}
-    assert direct == {"fastkv/cli/bench.py", "fastkv/client/load.py", "fastkv/client/load_tls.py"}
+    assert direct == {"fastkv/cli/bench.py", "fastkv/loadgen/runner.py", "fastkv/loadgen/tls.py"}
 
 
 def test_the_check_sees_imports_wherever_they_stand() -> None:
@@ -183,12 +183,12 @@ def test_the_check_sees_imports_wherever_they_stand() -> None:
 import os.path
 def f():
     from fastkv import raft
-    from fastkv.kv.state import x
+    from fastkv.kv.state_machine import x
 from . import sibling
 from ..server import tcp
 from .. import cli
 """
     found = [module for _, module in imports_of(source, ("fastkv", "node"))]
     assert sorted(found) == sorted(
-        ["os.path", "fastkv.raft", "fastkv.kv.state", "fastkv.node", "fastkv.server", "fastkv.cli"]
+        ["os.path", "fastkv.raft", "fastkv.kv.state_machine", "fastkv.node", "fastkv.server", "fastkv.cli"]
     )

@@ -16,12 +16,12 @@ import fastkv
 from fastkv.client.settings import Settings
 from fastkv.config import load_config
 from fastkv.errors import ConfigError
-from fastkv.kv.access import Access, NotPossibleError, changed
-from fastkv.logs import ConsoleFormatter, JsonFormatter, NodeContext
+from fastkv.kv.auth import Access, NotPossibleError, changed
+from fastkv.logging_setup import ConsoleFormatter, JsonFormatter, NodeContext
 from fastkv.redaction import redact
 from fastkv.service.audit_log import audited
-from fastkv.service.caller import NOBODY
-from fastkv.service.callers import first_line_of
+from fastkv.service.authentication import first_line_of
+from fastkv.service.principal import NOBODY
 from tests.cli.test_commands import run
 
 # Every secret below is made of these parts, which occur in no message.
@@ -147,7 +147,7 @@ def test_log_lines_and_tracebacks(formatter: type[ConsoleFormatter | JsonFormatt
 
 EXPORT_A_SPAN = """
 from fastkv.config import LoggingSettings
-from fastkv.logs import setup_logging
+from fastkv.logging_setup import setup_logging
 from fastkv.server.tracing import otlp_provider
 setup_logging(LoggingSettings(level="debug"), "node-1")
 provider = otlp_provider("node-1", "test")

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
+from fastkv.loadgen import runner
 
 CONNECTIONS = 64
 WRITTEN_KEYS = 100_000
@@ -76,8 +76,8 @@ class Load:
         self._thread.start()
 
     def _run(self, endpoint: str) -> None:
-        self._result = load.run(
-            endpoint, Workload({"put": 1}, keys=WRITTEN_KEYS), connections=CONNECTIONS, count=load.WITHOUT_END,
+        self._result = runner.run(
+            endpoint, Workload({"put": 1}, keys=WRITTEN_KEYS), connections=CONNECTIONS, count=runner.WITHOUT_END,
             max_seconds=MOST_S, on_progress=lambda answers: self._enough,
         )  # fmt: skip
 

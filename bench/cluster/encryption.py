@@ -24,10 +24,10 @@ from typing import Any
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
-from fastkv.client.encryption import credentials_of
-from fastkv.client.load_tls import LoadTls
-from fastkv.net.authority import SHARED, Authority
+from fastkv.client.tls import credentials_of
+from fastkv.loadgen import runner
+from fastkv.loadgen.tls import LoadTls
+from fastkv.net.ca import SHARED, Authority
 from fastkv.net.certificates import EVERY_NODE
 
 KEYS = 100_000
@@ -65,7 +65,7 @@ def main() -> int:
         linked = stack.enter_context(running("linked", options.data_dir, settings={"tls": settings["tls"]}))
         clusters = {"open": clear, "linked": linked, "signed in": closed, "encrypted": closed}
         for kind in ("open", "linked", "signed in"):
-            load.fill(clusters[kind].leader_address(), keys=KEYS, **ways[kind])
+            runner.fill(clusters[kind].leader_address(), keys=KEYS, **ways[kind])
         found: dict[str, dict[str, list[float]]] = {}
         said["throughput"] = found
         for operation in options.loads:
@@ -88,9 +88,9 @@ def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:
 
 
 def _speed(nodes: Nodes, operation: str, seconds: float, way: Mapping[str, Any]) -> float:
-    result = load.run(
+    result = runner.run(
         nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=64, depth=16,
-        count=load.WITHOUT_END, max_seconds=seconds, **way,
+        count=runner.WITHOUT_END, max_seconds=seconds, **way,
     )  # fmt: skip
     return float(result["throughput"])
 

@@ -23,8 +23,8 @@ from typing import Any
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
 from fastkv.client.addresses import Address
+from fastkv.loadgen import runner as load
 
 PATIENT: Mapping[str, Any] = {"raft": {"election_timeout_ms": 600, "heartbeat_timeout_ms": 100}}
 """For nodes so far apart that 100 ms are two of their round trips."""

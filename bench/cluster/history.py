@@ -8,7 +8,7 @@ import sys
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
+from fastkv.loadgen import runner
 
 KEYS = 100_000
 WITHOUT = {"history": {"bytes": 0}}
@@ -16,9 +16,9 @@ WITHOUT = {"history": {"bytes": 0}}
 
 def puts(nodes: Nodes, seconds: float, seed: int) -> float:
     """Puts a second on 64 connections with 16 in flight on each. RuntimeError where one fails."""
-    result = load.run(
+    result = runner.run(
         nodes.leader_address(), Workload({"put": 1}, keys=KEYS, seed=seed), connections=64, depth=16,
-        count=load.WITHOUT_END, max_seconds=seconds, seed=seed,
+        count=runner.WITHOUT_END, max_seconds=seconds, seed=seed,
     )  # fmt: skip
     if result["errors"] or result["lost"] or result["unanswered"]:
         raise RuntimeError(f"writes failed: {result}")

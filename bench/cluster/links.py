@@ -1,4 +1,4 @@
-"""A network with a delay between nodes, as a process of its own: `fastkv.chaos.links` with one rule for all.
+"""A network with a delay between nodes, as a process of its own: `fastkv.chaos.proxy` with one rule for all.
 
     python -m bench.cluster.links --delay-ms 5 node-1=9101:9001 node-2=9102:9002
 
@@ -12,7 +12,7 @@ import asyncio
 import signal
 import sys
 
-from fastkv.chaos.links import Links, Rule, precise_loop
+from fastkv.chaos.proxy import Links, Rule, precise_loop
 
 
 def main() -> int:

@@ -86,9 +86,9 @@ class Nodes:
 
     def fill(self, keys: int, value_bytes: int = 128, *, connections: int = 16, depth: int = 64) -> None:
         """Write every key once, through the leader. RuntimeError where one of them fails."""
-        from fastkv.client import load  # compiled: a node can be asked for before it is built
+        from fastkv.loadgen import runner  # compiled: a node can be asked for before it is built
 
-        found = load.fill(
+        found = runner.fill(
             self.leader_address(), keys=keys, value_bytes=value_bytes, connections=connections, depth=depth
         )
         if found["ok"] != keys:

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from bench.cluster import program
 from bench.cluster.nodes import CHECKOUT, Nodes, running
-from fastkv.client import load
-from fastkv.client.load import Workload
+from fastkv.loadgen import runner
+from fastkv.loadgen.runner import Workload
 
 KEYS = 100_000
 IN_FLIGHT: Mapping[str, tuple[int, int]] = {"c1": (1, 1), "c64": (64, 1), "c64x16": (64, 16)}
@@ -96,9 +96,9 @@ def _half(
 def _serve(nodes: Nodes, operation: str, name: str, seconds: float, seed: int) -> Served:
     connections, depth = IN_FLIGHT[name]
     before = sum(nodes.servers.cpu_seconds().values())
-    result = load.run(
+    result = runner.run(
         nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=connections,
-        depth=depth, count=load.WITHOUT_END, max_seconds=seconds, seed=seed + 1,
+        depth=depth, count=runner.WITHOUT_END, max_seconds=seconds, seed=seed + 1,
     )  # fmt: skip
     cpu_us = 1e6 * (sum(nodes.servers.cpu_seconds().values()) - before)
     return Served(result["throughput"], cpu_us / (result["throughput"] * result["seconds"]))

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
+from fastkv.loadgen import runner
 
 PROBE = "probe"
 POLL_S = 0.005
@@ -67,7 +67,7 @@ def main() -> int:
 def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round:
     """Overwrite keys, end a follower, start it, and wait until it is ready."""
     leader = nodes.wait_for_leader()
-    written = load.run(
+    written = runner.run(
         nodes.address(leader), Workload({"put": 1}, keys=options.keys, value_bytes=options.value_bytes),
         connections=64, depth=16, count=options.overwrites, max_seconds=PATIENCE_S,
     )  # fmt: skip

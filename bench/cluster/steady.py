@@ -33,7 +33,7 @@ from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.codes import Status
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
+from fastkv.loadgen import runner
 
 KEYS = 100_000
 SYNCS = "fastkv_wal_fsync_duration_seconds_count"
@@ -99,12 +99,12 @@ def minutes_of(asked: Load, directory: Path, minutes: float) -> dict[str, Any]:
 
 
 def _one_minute(asked: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict[str, Any]:
-    mix, distribution = load.MIXES[asked.mix]
+    mix, distribution = runner.MIXES[asked.mix]
     workload = Workload(mix, distribution=distribution, keys=asked.keys, value_bytes=asked.value_bytes, seed=seed)
     leader = nodes.leader_address()
     changes, slow = nodes.leaderships(), _slow_syncs(nodes)
-    result = load.run(
-        leader, workload, connections=asked.connections, depth=asked.depth, count=load.WITHOUT_END,
+    result = runner.run(
+        leader, workload, connections=asked.connections, depth=asked.depth, count=runner.WITHOUT_END,
         max_seconds=seconds, seed=seed,
     )  # fmt: skip
     nodes.wait_for_leader()  # one that is being elected counts
@@ -130,9 +130,9 @@ def checkpoints(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
             with running("steady", directory, settings=settings) as nodes:
                 nodes.fill(KEYS)
                 before = _sum(nodes, CHECKPOINTS)
-                result = load.run(
+                result = runner.run(
                     nodes.leader_address(), puts(), connections=64, depth=64, rate=rate,
-                    count=load.WITHOUT_END, max_seconds=options.seconds,
+                    count=runner.WITHOUT_END, max_seconds=options.seconds,
                 )  # fmt: skip
                 result["checkpoints"] = _sum(nodes, CHECKPOINTS) - before
             found[name].append(result)
@@ -156,13 +156,13 @@ def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
         with running("steady", directory) as nodes:
             nodes.fill(KEYS)
             leader = nodes.leader_address()
-            peak = load.run(
-                leader, puts(), connections=64, depth=16, count=load.WITHOUT_END, max_seconds=options.seconds
+            peak = runner.run(
+                leader, puts(), connections=64, depth=16, count=runner.WITHOUT_END, max_seconds=options.seconds
             )
             before = max(nodes.servers.resident_bytes().values()) / 1e6
             rate = options.factor * peak["throughput"]
-            much = load.run(
-                leader, puts(), connections=64, depth=1024, rate=rate, count=load.WITHOUT_END,
+            much = runner.run(
+                leader, puts(), connections=64, depth=1024, rate=rate, count=runner.WITHOUT_END,
                 max_seconds=options.seconds,
             )  # fmt: skip
             after = max(nodes.servers.resident_bytes().values()) / 1e6
@@ -183,8 +183,8 @@ def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
 def _half_of_peak(directory: Path) -> float:
     with running("steady", directory, settings=NO_CHECKPOINTS) as nodes:
         nodes.fill(KEYS)
-        peak = load.run(
-            nodes.leader_address(), puts(), connections=64, depth=16, count=load.WITHOUT_END,
+        peak = runner.run(
+            nodes.leader_address(), puts(), connections=64, depth=16, count=runner.WITHOUT_END,
             max_seconds=5,
         )  # fmt: skip
     return float(peak["throughput"]) / 2

@@ -21,7 +21,7 @@ class FastKV:
 
     def missing(self) -> str | None:
         try:
-            import fastkv._core.loadgen.loadgen  # noqa: F401
+            import fastkv._core.loadgen.generator  # noqa: F401
         except ImportError:
             return "fastkv's compiled core (python setup.py build_ext --inplace)"
         return None
@@ -38,7 +38,7 @@ class FastKV:
         self._nodes.start()
 
     def fill(self, data: Data) -> None:
-        from fastkv.client import load
+        from fastkv.loadgen import runner as load
 
         leader = self._nodes.wait_for_leader()
         result = load.fill(self._nodes.address(leader), keys=data.keys, value_bytes=data.value_bytes)
@@ -58,7 +58,7 @@ class FastKV:
     def _run_raw(self, wanted: Load, data: Data, seconds: float) -> Measurement:
         from fastkv._core.codes import Consistency
         from fastkv._core.loadgen.workload import Workload
-        from fastkv.client import load
+        from fastkv.loadgen import runner as load
 
         leader = self._nodes.wait_for_leader()
         cpu = self._servers.cpu_seconds()

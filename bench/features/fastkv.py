@@ -12,8 +12,8 @@ from bench.compare.rival import RivalError
 from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end
-from fastkv.client import load
 from fastkv.client.addresses import parse_endpoints
+from fastkv.loadgen import runner
 from fastkv.wire.transactions import lease_term
 from fastkv.wire.watches import WatchRequest, encode_watch
 
@@ -34,7 +34,7 @@ class FeaturedFastKV(FastKV):
         return self._connect(self._nodes.leader_address())
 
     def _connect(self, address: str) -> socket.socket:
-        connection = load.connect(parse_endpoints(address)[0])
+        connection = runner.connect(parse_endpoints(address)[0])
         connection.setblocking(True)
         return connection
 

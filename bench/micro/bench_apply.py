@@ -27,8 +27,8 @@ from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.apply import Table
-from fastkv.storage.memory_store import MemoryView
 from fastkv.wire.transactions import Compare, encode_transaction, get_step, write_step
+from tests.sim.memory_store import MemoryView
 
 ROUNDS = 20
 """Of benchmarks that use keys up: as many as there are keys for."""

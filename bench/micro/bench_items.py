@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
 from fastkv._core.client.items import ItemMaker
-from fastkv.client.requests import ITEMS
+from fastkv.client.marshalling import ITEMS
 from fastkv.client.results import Item
 from fastkv.wire.client import Record, encode_record, encode_scan_page
 

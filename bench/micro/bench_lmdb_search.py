@@ -12,8 +12,8 @@ import pytest
 from bench.micro.data import Applied, distinct_numbers, key
 from bench.micro.measure import Measure
 from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv.storage.lmdb.pages import turn_to
-from fastkv.storage.memory_store import MemoryView
+from fastkv.storage.lmdb.verify import turn_to
+from tests.sim.memory_store import MemoryView
 
 ASKED = 1000
 

@@ -12,9 +12,9 @@ from itertools import count
 from bench.micro.data import batch_of
 from bench.micro.measure import Measure
 from fastkv._core.log.entry import EntryBatch
-from fastkv.log_types import HardState, Segment
 from fastkv.raft import FOLLOWER, LEADER, Member, Membership, Message, Raft, RaftLog, RaftParameters, Ready
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, PRE_VOTE_REPLY, VOTE_REPLY
+from fastkv.raft_log_types import HardState, Segment
 
 NAMES = ("a", "b", "c")
 BATCH = 16

@@ -7,7 +7,7 @@ import pytest
 from bench.micro.data import KEYS, Applied
 from bench.micro.measure import Measure
 from fastkv._core.state.state_hash import hash_of
-from fastkv.storage.memory_store import MemoryView
+from tests.sim.memory_store import MemoryView
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ import pytest
 from bench.micro.data import KEY_BYTES, KEYS, VALUE_BYTES
 from bench.micro.measure import Measure
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client.load import MIXES
+from fastkv.loadgen.runner import MIXES
 
 COUNT = 1024
 

@@ -14,7 +14,7 @@ from typing import Any
 from bench.micro.data import Applied, key, put
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, Opcode
-from fastkv._core.frontend.connection import Connection, Role
+from fastkv._core.frontend.binary_connection import Connection, Role
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox

@@ -53,7 +53,7 @@ cpdef enum Argument:
     NUMBER = 2                      # a whole number of 64 bits, little-endian
     ADDITION = 3                    # u32 longest value, any bytes. The node that takes the request fills in the limit
     BOUND = 4                       # where the range that begins with the key ends; nothing: it has no end
-    STEPS = 5                       # a transaction, see steps.pyx; it has no key of its own, nor has the next
+    STEPS = 5                       # a transaction, see txn_json.pyx; it has no key of its own, nor has the next
     TERM = 6                        # `u8 LeaseDeed | 7 × u8 0 | u64 lease | u64 ttl in ms`
 
 

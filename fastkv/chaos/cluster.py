@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from fastkv.chaos.http_door import DoorError, HttpDoor
+from fastkv.chaos.http_client import DoorError, HttpDoor
 from fastkv.chaos.network import Network
 from fastkv.errors import FastKVError
 

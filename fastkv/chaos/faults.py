@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
 from fastkv.chaos.cluster import Cluster
-from fastkv.chaos.links import CLIENT, Rule
 from fastkv.chaos.network import DELAY, HALF_OPEN, LOSS
+from fastkv.chaos.proxy import CLIENT, Rule
 
 BLOCKED = Rule(blocked=True)
 FLAP_S = 0.25

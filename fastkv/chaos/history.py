@@ -33,7 +33,7 @@ from typing import Any, Self
 
 import orjson
 
-from fastkv.chaos import parts
+from fastkv.chaos import decompose
 from fastkv.chaos.operations import FOREVER, FUNCTIONS, UNSEEN, Operation
 from fastkv.errors import FastKVError
 
@@ -226,12 +226,12 @@ class _Reader:
         found: list[Operation] = []
         for op_id, op in self.operations.items():
             if op.f == "ttl":
-                found += parts.ending(op, self._asked[op_id])
+                found += decompose.ending(op, self._asked[op_id])
             elif op.f == "txn":
-                found += parts.split(op, self._asked[op_id], self._read.get(op_id, {}))
+                found += decompose.split(op, self._asked[op_id], self._read.get(op_id, {}))
             else:
                 found.append(op)
-        return parts.settled(found) if self._asked else found
+        return decompose.settled(found) if self._asked else found
 
     def add(self, line: dict[str, Any]) -> None:
         """ValueError where a line cannot follow on those before."""

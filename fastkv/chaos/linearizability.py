@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from fastkv.chaos.operations import Operation
-from fastkv.chaos.revisions import contradiction
+from fastkv.chaos.revision_checker import contradiction
 from fastkv.chaos.wing_gong import Ambiguous, Search, Verdict, check_key, steps_for
 
 __all__ = ["KeyResult", "Result", "Verdict", "by_key", "check", "check_key"]

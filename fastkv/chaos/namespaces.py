@@ -19,8 +19,8 @@ import shutil
 import subprocess
 from collections.abc import Sequence
 
-from fastkv.chaos.links import CLIENT, PASS, Rule
 from fastkv.chaos.network import LOSS, MissingError, Place
+from fastkv.chaos.proxy import CLIENT, PASS, Rule
 
 CLONE_NEWNET = 0x40000000
 BRIDGE = "hub"

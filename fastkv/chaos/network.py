@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from fastkv.chaos.links import PASS, Links, Rule
 from fastkv.chaos.ports import free_ports
+from fastkv.chaos.proxy import PASS, Links, Rule
 from fastkv.errors import FastKVError
 
 DELAY, LOSS, HALF_OPEN = "delay", "loss", "half-open"

@@ -14,25 +14,25 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from fastkv.chaos import verdict
-from fastkv.chaos.agreement import agree
+from fastkv.chaos import report as verdict
 from fastkv.chaos.chart import draw
-from fastkv.chaos.clients import HOT, Load
 from fastkv.chaos.cluster import Cluster, ClusterError
+from fastkv.chaos.convergence import agree
 from fastkv.chaos.faults import FAULTS, Step, World
 from fastkv.chaos.history import Recorder, read_history
-from fastkv.chaos.judge import Judgement, judge, too_little
 from fastkv.chaos.linearizability import Verdict
-from fastkv.chaos.lookout import Lookout
-from fastkv.chaos.modes import MODES, schedule
+from fastkv.chaos.monitor import Lookout
 from fastkv.chaos.namespaces import Namespaces
 from fastkv.chaos.network import MissingError, Network, Proxies
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.progress import Progress
-from fastkv.chaos.record import LeaderKill, RunRecord, Taken
+from fastkv.chaos.run_checker import Judgement, judge, too_little
+from fastkv.chaos.run_record import LeaderKill, RunRecord, Taken
+from fastkv.chaos.scenarios import MODES, schedule
 from fastkv.chaos.timeline import timeline
-from fastkv.chaos.told import Told
+from fastkv.chaos.watch_checker import Told
 from fastkv.chaos.watchers import Watchers
+from fastkv.chaos.workload import HOT, Load
 
 HISTORY = "history.jsonl"
 BEFORE_S = 0.5

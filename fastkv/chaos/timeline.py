@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from fastkv.chaos.clients import Sample
-from fastkv.chaos.record import RunRecord
+from fastkv.chaos.run_record import RunRecord
+from fastkv.chaos.workload import Sample
 
 POINTS = 240
 LEAST_BUCKET_S = 0.25

@@ -6,9 +6,9 @@ import asyncio
 import random
 from collections import deque
 
-from fastkv.chaos.clients import HOT, word_of
-from fastkv.chaos.doors import TIMEOUT_S
-from fastkv.chaos.told import Stretch, Told
+from fastkv.chaos.client_adapters import TIMEOUT_S
+from fastkv.chaos.watch_checker import Stretch, Told
+from fastkv.chaos.workload import HOT, word_of
 from fastkv.client import AsyncClient
 from fastkv.errors import Compacted, FastKVError, NotDone
 

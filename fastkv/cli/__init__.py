@@ -55,16 +55,16 @@ COMMANDS = {
     "incr": "fastkv.cli.changes:incr",
     "append": "fastkv.cli.changes:append",
     "cert": "fastkv.cli.cert:cert",
-    "user": "fastkv.cli.access:user",
-    "role": "fastkv.cli.access:role",
-    "token": "fastkv.cli.access:token",
+    "user": "fastkv.cli.auth:user",
+    "role": "fastkv.cli.auth:role",
+    "token": "fastkv.cli.auth:token",
     "lock": "fastkv.cli.lock:lock",
     "elect": "fastkv.cli.lock:elect",
     "lease": "fastkv.cli.lease:lease",
     "txn": "fastkv.cli.transaction.command:txn",
     "watch": "fastkv.cli.watch:watch",
-    "export": "fastkv.cli.import_export.exporting:export",
-    "import": "fastkv.cli.import_export.importing:import_",
+    "export": "fastkv.cli.import_export.export_command:export",
+    "import": "fastkv.cli.import_export.import_command:import_",
     "inspect": "fastkv.cli.inspect:inspect",
     "bench": "fastkv.cli.bench:bench",
     "chaos": "fastkv.cli.chaos:chaos",
@@ -100,7 +100,7 @@ class Commands(click.Group):
         **extra: Any,
     ) -> Any:
         """click's own, which ends as `ending` says."""
-        from fastkv.cli.ending import ended
+        from fastkv.cli.error_handling import ended
 
         given = list(sys.argv[1:] if args is None else args)
 
@@ -137,7 +137,7 @@ def main() -> None:
     if sys.argv[1:2] == ["serve"]:
         os.environ.pop(DISABLING_VARIABLE, None)  # a node always uses the compiled codec
     # Imported only now, because importing the codec reads that variable.
-    from fastkv.cli.ending import prepare_streams
+    from fastkv.cli.error_handling import prepare_streams
 
     prepare_streams()
     cli(prog_name="fastkv")

@@ -11,8 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from fastkv.cli.clients import credentials, encryption
-from fastkv.cli.endpoints import ask_status_of
+from fastkv.cli.client_factory import credentials, encryption
+from fastkv.cli.node_status import ask_status_of
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.backup import Download
 from fastkv.client.loops import new_event_loop

@@ -73,13 +73,13 @@ def bench(
       fastkv bench --redis --workload mixed --fill
     """
     require_server()
-    from fastkv._core.loadgen.as_redis import RedisWorkload
+    from fastkv._core.loadgen.redis_workload import RedisWorkload
     from fastkv._core.loadgen.workload import Workload
     from fastkv.cli import litter
-    from fastkv.cli.clients import load_options
-    from fastkv.cli.endpoints import leader_address
-    from fastkv.client import load
-    from fastkv.client.requests import consistency_code
+    from fastkv.cli.client_factory import load_options
+    from fastkv.cli.node_status import leader_address
+    from fastkv.client.marshalling import consistency_code
+    from fastkv.loadgen import runner as load
 
     total = count if count is not None else (DEFAULT_COUNT if seconds is None else load.WITHOUT_END)
     mix, distribution = load.MIXES[workload]

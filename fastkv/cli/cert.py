@@ -93,7 +93,7 @@ def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
       fastkv cert ca
       fastkv cert ca --name "Example Ltd" --dir authority
     """
-    from fastkv.net.authority import CA_CERT, Authority
+    from fastkv.net.ca import CA_CERT, Authority
 
     with _explained(as_json=as_json):
         Authority.create(directory, name, days)
@@ -128,7 +128,7 @@ def node(
       fastkv cert node "*" --cluster fastkv --host kv.example.com
     """
     from fastkv.config import load_file
-    from fastkv.net.authority import Authority
+    from fastkv.net.ca import Authority
 
     with reported(as_json=as_json):
         configured = load_file(config)[0].cluster
@@ -152,7 +152,7 @@ def client(name: str, days: int, directory: Path, as_json: bool) -> None:
     Example:
       fastkv cert client alice --days 30
     """
-    from fastkv.net.authority import Authority
+    from fastkv.net.ca import Authority
 
     with _explained(as_json=as_json):
         made = Authority.open(directory).client(name, days)

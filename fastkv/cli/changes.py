@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import click
 
-from fastkv.cli.clients import connect
+from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options, ttl_option
 from fastkv.cli.output import argument_bytes, as_fields, reported, say_json
-from fastkv.cli.texts import TextCommand, value_bytes
+from fastkv.cli.raw_args import TextCommand, value_bytes
 from fastkv.wire.counter import HIGH, LOW
 
 

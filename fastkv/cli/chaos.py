@@ -13,7 +13,7 @@ from fastkv.cli.options import GivenPath, json_option
 from fastkv.cli.output import Exit, fail, say_json
 
 if TYPE_CHECKING:
-    from fastkv.chaos.verdict import Report
+    from fastkv.chaos.report import Report
 
 
 class _Group(click.Group):
@@ -62,7 +62,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
       fastkv chaos check history.jsonl --json
     """
     from fastkv.chaos.history import HistoryError, read_history
-    from fastkv.chaos.verdict import judge
+    from fastkv.chaos.report import judge
 
     try:
         operations = read_history(history)

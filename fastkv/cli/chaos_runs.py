@@ -17,8 +17,8 @@ from fastkv.cli.options import GivenPath, NumberRange, json_option
 from fastkv.cli.output import Exit, fail, reported, say_json
 
 if TYPE_CHECKING:
-    from fastkv.chaos.judge import Judgement
     from fastkv.chaos.run import Plan
+    from fastkv.chaos.run_checker import Judgement
 
 MODES = {
     "random-failures": "Kill, pause, restart and replace nodes; slow, lossy and half-open links.",

@@ -40,7 +40,7 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
       fastkv check data/cluster/node-2
     """
     require_server()
-    from fastkv.offline.described import examine
+    from fastkv.offline.report import examine
 
     with reported(as_json=as_json), _usable(as_json):
         described = examine(directory)
@@ -96,7 +96,7 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
       fastkv repair data/cluster/node-2 --yes --endpoints localhost:9001,localhost:9003
     """
     require_server()
-    from fastkv.offline.described import repair as set_damage_aside
+    from fastkv.offline.report import repair as set_damage_aside
 
     def decide(described: dict[str, Any]) -> bool:
         if not as_json:
@@ -127,7 +127,7 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
 
 def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberNow]:
     """Remove the node from its cluster, and add it as another member; the members then."""
-    from fastkv.cli.clients import connect
+    from fastkv.cli.client_factory import connect
 
     node_id = (described["identity"] or {}).get("node_id", "")
     with connect(endpoints, timeout=timeout_s) as kv:

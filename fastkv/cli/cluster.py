@@ -225,7 +225,7 @@ def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: boo
 def _ask(endpoints: str, timeout_s: float) -> dict[str, Any]:
     """Every member's status of itself, and the leader that they name."""
     # Here and not above: neither `up` nor `stop` needs a client.
-    from fastkv.cli.endpoints import ask_members, leader_among, own_state
+    from fastkv.cli.node_status import ask_members, leader_among, own_state
 
     answers = ask_members(endpoints, timeout_s)
     nodes: dict[str, dict[str, Any]] = {}

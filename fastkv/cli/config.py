@@ -41,7 +41,7 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
       fastkv config check --data-dir /srv/fastkv --json
     """
     require_server()
-    from fastkv.offline.first_start import look_for_data
+    from fastkv.offline.bootstrap_check import look_for_data
 
     with reported(as_json=as_json):
         understood, origins = load_with_origins(config, os.environ, flags)

@@ -7,8 +7,8 @@ from typing import BinaryIO
 
 import click
 
-from fastkv.cli.clients import connect
-from fastkv.cli.items import Deadlines, item_fields, say_items
+from fastkv.cli.client_factory import connect
+from fastkv.cli.item_format import Deadlines, item_fields, say_items
 from fastkv.cli.options import cluster_options, consistency_option, lease_option, revision_option, ttl_option
 from fastkv.cli.output import (
     Exit,
@@ -22,7 +22,7 @@ from fastkv.cli.output import (
     shown,
 )
 from fastkv.cli.prefix import delete_prefix
-from fastkv.cli.texts import TextCommand, content_of, value_bytes
+from fastkv.cli.raw_args import TextCommand, content_of, value_bytes
 from fastkv.client import Item
 from fastkv.client.results import ConsistencyName
 

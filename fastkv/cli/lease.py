@@ -7,10 +7,10 @@ from typing import Any
 
 import click
 
-from fastkv.cli.children import until_stopped
-from fastkv.cli.clients import connect
+from fastkv.cli.client_factory import connect
 from fastkv.cli.options import LEASE_ID, Duration, cluster_options
 from fastkv.cli.output import as_fields, reported, say_json, shown
+from fastkv.cli.subprocesses import until_stopped
 from fastkv.cli.tables import table
 from fastkv.client import Client
 from fastkv.errors import NotDone, OutcomeUnknown

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Iterator
 from types import FrameType
 
-from fastkv.cli.clients import async_client
+from fastkv.cli.client_factory import async_client
 from fastkv.cli.progress import Report, progress
 from fastkv.client import AsyncClient
 

@@ -8,12 +8,12 @@ from typing import Protocol
 
 import click
 
-from fastkv.cli.children import until_stopped, variables
-from fastkv.cli.clients import connect
-from fastkv.cli.holding import Held, WatchedKey, run_while_held, wait_while_held
+from fastkv.cli.client_factory import connect
+from fastkv.cli.lock_runner import Held, WatchedKey, run_while_held, wait_while_held
 from fastkv.cli.options import Duration, cluster_options
 from fastkv.cli.output import Exit, argument_bytes, as_fields, fail, reported, say_error, say_json, shown
-from fastkv.cli.texts import RunningCommand
+from fastkv.cli.raw_args import RunningCommand
+from fastkv.cli.subprocesses import until_stopped, variables
 from fastkv.client import Client, Item
 from fastkv.errors import LockLost
 

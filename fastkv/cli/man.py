@@ -25,8 +25,8 @@ def man(context: click.Context, markdown: bool) -> None:
       fastkv man | man -l -
       fastkv man > ~/.local/share/man/man1/fastkv.1
     """
-    from fastkv.cli.docgen.described import commands
     from fastkv.cli.docgen.markdown import markdown_page
+    from fastkv.cli.docgen.model import commands
     from fastkv.cli.docgen.roff import man_page
     from fastkv.config import ENVIRONMENT
     from fastkv.version import __version__

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.clients import connect
+from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import reported, say_json
 from fastkv.cli.tables import table

@@ -39,7 +39,7 @@ class NumberRange(click.FloatRange):
 
 def seconds_in(text: str, *, or_none: bool = False) -> float:
     """The seconds that a time spells, as in `30s`, `5min` or `1.5`. ValueError if it is none; 0 is one if `or_none`."""
-    from fastkv.config.values import measured
+    from fastkv.config.parsers import measured
 
     seconds = measured(text.strip(), "s")
     if seconds is None or not 0 <= seconds <= LONGEST_TTL_S or not (seconds or or_none):

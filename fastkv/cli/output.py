@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 
 import click
 
-from fastkv.cli.advice import advice
+from fastkv.cli.hints import advice
 from fastkv.cli.json_codec import dumps
 from fastkv.codec import escape
 from fastkv.codec import shown as shown

@@ -6,7 +6,7 @@ import sys
 
 import click
 
-from fastkv.cli.clients import connect
+from fastkv.cli.client_factory import connect
 from fastkv.cli.output import as_fields, reported, say_json, shown
 
 

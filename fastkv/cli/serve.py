@@ -32,7 +32,7 @@ def serve(config: Path | None, **flags: object) -> None:
     with reported():
         settings = load_config(config, os.environ, flags)
         # Here and not above: every other command does without the server's half of the program.
-        from fastkv.server.start import run
+        from fastkv.server.startup import run
 
         status = run(settings)
     sys.exit(status)

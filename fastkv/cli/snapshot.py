@@ -21,7 +21,7 @@ from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
 
 if TYPE_CHECKING:
-    from fastkv.offline.remains import Remains
+    from fastkv.offline.surviving_node import Remains
 
 file_argument = click.argument("file", type=GivenPath(dir_okay=False))
 NICE = 10

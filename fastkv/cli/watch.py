@@ -11,14 +11,14 @@ from collections.abc import Callable
 
 import click
 
-from fastkv.cli.children import run, until_stopped, variables
-from fastkv.cli.clients import connect
-from fastkv.cli.ending import abandon_output
-from fastkv.cli.items import item_fields
+from fastkv.cli.client_factory import connect
+from fastkv.cli.error_handling import abandon_output
+from fastkv.cli.item_format import item_fields
 from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import argument_bytes, as_fields, reported, say_error, shown
-from fastkv.cli.texts import RunningCommand
+from fastkv.cli.raw_args import RunningCommand
+from fastkv.cli.subprocesses import run, until_stopped, variables
 from fastkv.client import Change, ClientClosed
 
 

@@ -8,13 +8,13 @@ decides what may be tried again; `session` sees to it that a write is carried ou
 """
 
 from fastkv.client.aio import AsyncClient
-from fastkv.client.faults import ClientClosed
 from fastkv.client.leases import Lease
 from fastkv.client.results import Change, Item, Written
 from fastkv.client.scan import Scan
 from fastkv.client.sync import Client, connect
-from fastkv.client.sync_blocks import SyncLease, SyncScan, SyncWatch
+from fastkv.client.sync_wrappers import SyncLease, SyncScan, SyncWatch
 from fastkv.client.transaction import Deferred, Transaction
+from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch
 
 __all__ = [

@@ -9,17 +9,14 @@ from types import TracebackType
 from typing import Any, Self, SupportsIndex
 
 from fastkv.client.addresses import DEFAULT_ENDPOINT, parse_endpoints
-from fastkv.client.administration import Administration
+from fastkv.client.admin import Administration
+from fastkv.client.batch_sender import Reader, Sender
+from fastkv.client.bulk_writes import Tally, Writes, as_values, delete_range, read_all
 from fastkv.client.cluster import Cluster
+from fastkv.client.coalescing import SMALL_BYTES, Joined, joined_item, joined_revision
 from fastkv.client.connection import Reply
-from fastkv.client.encryption import Proof, Trust, context_of, credentials_of
-from fastkv.client.faults import ClientClosed
-from fastkv.client.feed import Feed
-from fastkv.client.joined import SMALL_BYTES, Joined, joined_item, joined_revision
 from fastkv.client.leases import Leasing
-from fastkv.client.many import Tally, Writes, as_values, delete_range, read_all
-from fastkv.client.recipes.entries import Recipes
-from fastkv.client.requests import (
+from fastkv.client.marshalling import (
     answer_error,
     consistency_code,
     former_item,
@@ -31,14 +28,17 @@ from fastkv.client.requests import (
     revision_of,
     text_bytes,
 )
+from fastkv.client.multi_key import READ_TOGETHER, delete_together, read_together
+from fastkv.client.recipes.factory import Recipes
 from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
 from fastkv.client.scan import Scan, scan_request
-from fastkv.client.sender import Reader, Sender
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
-from fastkv.client.together import READ_TOGETHER, delete_together, read_together
+from fastkv.client.tls import Proof, Trust, context_of, credentials_of
 from fastkv.client.transaction import AsyncTransaction, Transaction, addend, lease_field, range_of, warn_if_empty
+from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch, watch_request
+from fastkv.client.watch_stream import Feed
 from fastkv.codec import Consistency, FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, PreconditionFailed, Unsupported
 from fastkv.wire.client import decode_told, encode_addition, encode_get, encode_get_as_of

@@ -17,9 +17,9 @@ from collections.abc import Callable, Iterator
 
 from fastkv.client.addresses import Address
 from fastkv.client.connection import Connection
-from fastkv.client.dialling import Dialler
-from fastkv.client.faults import ClientClosed, ConnectionLostError
+from fastkv.client.dialer import Dialler
 from fastkv.client.settings import Settings
+from fastkv.client.transport_errors import ClientClosed, ConnectionLostError
 from fastkv.codec import FRAME_HEADER_BYTES, FrameReader, FrameTooLarge, Opcode, Status, encode_frame
 from fastkv.errors import ProtocolError, Timeout, Unavailable, error_for
 from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_offer, encode_backup_ask

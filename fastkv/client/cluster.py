@@ -25,13 +25,13 @@ from collections.abc import Sequence
 
 from fastkv.client.addresses import Address
 from fastkv.client.backoff import Backoff
+from fastkv.client.concurrency_limit import Turn, Turns
 from fastkv.client.connection import Connection, Reply
-from fastkv.client.dialling import Dialler
-from fastkv.client.faults import ClientClosed, ConnectionLostError, DeadlinePassedError
+from fastkv.client.dialer import Dialler
+from fastkv.client.retry import TRY_AGAIN, Tried, Tries
 from fastkv.client.settings import Settings
 from fastkv.client.status import parse_status
-from fastkv.client.tries import TRY_AGAIN, Tried, Tries
-from fastkv.client.turns import Turn, Turns
+from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Batch, FrameFlag, Opcode, Status
 from fastkv.errors import (
     FastKVError,
@@ -43,7 +43,7 @@ from fastkv.errors import (
     WrongCluster,
     error_for,
 )
-from fastkv.net.race import AllFailed
+from fastkv.net.happy_eyeballs import AllFailed
 from fastkv.wire.client import encode_get
 
 FOLLOWED_UP_S = 1.0

@@ -17,14 +17,14 @@ from collections.abc import Callable
 from typing import NamedTuple, cast
 
 from fastkv.client.addresses import Address
-from fastkv.client.alarm import Alarm
-from fastkv.client.encryption import why_not_encrypted
-from fastkv.client.faults import ClientClosed, ConnectionLostError, DeadlinePassedError
-from fastkv.client.forks import leave_to_parent
+from fastkv.client.fork_safety import leave_to_parent
+from fastkv.client.keepalive import Watchdog
 from fastkv.client.pending import Pending
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
-from fastkv.client.watchdog import Watchdog
+from fastkv.client.timer import Alarm
+from fastkv.client.tls import why_not_encrypted
+from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, encode_frame, sorted_out
 from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body

@@ -10,11 +10,11 @@ from typing import Any, Protocol, Self, SupportsIndex
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
+from fastkv.client.marshalling import answer_error
+from fastkv.client.recipes.client_protocol import Store
 from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.store import Store
-from fastkv.client.requests import answer_error
+from fastkv.client.retry import Tries
 from fastkv.client.transaction import lease_id, milliseconds
-from fastkv.client.tries import Tries
 from fastkv.codec import Kind, LeaseDeed, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
 from fastkv.wire.client import decode_told

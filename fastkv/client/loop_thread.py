@@ -14,8 +14,8 @@ import threading
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, TypeVar
 
-from fastkv.client.faults import ClientClosed
 from fastkv.client.loops import new_event_loop
+from fastkv.client.transport_errors import ClientClosed
 
 T = TypeVar("T")
 

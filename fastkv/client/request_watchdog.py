@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from fastkv.client.alarm import Alarm
+from fastkv.client.timer import Alarm
 
 
 class RequestWatchdog:

@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
-from fastkv.client.requests import ITEMS, answer_error, key_bytes
+from fastkv.client.marshalling import ITEMS, answer_error, key_bytes
 from fastkv.client.results import Item, Text
 from fastkv.codec import Consistency, Opcode, Status, lines, prefix_end
 from fastkv.errors import ProtocolError, Unavailable

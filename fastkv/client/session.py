@@ -17,9 +17,9 @@ from collections.abc import Awaitable
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
-from fastkv.client.faults import ClientClosed
-from fastkv.client.requests import answer_error, revision_of
-from fastkv.client.tries import Tried, Tries
+from fastkv.client.marshalling import answer_error, revision_of
+from fastkv.client.retry import Tried, Tries
+from fastkv.client.transport_errors import ClientClosed
 from fastkv.codec import OPEN_SESSION, SESSION_ENTRY_BYTES, SESSION_WINDOW, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, OutcomeUnknown, Timeout
 

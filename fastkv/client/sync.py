@@ -20,10 +20,10 @@ from typing import Any, Self, SupportsIndex, TypeVar
 from fastkv.client.addresses import DEFAULT_ENDPOINT
 from fastkv.client.aio import AsyncClient
 from fastkv.client.loop_thread import LoopThread
-from fastkv.client.parameters import made_like, taking_those_of
 from fastkv.client.recipes.blocking import BlockingRecipes
 from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
-from fastkv.client.sync_blocks import SyncLease, SyncScan, SyncTransaction, SyncWatch
+from fastkv.client.signatures import made_like, taking_those_of
+from fastkv.client.sync_wrappers import SyncLease, SyncScan, SyncTransaction, SyncWatch
 from fastkv.client.transaction import Transaction, warn_if_empty
 from fastkv.wire.client import LOG_ENTRIES
 from fastkv.wire.watches import Leases

@@ -8,7 +8,7 @@ from operator import index
 from types import TracebackType
 from typing import Any, Generic, Literal, NoReturn, Self, SupportsIndex, TypeVar
 
-from fastkv.client.requests import item_of, key_bytes, text_bytes
+from fastkv.client.marshalling import item_of, key_bytes, text_bytes
 from fastkv.client.results import Item, Text
 from fastkv.codec import Compared, Opcode, Relation, Status, prefix_end
 from fastkv.errors import ProtocolError, WrittenTwice

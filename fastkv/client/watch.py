@@ -8,9 +8,9 @@ import weakref
 from types import TracebackType
 from typing import Self
 
-from fastkv.client.feed import Feed
-from fastkv.client.requests import key_bytes, past_revision
+from fastkv.client.marshalling import key_bytes, past_revision
 from fastkv.client.results import Change, Text
+from fastkv.client.watch_stream import Feed
 from fastkv.codec import prefix_end
 from fastkv.wire.watches import WatchRequest
 

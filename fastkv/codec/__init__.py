@@ -18,9 +18,9 @@ COMPILED = INSTALLED and os.environ.get(DISABLING_VARIABLE) != "1"
 
 if TYPE_CHECKING or COMPILED:
     from fastkv._core.client.batch import Batch, reads, sorted_out, writes
+    from fastkv._core.client.encode_pairs import as_bytes
+    from fastkv._core.client.escape import escape, lines, shown
     from fastkv._core.client.items import ItemMaker
-    from fastkv._core.client.pairs import as_bytes
-    from fastkv._core.client.text import escape, lines, shown
     from fastkv._core.codes import (
         FRAME_HEADER_BYTES,
         KEYS_AT_ONCE,
@@ -69,9 +69,9 @@ else:
         Status,
     )  # fmt: skip
     from fastkv.codec.commands import OPERATIONS, as_bytes, encode_command, prefix_end
+    from fastkv.codec.escape import escape, lines, shown
     from fastkv.codec.frames import FrameReader, FrameTooLarge, encode_frame
     from fastkv.codec.items import ItemMaker
-    from fastkv.codec.text import escape, lines, shown
 
 __all__ = [
     "COMPILED", "FRAME_HEADER_BYTES", "KEYS_AT_ONCE", "MAX_DEPTH", "MAX_KEY_BYTES", "MAX_STEPS", "OPEN_SESSION",

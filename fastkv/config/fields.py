@@ -6,7 +6,7 @@ import dataclasses
 from dataclasses import field
 from typing import TypeVar
 
-from fastkv.config.values import Rule, read_path
+from fastkv.config.parsers import Rule, read_path
 
 OFF = "off"
 """Of a setting that is a path: there is none."""

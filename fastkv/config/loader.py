@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from fastkv.config.document import Element, read_document, suggestion
 from fastkv.config.fields import rules
+from fastkv.config.parsers import Rule, plain, read_path
 from fastkv.config.postgres import CONNECTION_STRING_ERROR, may_contain_password
 from fastkv.config.settings import (
     HTTP_PORT_BELOW_RAFT,
@@ -29,7 +29,7 @@ from fastkv.config.settings import (
     StorageSettings,
 )
 from fastkv.config.validation import Origins, check_together, is_localhost
-from fastkv.config.values import Rule, plain, read_path
+from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from fastkv.config.fields import OFF, file, setting
-from fastkv.config.values import Rule
+from fastkv.config.parsers import Rule
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from fastkv.config.fields import file, setting, whole
+from fastkv.config.parsers import Rule, read_host, to_the_letter
 from fastkv.config.security import AuthSettings, PeerTlsSettings, SecuritySettings, TlsSettings
-from fastkv.config.values import Rule, read_host, to_the_letter
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 KIB = 1024

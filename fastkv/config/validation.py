@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 
-from fastkv.config.document import Element
 from fastkv.config.fields import OFF
 from fastkv.config.settings import APPENDS_A_TURN, KIB, NodeConfig
+from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
 

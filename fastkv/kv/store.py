@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:  # a client-only installation imports this module to save backups
-    from fastkv._core.state.finder import Span
+    from fastkv._core.state.store_lookup import Span
 
 
 @dataclass(frozen=True, slots=True)

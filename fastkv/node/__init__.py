@@ -11,8 +11,8 @@ The server runs a node over uvloop and real disks; the simulator runs the very s
 and disk.
 """
 
+from fastkv.node.interfaces import Addresses, NodeParameters, PeerStatus, Transport
 from fastkv.node.node import Node
-from fastkv.node.ports import Addresses, NodeParameters, PeerStatus, Transport
 from fastkv.node.status import NodeStatus
 
 __all__ = ["Addresses", "Node", "NodeParameters", "NodeStatus", "PeerStatus", "Transport"]

@@ -25,12 +25,12 @@ import orjson
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
-from fastkv.kv.state import StateMachine
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.auth_changes import OTHER, RuleChanges
+from fastkv.node.auth_guard import Guard
 from fastkv.node.descriptions import describe
-from fastkv.node.guard import Guard
 from fastkv.node.handover import Reason
-from fastkv.node.ports import NodeParameters, Transport
-from fastkv.node.rule_changes import OTHER, RuleChanges
+from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.raft import (
     LEADER,
     AddMember,

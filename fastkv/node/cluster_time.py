@@ -26,10 +26,10 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.kv.state import StateMachine
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node.gossip import Gossip
+from fastkv.node.interfaces import ClockReading, LagRecord
 from fastkv.node.peer_clocks import PeerClocks
-from fastkv.node.ports import ClockReading, LagRecord
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 _MS = 1_000_000

@@ -14,8 +14,8 @@ import orjson
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
-from fastkv.node.audit import Audit
-from fastkv.node.ports import ClockReading, NodeParameters, PeerStatus, Transport
+from fastkv.node.hash_check import Audit
+from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft
 from fastkv.version import __version__
 

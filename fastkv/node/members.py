@@ -6,11 +6,11 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Status
 from fastkv.node.gossip import Gossip
+from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.node.peer_identities import PeerIdentities
-from fastkv.node.ports import Addresses, NodeParameters
 from fastkv.node.versions import check_speaks
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft
-from fastkv.storage.sync import lacks_space
+from fastkv.storage.fsync import lacks_space
 
 
 class Members:

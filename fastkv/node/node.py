@@ -20,28 +20,27 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.leases import Leases
-from fastkv.kv.state import StateMachine
+from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
-from fastkv.log_types import Segment
+from fastkv.node.address_updates import Moves
 from fastkv.node.admin import Admin, DeliverAdmin, Request
-from fastkv.node.applying import Applying
-from fastkv.node.audit import Audit
+from fastkv.node.admission import Refusals
+from fastkv.node.applier import Applying
+from fastkv.node.auth_guard import Guard
+from fastkv.node.batching import Gathering
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.eligibility import LeaderEligibility
-from fastkv.node.gathering import Gathering
 from fastkv.node.gossip import Gossip
-from fastkv.node.guard import Guard
-from fastkv.node.inbox import Inbox
-from fastkv.node.installation import Installation
+from fastkv.node.hash_check import Audit
+from fastkv.node.idle import Resting
+from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
 from fastkv.node.members import Members
-from fastkv.node.moves import Moves
 from fastkv.node.notes import Notes
 from fastkv.node.persistence import Persistence
-from fastkv.node.ports import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
+from fastkv.node.raft_io import Inbox
 from fastkv.node.reads import Reads
-from fastkv.node.refusals import Refusals
-from fastkv.node.resting import Resting
 from fastkv.node.sending import Sending
+from fastkv.node.snapshot_install import Installation
 from fastkv.node.snapshots import SnapshotFetch, SnapshotServer
 from fastkv.node.staleness import Staleness
 from fastkv.node.status import NodeStatus, StatusMaker
@@ -49,6 +48,7 @@ from fastkv.node.versions import Versions
 from fastkv.node.watches import Watches
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
+from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
 from fastkv.wire.peer import decode_append, decode_forward, decode_raft
 

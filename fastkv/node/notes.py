@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from fastkv.node.address_updates import Moves
 from fastkv.node.admin import Admin
 from fastkv.node.members import Members
-from fastkv.node.moves import Moves
 from fastkv.node.versions import Versions
 
 

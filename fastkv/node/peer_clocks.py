@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from fastkv.node.ports import ClockReading
+from fastkv.node.interfaces import ClockReading
 
 
 class Age(NamedTuple):

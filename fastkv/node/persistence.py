@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 
-from fastkv.log_types import Segment
 from fastkv.raft import LEADER, Message, Raft
+from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
 
 

@@ -21,9 +21,9 @@ from collections.abc import Callable
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.read_batch import ReadBatch
-from fastkv.kv.state import StateMachine
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.ports import NodeParameters
+from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Raft
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv.node.ports import Transport
+from fastkv.node.interfaces import Transport
 from fastkv.node.staleness import Staleness
 from fastkv.raft import Message, Raft
 from fastkv.wire.peer import encode_message

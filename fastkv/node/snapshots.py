@@ -14,8 +14,8 @@ from collections.abc import Callable, Sequence
 from fastkv._core.codes import Status
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Incoming, Snapshot, SnapshotInfo, SnapshotRefused, Store, StoreFull
-from fastkv.node.ports import NodeParameters
-from fastkv.storage.sync import lacks_space
+from fastkv.node.interfaces import NodeParameters
+from fastkv.storage.fsync import lacks_space
 from fastkv.wire.peer import (
     SnapshotAsk,
     SnapshotChunk,

@@ -11,14 +11,14 @@ from dataclasses import dataclass
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
-from fastkv.kv.state import StateMachine
-from fastkv.node.audit import Audit
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.gossip import Gossip
 from fastkv.node.handover import reason_name
-from fastkv.node.installation import Installation
+from fastkv.node.hash_check import Audit
+from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.node.members import Members
-from fastkv.node.ports import NodeParameters, PeerStatus
+from fastkv.node.snapshot_install import Installation
 from fastkv.node.snapshots import SnapshotFetch, SnapshotServer
 from fastkv.node.versions import Versions
 from fastkv.node.watches import Watches

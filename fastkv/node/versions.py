@@ -14,7 +14,7 @@ from typing import Protocol
 
 from fastkv.errors import NewerVersion
 from fastkv.node.gossip import Gossip
-from fastkv.node.ports import NodeParameters
+from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion
 from fastkv.version import __version__
 

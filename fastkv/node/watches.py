@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.state.history import Cause
-from fastkv._core.state.interests import Interest, Interests
-from fastkv.kv.state import StateMachine
+from fastkv._core.state.watch_index import Interest, Interests
+from fastkv.kv.state_machine import StateMachine
 
 PIECE_BYTES = 256 << 10
 """So much of the past is looked through for a watch at a time."""

@@ -15,13 +15,13 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
-from fastkv.kv.state import StateMachine
-from fastkv.log_types import Segment
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.auth_guard import Guard
 from fastkv.node.cluster_time import ClusterTime
-from fastkv.node.guard import Guard
-from fastkv.node.ports import NodeParameters, Transport
-from fastkv.node.writes import Answer, ForwardedBatch, Forwards, Proposal, Proposals, RemoteAnswer, WaitingBatch
+from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.pending_writes import Answer, ForwardedBatch, Forwards, Proposal, Proposals, RemoteAnswer, WaitingBatch
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
+from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import encode_forward
 
 

@@ -19,12 +19,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from fastkv.errors import DirectoryInUse, NoDataDirectory, NotReadable, StorageError
-from fastkv.storage.access import give_to_owner, refuse_unreadable, whose
 from fastkv.storage.directory import AWAITS_FILE, LOCK_NAME
-from fastkv.storage.formats import refuse_newer
+from fastkv.storage.file_permissions import give_to_owner, refuse_unreadable, whose
+from fastkv.storage.format_versions import refuse_newer
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.format import DATA_FILE, identity_of
-from fastkv.storage.lmdb.pages import EVERYTHING, Survey, survey
+from fastkv.storage.lmdb.verify import EVERYTHING, Survey, survey
 from fastkv.storage.wal.check import LogSurvey, survey_log
 from fastkv.storage.wal.format import log_identity
 

@@ -18,7 +18,7 @@ from fastkv.storage.restore_origin import read_origin
 from fastkv.storage.wal.recovery import find_segments
 
 if TYPE_CHECKING:
-    from fastkv.storage.postgres.copy import PostgresCopy
+    from fastkv.storage.postgres.mirror import PostgresCopy
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +38,7 @@ def importing_psycopg() -> Iterator[None]:
 def copy_of(config: NodeConfig, disk: int) -> PostgresCopy:
     """The schema of a node with that data directory. ConfigError where psycopg is not installed."""
     with importing_psycopg():
-        from fastkv.storage.postgres.copy import PostgresCopy
+        from fastkv.storage.postgres.mirror import PostgresCopy
     return PostgresCopy(config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=disk)
 
 

@@ -19,10 +19,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fastkv.offline.check import COPY, IDENTITY, LOG, STORE, Report
-from fastkv.storage.access import give_to_owner
 from fastkv.storage.directory import AWAITS_FILE
+from fastkv.storage.file_permissions import give_to_owner
+from fastkv.storage.fsync import sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, draw_disk, write_identity
-from fastkv.storage.sync import sync_directory
 
 NOTHING, COPIES, REPLAY, FETCH, NEW_MEMBER = "nothing", "copies", "replay", "fetch", "new member"
 

@@ -31,24 +31,24 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv.config import NodeConfig
 from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, RestoreRefused, StorageError
-from fastkv.kv.state import StateMachine
+from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
 from fastkv.node.descriptions import founders
+from fastkv.offline.bootstrap_check import refuse_within_a_node
 from fastkv.offline.check import locked
-from fastkv.offline.first_start import refuse_within_a_node
 from fastkv.offline.postgres_source import PostgresSource, open_source
-from fastkv.offline.remains import Remains
+from fastkv.offline.surviving_node import Remains
 from fastkv.raft import Membership
 from fastkv.storage.archive_read import ArchivedLog, find_runs
 from fastkv.storage.backup_file import Backup, Progress, copy_state, no_progress, read_backup, verify_state
 from fastkv.storage.directory import DataDirectory
+from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.lmdb.errors import has_room, is_input_output, is_no_space
 from fastkv.storage.lmdb.format import DATA_FILE, identity_of
 from fastkv.storage.lmdb.snapshot import READERS, read_meta, reserve_lock_file, set_meta
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
-from fastkv.storage.sync import sync_directory, sync_file
 from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 

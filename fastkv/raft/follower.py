@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fastkv.log_types import Segment
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, READ_INDEX, Message
-from fastkv.raft.reads import WAITING_LIMIT
+from fastkv.raft.read_index import WAITING_LIMIT
 from fastkv.raft.types import FOLLOWER, LEARNER, InvariantBroken
+from fastkv.raft_log_types import Segment
 
 if TYPE_CHECKING:
     from fastkv.raft.raft import Raft

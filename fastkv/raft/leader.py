@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
-from fastkv.log_types import Segment
-from fastkv.raft import quorum, reconfigure, snapshots, transfer
+from fastkv.raft import conf_change, leader_transfer, quorum, snapshots
+from fastkv.raft.leader_state import Office
 from fastkv.raft.messages import APPEND, HEARTBEAT, READ_INDEX_REPLY, Message
-from fastkv.raft.office import Office
 from fastkv.raft.progress import CUT, PROBE, REPLICATE, Progress
 from fastkv.raft.types import LEADER, InvariantBroken
+from fastkv.raft_log_types import Segment
 
 if TYPE_CHECKING:
     from fastkv.raft.raft import Raft
@@ -50,7 +50,7 @@ def append(raft: Raft, office: Office, batch: EntryBatch) -> int:
 def tick(raft: Raft, office: Office) -> None:
     """Send heartbeats; step down without a quorum."""
     parameters = raft.parameters
-    transfer.tick(raft, office)
+    leader_transfer.tick(raft, office)
     if raft.office is not office:
         return
     recall_spares(raft, office)
@@ -62,7 +62,7 @@ def tick(raft: Raft, office: Office) -> None:
             raft.become_follower(raft.term, "")
             return
         office.mark, office.newer_mark = office.newer_mark, raft.log.last_index
-        reconfigure.promote_learners(raft, office)
+        conf_change.promote_learners(raft, office)
     office.since_heartbeat += 1
     if office.since_heartbeat >= parameters.heartbeat_ticks:
         office.since_heartbeat = 0
@@ -254,7 +254,7 @@ def heard_append_reply(raft: Raft, message: Message) -> None:
             maybe_commit(raft, office)
             if raft.office is not office:
                 return              # the commit has removed this leader
-        transfer.go_on(raft, office)
+        leader_transfer.go_on(raft, office)
         if message.frm not in office.progress:
             return                  # or the follower's
     if not was_replicating or progress.next <= raft.log.last_index:
@@ -340,8 +340,8 @@ def maybe_commit(raft: Raft, office: Office) -> None:
         office.reads.committed()
         if raft.parameters.spares and office.transfer is None:
             office.spares.committed(index, office.progress)
-        reconfigure.go_on(raft, office)
-        transfer.go_on(raft, office)
+        conf_change.go_on(raft, office)
+        leader_transfer.go_on(raft, office)
 
 
 def held_by_majority(raft: Raft, office: Office, own_index: int) -> int:

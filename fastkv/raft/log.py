@@ -13,9 +13,9 @@ from bisect import bisect_right
 from collections.abc import Iterable
 from typing import Protocol
 
-from fastkv._core.log.append import fill
-from fastkv.log_types import Segment
+from fastkv._core.log.append_entries import fill
 from fastkv.raft.types import InvariantBroken, require
+from fastkv.raft_log_types import Segment
 
 MESSAGE_SEGMENTS = 64
 """How many segments one message may take: those behind are not looked at."""

@@ -11,14 +11,14 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from fastkv.log_types import HardState, Segment
-from fastkv.raft import election, follower, leader, reconfigure, snapshots, transfer
+from fastkv.raft import conf_change, election, follower, leader, snapshots
+from fastkv.raft import leader_transfer as transfer
+from fastkv.raft.conf_change import History
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.log import RaftLog
 from fastkv.raft.membership import Change, Membership
 from fastkv.raft.messages import Message
 from fastkv.raft.ready import Ready
-from fastkv.raft.reconfigure import History
 from fastkv.raft.types import (
     FOLLOWER,
     LEADER,
@@ -32,11 +32,12 @@ from fastkv.raft.types import (
     Transferring,
     require,
 )
-from fastkv.raft.writes import WritesUnderWay
+from fastkv.raft.unstable import WritesUnderWay
+from fastkv.raft_log_types import HardState, Segment
 
 if TYPE_CHECKING:
     from fastkv._core.log.entry import EntryBatch
-    from fastkv.raft.office import Office
+    from fastkv.raft.leader_state import Office
     from fastkv.raft.progress import Progress
 
 NOBODY = ""
@@ -204,7 +205,7 @@ class Raft:
 
         Refused where it would leave the decision to members that were not heard from since tick `since`.
         """
-        return reconfigure.propose(self, change, since)
+        return conf_change.propose(self, change, since)
 
     def transfer(self, to: str = NOBODY, reason: int = 0) -> str:
         """Hand leadership over (thesis 3.10), by default to the best voter. Returns to whom.

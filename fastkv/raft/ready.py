@@ -16,10 +16,10 @@ When the write of 1 is durable, `Raft.persisted(index, term)` is called with its
 
 from __future__ import annotations
 
-from fastkv.log_types import HardState, Segment
 from fastkv.raft.membership import Membership
 from fastkv.raft.messages import Message
 from fastkv.raft.types import Leadership, ReadState
+from fastkv.raft_log_types import HardState, Segment
 
 
 class Ready:

@@ -7,7 +7,7 @@ import ssl
 from fastkv.config import OFF, NodeConfig
 from fastkv.errors import ConfigError
 from fastkv.net.certificates import CertificateFiles, Certificates
-from fastkv.net.encryption import Encryption
+from fastkv.net.tls import Encryption
 
 
 def encryption_of(config: NodeConfig) -> Encryption | None:

@@ -23,7 +23,7 @@ from fastkv.node import NodeStatus
 from fastkv.node.handover import Reason, reason_name
 from fastkv.raft import LEADER
 from fastkv.server.process_metrics import ProcessMetrics
-from fastkv.service.request_counts import Distribution, Requests
+from fastkv.service.request_metrics import Distribution, Requests
 from fastkv.version import __version__
 
 PREFIX = "fastkv"

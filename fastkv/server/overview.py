@@ -19,7 +19,7 @@ from fastkv.node import NodeStatus
 from fastkv.node.descriptions import part_in
 from fastkv.raft import LEADER
 from fastkv.server.metrics import Figures
-from fastkv.service.request_counts import REQUEST_BOUNDS_S, Requests
+from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
 from fastkv.service.roles import ROLE_NAMES
 
 READ_OPS = frozenset({"get", "scan", *counts.READ_OPS})

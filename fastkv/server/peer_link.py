@@ -31,11 +31,11 @@ from typing import Final, cast
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
-from fastkv.net.encryption import Encryption
-from fastkv.net.names import Names
+from fastkv.net.resolver import Names
+from fastkv.net.tls import Encryption
 from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
-from fastkv.server.dialling import Dialler
+from fastkv.server.dialer import Dialler
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 

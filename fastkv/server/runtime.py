@@ -18,19 +18,19 @@ from typing import TYPE_CHECKING
 
 import uvloop
 
-from fastkv._core.frontend.connection import Role
+from fastkv._core.frontend.binary_connection import Role
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.server import RawServer
 from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
-from fastkv.logs import lost_lines, set_node_context, setup_logging, write_last_words
+from fastkv.logging_setup import lost_lines, set_node_context, setup_logging, write_last_words
 from fastkv.node import Addresses, Transport
-from fastkv.offline.first_start import look_for_data
+from fastkv.offline.bootstrap_check import look_for_data
 from fastkv.raft import LEADER
-from fastkv.server import descriptors, memory, service_manager, signals
-from fastkv.server.assembly import Assembly, tick_s
+from fastkv.server import fd_limit, malloc_tuning, signals, systemd
+from fastkv.server.builder import Assembly, tick_s
 from fastkv.server.certificates import encryption_of
 from fastkv.server.disk_space import DiskSpace
 from fastkv.server.metrics import (
@@ -42,10 +42,10 @@ from fastkv.server.metrics import (
 )
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
-from fastkv.server.turns import Turns
-from fastkv.service.callers import example_of_signing_in
-from fastkv.service.local import LocalService
-from fastkv.service.request_counts import Distribution, RawRequests, Requests
+from fastkv.server.scheduler import Turns
+from fastkv.service.authentication import example_of_signing_in
+from fastkv.service.node_service import LocalService
+from fastkv.service.request_metrics import Distribution, RawRequests, Requests
 from fastkv.service.roles import ROLE_NAMES
 from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
@@ -65,12 +65,12 @@ EXIT_NOT_YET = 75
 def run(config: NodeConfig) -> int:
     """Serve until SIGTERM, SIGINT or the end of the terminal. Returns the process's exit status."""
     signals.ignore_needless_hangups()
-    memory.keep_freed()
+    malloc_tuning.keep_freed()
     setup_logging(config.logging, config.node_id)
     try:
         if begins := look_for_data(config):
             log.warning("%s", begins)
-        connections = descriptors.provide(config.limits.connections)
+        connections = fd_limit.provide(config.limits.connections)
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
         return uvloop.run(_serve(config))
     except FastKVError as error:
@@ -89,9 +89,9 @@ async def _serve(config: NodeConfig) -> int:
         runtime = Runtime(config, directory)
         try:
             await runtime.start()
-            await asyncio.to_thread(service_manager.notify, service_manager.READY, "STATUS=serving")
+            await asyncio.to_thread(systemd.notify, systemd.READY, "STATUS=serving")
             status = await runtime.stopped
-            await asyncio.to_thread(service_manager.notify, service_manager.STOPPING, "STATUS=handing over")
+            await asyncio.to_thread(systemd.notify, systemd.STOPPING, "STATUS=handing over")
             await runtime.leave()
             return status
         finally:

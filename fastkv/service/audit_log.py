@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.service.caller import Caller
+from fastkv.service.principal import Caller
 
 log = logging.getLogger("fastkv.audit")
 

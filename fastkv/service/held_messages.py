@@ -10,7 +10,7 @@ import logging
 from collections.abc import Callable
 
 from fastkv._core.codes import Status
-from fastkv.service.service import Deliver
+from fastkv.service.interface import Deliver
 
 log = logging.getLogger(__name__)
 

@@ -26,7 +26,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from fastkv.storage.sync import sync_directory, sync_file, write_durably
+from fastkv.storage.fsync import sync_directory, sync_file, write_durably
 from fastkv.storage.wal.recovery import find_segments, segment_path
 
 log = logging.getLogger(__name__)

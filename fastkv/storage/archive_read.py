@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
-from fastkv.log_types import Segment
+from fastkv.raft_log_types import Segment
 from fastkv.storage.archive import ABOUT_FILE, TIMES_FILE
 from fastkv.storage.wal.format import (
     RECORD_HEADER_BYTES,

@@ -36,9 +36,9 @@ from fastkv.storage.backup_format import (
     no_progress,
     read_backup,
 )
-from fastkv.storage.lmdb.pages import EVERYTHING, verify
-from fastkv.storage.past_cache import PIECE_BYTES, PieceWriter, open_for_reading
-from fastkv.storage.sync import lacks_space, sync_directory, sync_file
+from fastkv.storage.direct_io import PIECE_BYTES, PieceWriter, open_for_reading
+from fastkv.storage.fsync import lacks_space, sync_directory, sync_file
+from fastkv.storage.lmdb.verify import EVERYTHING, verify
 
 __all__ = [
     "MAGIC", "PART_SUFFIX", "TRAILER_BYTES", "VERSION", "WRITEBACK_BYTES", "Backup", "BackupWriter", "Progress",

@@ -27,11 +27,11 @@ from types import TracebackType
 from typing import Self
 
 from fastkv.errors import DirectoryInUse, StorageError, WrongDirectory
-from fastkv.storage.access import refuse_unreadable
-from fastkv.storage.formats import refuse_newer
+from fastkv.storage.file_permissions import refuse_unreadable
+from fastkv.storage.format_versions import refuse_newer
+from fastkv.storage.fsync import NO_SPACE, sync_directory
 from fastkv.storage.identity import FORMAT, IDENTITY_FILE, draw_disk, read_identity, write_identity
-from fastkv.storage.lmdb.start import refuse_unfit
-from fastkv.storage.sync import NO_SPACE, sync_directory
+from fastkv.storage.lmdb.prepare import refuse_unfit
 
 LOCK_NAME = "LOCK"
 AWAITS_FILE = "awaits_snapshot"

@@ -13,7 +13,7 @@ from pathlib import Path
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import StorageError
-from fastkv.storage.sync import write_durably
+from fastkv.storage.fsync import write_durably
 
 FORMAT = 1
 """Of the directory as a whole; its parts have versions of their own."""

@@ -19,14 +19,14 @@ from xxhash import xxh3_64
 from fastkv.errors import BadBackup, NoSpace, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import Backup, StreamInfo, check_kind, describe_state, encode_trailer, give_name
+from fastkv.storage.fsync import lacks_space, sync_directory, sync_file
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
-from fastkv.storage.sync import lacks_space, sync_directory, sync_file
 
 PART_SUFFIX = ".fkvtmp"
 """Differs from `BackupWriter`'s suffix, because that class removes unfinished files that are not locked."""
 PIECE_BYTES = 1 << 18
 
-# LMDB 0.9's layout; `lmdb/pages.py` has the complete reader.
+# LMDB 0.9's layout; `lmdb/verify.py` has the complete reader.
 _PAGE_HEADER_BYTES = 16
 _META_PAGE = struct.Struct("<16xI20xI44x48s8xQ")
 """Magic, page size, main tree, transaction."""

@@ -11,7 +11,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.sync import write_durably
+from fastkv.storage.fsync import write_durably
 
 ORIGIN_FILE = "restored_from.json"
 

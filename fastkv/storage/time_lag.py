@@ -11,7 +11,7 @@ from pathlib import Path
 
 from xxhash import xxh3_64_hexdigest
 
-from fastkv.storage.sync import write_durably
+from fastkv.storage.fsync import write_durably
 
 log = logging.getLogger(__name__)
 

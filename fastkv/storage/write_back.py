@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv.storage.sync import SyncFailed
+from fastkv.storage.fsync import SyncFailed
 
 PIECE_BYTES = 1 << 20
 """What is given to the disk at a time."""

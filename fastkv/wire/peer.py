@@ -15,10 +15,10 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.log.append import encode_append, parse_append
+from fastkv._core.log.append_entries import encode_append, parse_append
 from fastkv._core.log.entry import EntryBatch
-from fastkv.log_types import Segment
 from fastkv.raft.messages import Message
+from fastkv.raft_log_types import Segment
 
 _APPEND: Final = int(Opcode.APPEND)
 _RAFT: Final = int(Opcode.RAFT)

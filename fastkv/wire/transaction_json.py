@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
 from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Compared, Opcode, Relation, prefix_end
-from fastkv.config.values import measured
+from fastkv.config.parsers import measured
 from fastkv.wire.client import ScanRequest, encode_addition
 from fastkv.wire.counter import HIGH, LOW, encode_number
 from fastkv.wire.transactions import (

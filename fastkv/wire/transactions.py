@@ -1,6 +1,6 @@
 """Transactions as bytes, for those who ask for them: comparisons, the steps for either outcome, and what came of them.
 
-`_core/log/steps.pyx` has the layout. A step is a request: an opcode and the body that its frame would have.
+`_core/log/txn_codec.pyx` has the layout. A step is a request: an opcode and the body that its frame would have.
 """
 
 from __future__ import annotations

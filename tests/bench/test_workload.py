@@ -12,7 +12,7 @@ from fastkv._core.codes import FRAME_HEADER_BYTES, Consistency, Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.loadgen.workload import KINDS, Workload
 from fastkv._core.log.command import decode_command
-from fastkv.client.load import MIXES
+from fastkv.loadgen.runner import MIXES
 from fastkv.wire.client import decode_scan_request
 from fastkv.wire.transactions import encode_transaction, write_step
 from tests.client.fake_node import VALUE_LIMIT_BYTES

@@ -12,8 +12,8 @@ import sys
 import time
 from pathlib import Path
 
-from fastkv.chaos.links import CLIENT, Rule
 from fastkv.chaos.namespaces import Namespaces, enter
+from fastkv.chaos.proxy import CLIENT, Rule
 
 NAMES = ["a", "b", "c"]
 PORT = 7000

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from fastkv.chaos.modes import MODES
+from fastkv.chaos.scenarios import MODES
 from fastkv.cli import cli
 from fastkv.cli.chaos import chaos
 from fastkv.cli.chaos_runs import MODES as COMMANDS

@@ -15,7 +15,7 @@ from unittest import mock
 
 import pytest
 
-from fastkv.chaos import agreement, resources
+from fastkv.chaos import convergence, resources
 from fastkv.chaos.cluster import Cluster, ClusterError, eventually, settings
 from fastkv.chaos.network import Proxies
 from fastkv.client import AsyncClient
@@ -111,7 +111,7 @@ def test_a_member_is_replaced(tmp_path: Path) -> None:
         node.start(join=True)
         await cluster.add(leader)
         assert await cluster.voters() == set(NAMES)
-        found = await agreement.agree(cluster, {})
+        found = await convergence.agree(cluster, {})
         assert found.divergence == []
         assert found.keys == 300
         assert cluster.ended_by_themselves == []
@@ -123,17 +123,17 @@ def test_a_key_that_ends_while_the_nodes_are_listed_is_no_difference(tmp_path, m
     async def act(cluster: Cluster) -> None:
         async with AsyncClient(cluster.endpoints, timeout=LIMIT_S) as kv:
             await kv.put("ends", "w:1:10".ljust(10))
-            listed = agreement._content
+            listed = convergence._content
 
-            async def listed_and_ended(endpoint: str) -> agreement.Content:
+            async def listed_and_ended(endpoint: str) -> convergence.Content:
                 content = await listed(endpoint)
                 if "ends" in content:
                     await kv.delete("ends")
-                    await agreement._equal_indexes(cluster)
+                    await convergence._equal_indexes(cluster)
                 return content
 
-            monkeypatch.setattr(agreement, "_content", listed_and_ended)
-            found = await agreement.agree(cluster, {})
+            monkeypatch.setattr(convergence, "_content", listed_and_ended)
+            found = await convergence.agree(cluster, {})
         assert (found.divergence, found.keys) == ([], 0)
 
     with_cluster(tmp_path, act)

@@ -10,7 +10,7 @@ import pytest
 
 from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.faults import FAULTS, Step, World, pick
-from fastkv.chaos.links import CLIENT, Rule
+from fastkv.chaos.proxy import CLIENT, Rule
 
 NAMES = [f"node-{number}" for number in range(1, 6)]
 LEADER = "node-2"

@@ -18,21 +18,21 @@ import pytest
 import yaml
 
 from fastkv.chaos import linearizability
-from fastkv.chaos.agreement import agree
-from fastkv.chaos.clients import filled
 from fastkv.chaos.cluster import Cluster
+from fastkv.chaos.convergence import agree
 from fastkv.chaos.history import Recorder, read_history
-from fastkv.chaos.judge import FAIL, judge
 from fastkv.chaos.linearizability import Verdict
-from fastkv.chaos.modes import MODES
-from fastkv.chaos.record import RunRecord
 from fastkv.chaos.run import HISTORY, examined
+from fastkv.chaos.run_checker import FAIL, judge
+from fastkv.chaos.run_record import RunRecord
+from fastkv.chaos.scenarios import MODES
+from fastkv.chaos.workload import filled
 from fastkv.client import AsyncClient
 from fastkv.storage.lmdb.format import NAMED_DATABASES
 from fastkv.wire.client import Record, encode_record
 from tests.chaos.test_cluster import LIMIT_S, with_cluster
-from tests.chaos.test_judge import good
 from tests.chaos.test_namespaces import WHY_NOT
+from tests.chaos.test_run_checker import good
 
 SECONDS = 5
 ROUNDED_S = 0.1

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.chart import draw
-from fastkv.chaos.clients import Sample
 from fastkv.chaos.network import MissingError
-from fastkv.chaos.record import Reign
+from fastkv.chaos.run_record import Reign
 from fastkv.chaos.timeline import POINTS, timeline
-from tests.chaos.test_judge import good
+from fastkv.chaos.workload import Sample
+from tests.chaos.test_run_checker import good
 
 PNG = b"\x89PNG\r\n\x1a\n"
 LARGEST_BYTES = 150 * 1024

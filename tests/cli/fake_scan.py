@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv._core.client.text import lines
+from fastkv._core.client.escape import lines
 from fastkv.client import Item
 from fastkv.wire.client import Record, encode_scan_page
 from tests.core.test_client_items import encoded

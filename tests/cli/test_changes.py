@@ -13,8 +13,8 @@ from click.testing import CliRunner, Result
 import fastkv.cli.changes
 from fastkv import errors
 from fastkv.cli import cli
-from fastkv.cli.advice import ADVICE
-from fastkv.cli.import_export.entries import BadImportError
+from fastkv.cli.hints import ADVICE
+from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.local_cluster.detached import BadRecordError
 from fastkv.cli.local_cluster.plan import CannotStartError
 from fastkv.client import ClientClosed, Item

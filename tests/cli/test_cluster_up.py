@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from fastkv.cli.local_cluster.probe import fetch_status
 from fastkv.cli.local_cluster.processes import ProcessRecord
+from fastkv.cli.local_cluster.readiness import fetch_status
 from fastkv.config import HostPort
 from fastkv.storage.directory import DataDirectory
 from tests.cli.conftest import LIMIT_S, ROOT, Fastkv

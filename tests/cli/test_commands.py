@@ -18,14 +18,14 @@ import yaml
 from click.testing import CliRunner, Result
 
 import fastkv.cli.bench
-import fastkv.cli.items
+import fastkv.cli.item_format
 import fastkv.cli.kv
 from fastkv._core.loadgen.workload import Workload
 from fastkv.cli import cli
-from fastkv.cli.advice import advice
+from fastkv.cli.hints import advice
 from fastkv.cli.local_cluster.plan import DEFAULT_CLUSTER
 from fastkv.client import Item
-from fastkv.client.requests import item_of
+from fastkv.client.marshalling import item_of
 from fastkv.errors import FastKVError, InvalidKey, OutcomeUnknown, PreconditionFailed, Timeout, Unavailable
 from fastkv.wire.client import Record
 from fastkv.wire.transactions import OWN_TIME
@@ -218,7 +218,7 @@ def test_what_is_left_of_a_key_is_shown(
         assert answer == {"key": "k", "value": "v", **numbers, **fields, "ttl": left_s}
         assert "ttl" not in json.loads(run(*command, "--json", "--revision", "7").stdout), "that is no matter of now"
     assert run("scan").stdout == "k\tv\n", "a script that reads lines gets what it got"
-    monkeypatch.setattr(fastkv.cli.items, "on_terminal", lambda: True)
+    monkeypatch.setattr(fastkv.cli.item_format, "on_terminal", lambda: True)
     assert run("scan").stdout == f"k\tv\t({left_s:g} s left)\n"
 
 
@@ -383,9 +383,9 @@ MEASURED = {
 
 @pytest.fixture
 def generator(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
-    import fastkv.cli.endpoints
     import fastkv.cli.litter
-    import fastkv.client.load
+    import fastkv.cli.node_status
+    import fastkv.loadgen.runner
     from fastkv.client.addresses import Address
 
     calls: list[dict[str, Any]] = []
@@ -394,9 +394,9 @@ def generator(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
         calls.append({"endpoints": endpoints, "workload": workload, **options})
         return {**MEASURED, "errors": {"OVERLOADED": 3} if options.get("seed") == 13 else {}}
 
-    monkeypatch.setattr(fastkv.client.load, "run", fake_run)
-    monkeypatch.setattr(fastkv.client.load, "fill", fake_run)
-    monkeypatch.setattr(fastkv.cli.endpoints, "leader_address", lambda endpoints, timeout_s: Address("kv", 9002))
+    monkeypatch.setattr(fastkv.loadgen.runner, "run", fake_run)
+    monkeypatch.setattr(fastkv.loadgen.runner, "fill", fake_run)
+    monkeypatch.setattr(fastkv.cli.node_status, "leader_address", lambda endpoints, timeout_s: Address("kv", 9002))
     monkeypatch.setattr(fastkv.cli.litter, "removed", lambda endpoints, quiet: contextlib.nullcontext())
     return calls
 
@@ -424,7 +424,7 @@ def test_bench_takes_a_workload_and_a_rate(generator: list[dict[str, Any]]) -> N
 
 def test_bench_knows_the_workloads_that_there_are() -> None:
     from fastkv.cli.bench import WORKLOADS
-    from fastkv.client.load import MIXES
+    from fastkv.loadgen.runner import MIXES
 
     assert tuple(MIXES) == WORKLOADS
 

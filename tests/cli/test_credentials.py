@@ -7,7 +7,7 @@ from pathlib import Path
 import click
 import pytest
 
-from fastkv.cli.clients import credentials
+from fastkv.cli.client_factory import credentials
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.offline.disk_trial import Syncs, Trial
+from fastkv.offline.disk_benchmark import Syncs, Trial
 
 
 def run(*arguments: str) -> tuple[int, str]:

@@ -9,8 +9,8 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.cli.docgen.configuration import rewritten
-from fastkv.cli.docgen.described import Command, commands
+from fastkv.cli.docgen.config_tables import rewritten
+from fastkv.cli.docgen.model import Command, commands
 from fastkv.config import ENVIRONMENT
 
 EVERY = list(commands(cli))

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.steps import parse
+from fastkv.api.http.txn_json import parse
 from fastkv.cli.output import shown
-from fastkv.cli.transaction.document import read_document
-from fastkv.cli.transaction.lines import read_lines
+from fastkv.cli.transaction.json_format import read_document
+from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client import connect
 from tests.cli.test_commands import run
 
@@ -90,7 +90,7 @@ def test_what_scan_prints_can_be_pasted(key: bytes, value: bytes) -> None:
 
 
 def base64(data: bytes) -> str:
-    from fastkv.cli.import_export.entries import to_base64
+    from fastkv.cli.import_export.records import to_base64
 
     return to_base64(data)
 

@@ -18,15 +18,15 @@ from fastkv import codec
 from fastkv._core import codes as core_codes
 from fastkv._core import operations as core_operations
 from fastkv._core.client import batch as core_batch
+from fastkv._core.client import encode_pairs as core_pairs
+from fastkv._core.client import escape as core_text
 from fastkv._core.client import items as core_items
-from fastkv._core.client import pairs as core_pairs
-from fastkv._core.client import text as core_text
 from fastkv._core.frontend import frames as core_frames
 from fastkv._core.log import command as core_command
 from fastkv._core.state import history as core_history
 from fastkv.client import Item, connection
-from fastkv.client.requests import key_bytes, text_bytes
-from fastkv.codec import batch, codes, commands, frames, items, text
+from fastkv.client.marshalling import key_bytes, text_bytes
+from fastkv.codec import batch, codes, commands, escape, frames, items
 from fastkv.codec.codes import FrameFlag, Opcode, Status
 from fastkv.errors import RequestError
 
@@ -35,7 +35,7 @@ def merged(*modules: object) -> SimpleNamespace:
     return SimpleNamespace(**{name: value for module in modules for name, value in vars(module).items()})
 
 
-PURE = merged(batch, codes, commands, frames, items, text)
+PURE = merged(batch, codes, commands, frames, items, escape)
 COMPILED = merged(
     core_batch, core_codes, core_command, core_frames, core_history, core_items, core_operations, core_pairs, core_text
 )

@@ -13,7 +13,7 @@ from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.client import AsyncClient
 from fastkv.client.backoff import Backoff
-from fastkv.net.race import STAGGER_S
+from fastkv.net.happy_eyeballs import STAGGER_S
 from tests.client.clock import Clock, until
 from tests.client.fake_node import FakeNode, Request, State
 

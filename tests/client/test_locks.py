@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import fastkv
-from tests.client.test_forks import ended
+from tests.client.test_fork_safety import ended
 
 
 def test_a_forked_child_has_no_lock_of_its_parent_s(address: str) -> None:

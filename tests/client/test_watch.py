@@ -8,7 +8,7 @@ import pytest
 
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv.client import feed
+from fastkv.client import watch_stream
 from fastkv.wire.client import ANSWER_LIMIT_BYTES
 from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request, State
@@ -72,7 +72,7 @@ async def test_waiting_with_a_time_limit_loses_nothing() -> None:
 
 
 async def test_a_slow_reader_pauses_the_watch_and_misses_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feed, "UNREAD_BYTES", 10 * feed.CHANGE_BYTES)
+    monkeypatch.setattr(watch_stream, "UNREAD_BYTES", 10 * watch_stream.CHANGE_BYTES)
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         watches = FakeWatches(node)
         async with kv.watch() as watch:

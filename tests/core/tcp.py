@@ -13,10 +13,10 @@ import uvloop
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.allowance import Allowance
-from fastkv._core.frontend.connection import Connection, Role
+from fastkv._core.frontend.binary_connection import Connection, Role
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.frontend.ingress import Ingress
+from fastkv._core.frontend.rate_limit import Allowance
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
 

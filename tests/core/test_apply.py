@@ -15,10 +15,10 @@ from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS, Argument, NamedOperation, Touch
 from fastkv._core.state.apply import CorruptEntry, Table
-from fastkv._core.state.view import TableView
-from fastkv.storage.memory_store import MemoryView
+from fastkv._core.state.read_view import TableView
 from tests.core.strategies import idempotency_keys, sessions, u64
 from tests.reference.state_machine import State, StateCopy
+from tests.sim.memory_store import MemoryView
 
 Entries = list[tuple[int, bytes]]
 numbers = st.integers(-9, 9) | st.integers(-(2**63), 2**63 - 1)

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from fastkv._core.client.escape import escape, lines, shown
 from fastkv._core.client.items import ItemMaker
-from fastkv._core.client.text import escape, lines, shown
 from fastkv.client import Item
-from fastkv.client.requests import item_of
+from fastkv.client.marshalling import item_of
 from fastkv.wire.client import Record, decode_scan_page, encode_record, encode_scan_page
 from tests.core.strategies import damaged, u64
 

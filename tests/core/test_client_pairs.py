@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.client.pairs import as_bytes
-from fastkv.client.requests import key_bytes, text_bytes
+from fastkv._core.client.encode_pairs import as_bytes
+from fastkv.client.marshalling import key_bytes, text_bytes
 from fastkv.errors import FastKVError
 
 

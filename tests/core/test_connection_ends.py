@@ -10,14 +10,14 @@ from collections import Counter
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.frontend import stream
-from fastkv._core.frontend.allowance import Allowance
+from fastkv._core.frontend import base_connection
 from fastkv._core.frontend.frames import encode_frame
+from fastkv._core.frontend.rate_limit import Allowance
 from fastkv._core.log.command import encode_command
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_reads
 from tests.core.tcp import OUTPUT_LIMIT, Answer, Client, run, serving
-from tests.core.test_connection import RESPONSE, get, ping, put
+from tests.core.test_binary_connection import RESPONSE, get, ping, put
 
 REFUSALS_OF_A_TURN = 32 * 65536 // len(get(1, b"k")) * 120
 """The loop reads up to 32 times 64 KiB before it has its turn; a refusal is an answer too, of little over 100 bytes."""
@@ -237,8 +237,8 @@ def test_a_client_that_says_nothing_more_is_let_go() -> None:
 
 @pytest.mark.parametrize("closing", [False, True], ids=["over the limit", "closing"])
 def test_a_client_that_never_reads_is_disconnected(monkeypatch: pytest.MonkeyPatch, closing: bool) -> None:
-    monkeypatch.setattr(stream, "STALL_CHECK_S", 0.02)
-    monkeypatch.setattr(stream, "STALL_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.02)
+    monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 0.2)
 
     async def scenario() -> None:
         async with serving() as server:

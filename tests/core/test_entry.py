@@ -245,7 +245,7 @@ def test_builder_is_empty_after_take() -> None:
 encoded_sessions = st.builds(encode_session, st.integers(1, 65_536), st.just(0) | st.integers(1, 2**63 - 1))
 asked_for = st.tuples(write_kinds, encoded_commands) | st.tuples(st.just(Kind.ENTRY_SESSION), encoded_sessions)
 kinds_with_keys = u8.filter(lambda kind: kind not in (Kind.ENTRY_TXN, Kind.ENTRY_LEASE))
-"""The others are in test_transactions.py and test_steps.py."""
+"""The others are in test_transactions.py and test_txn_codec.py."""
 wrongly_asked_for = st.tuples(write_kinds, damaged(encoded_commands)) | st.tuples(
     st.just(Kind.ENTRY_SESSION) | kinds_with_keys, damaged(encoded_sessions) | encoded_sessions | encoded_commands
 )

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from fastkv._core.codes import Opcode, Status
-from tests.core.test_steps import checked
 from tests.core.test_transactions import do, transaction
+from tests.core.test_txn_codec import checked
 
 
 def test_a_transaction_writes_thousands_of_keys_but_not_beside_ranges() -> None:

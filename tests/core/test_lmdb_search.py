@@ -12,9 +12,9 @@ from typing import NamedTuple
 import lmdb
 import pytest
 
-from fastkv._core.state.finder import Span
 from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv.storage.lmdb.pages import MetaPage, newer_lmdb, read_metas, turn_to
+from fastkv._core.state.store_lookup import Span
+from fastkv.storage.lmdb.verify import MetaPage, newer_lmdb, read_metas, turn_to
 
 
 class Opened(NamedTuple):

@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from fastkv._core.frontend.resp import RequestReader
-from fastkv._core.loadgen.as_redis import RedisGenerator, RedisWorkload
-from fastkv._core.loadgen.loadgen import drive
-from fastkv.client.encryption import credentials_of
-from fastkv.client.load_redis import greet
+from fastkv._core.loadgen.generator import drive
+from fastkv._core.loadgen.redis_workload import RedisGenerator, RedisWorkload
+from fastkv.client.tls import credentials_of
+from fastkv.loadgen.redis import greet
 
 ANSWERS = [
     b"+OK\r\n", b"$0\r\n\r\n", b"$5\r\n\r\n-E\n\r\n", b"$-1\r\n", b"-LOADING there is no leader just now\r\n",

@@ -25,12 +25,12 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.history import History
-from fastkv._core.state.interests import Interest
 from fastkv._core.state.leases import EXPIRED_AT_ONCE
-from fastkv.storage.memory_store import MemoryView
+from fastkv._core.state.watch_index import Interest
 from tests.core.test_apply import Entries, Stored, apply, delete, put
 from tests.reference.state_machine import OWN_TIME, UNTIL, Event, Record, State
-from tests.reference.steps import Compare, Step, Transaction, get, scan
+from tests.reference.txn_codec import Compare, Step, Transaction, get, scan
+from tests.sim.memory_store import MemoryView
 
 KINDS = {operation.opcode: operation.kind for operation in OPERATIONS}
 KEYS = [b"a", b"ab", b"b", b"c", b"ca", b"d"]

@@ -13,8 +13,8 @@ import pytest
 from fastkv._core.codes import FRAME_HEADER_BYTES, FrameFlag, Kind, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.log.command import encode_command
-from fastkv.client import load
 from fastkv.client.addresses import Address
+from fastkv.loadgen import runner
 from tests.e2e import trace
 from tests.e2e.cluster import Cluster, eventually
 
@@ -40,7 +40,7 @@ def ack_of(request_id: int) -> bytes:
 
 def write(address: Address, first_id: int) -> None:
     """Writes one after the other, on one connection."""
-    with load.connect(address) as client:
+    with runner.connect(address) as client:
         client.settimeout(30)
         for request_id in range(first_id, first_id + WRITES_EACH):
             command = encode_command(Kind.ENTRY_PUT, key_of(request_id), os.urandom(100))

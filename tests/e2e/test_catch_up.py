@@ -11,7 +11,7 @@ import pytest
 
 import fastkv
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client import load
+from fastkv.loadgen import runner
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
 
@@ -98,7 +98,7 @@ def test_a_node_that_was_down_for_a_million_writes(cluster: Cluster) -> None:
     """With the default limits, while others write."""
     away, leader = cluster.followers()[0], cluster.leader()
     away.kill()
-    done = load.run(
+    done = runner.run(
         str(leader.endpoint), Workload({"put": 1}, value_bytes=256), connections=16, depth=64, count=1_050_000,
         max_seconds=1000,
     )  # fmt: skip

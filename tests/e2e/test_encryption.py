@@ -14,9 +14,9 @@ import pytest
 import fastkv
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
-from fastkv.client import load
-from fastkv.client.load_tls import LoadTls
-from fastkv.net.authority import SHARED, Authority
+from fastkv.loadgen import runner
+from fastkv.loadgen.tls import LoadTls
+from fastkv.net.ca import SHARED, Authority
 from fastkv.net.certificates import EVERY_NODE
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
@@ -111,16 +111,16 @@ def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, ce
 
 def test_the_load_generator_speaks_it_too(closed: Cluster, certs: Path) -> None:
     tls = LoadTls(f"{certs}/ca.crt", f"{certs}/alice.crt", f"{certs}/alice.key")
-    found = load.fill(closed.leader().endpoint, keys=5000, value_bytes=300, connections=4, tls=tls)
+    found = runner.fill(closed.leader().endpoint, keys=5000, value_bytes=300, connections=4, tls=tls)
     assert (found["ok"], found["unexpected"]) == (5000, 0)
-    asked = load.Workload({"get": 1}, keys=5000)
-    found = load.run(closed.endpoints, asked, connections=6, depth=50, count=20_000, tls=tls)
+    asked = runner.Workload({"get": 1}, keys=5000)
+    found = runner.run(closed.endpoints, asked, connections=6, depth=50, count=20_000, tls=tls)
     assert (found["ok"], found["missing"]) == (20_000, 0)
-    assert load.run(closed.endpoints, load.RedisWorkload({"get": 1}, keys=5000), count=100, tls=tls)["ok"] == 100
+    assert runner.run(closed.endpoints, runner.RedisWorkload({"get": 1}, keys=5000), count=100, tls=tls)["ok"] == 100
     (certs / "other").mkdir()
     Authority.create(certs / "other", "another", days=1)
     with pytest.raises(ssl.SSLError, match="is that the cluster's authority"):
-        load.fill(closed.endpoints, keys=1, tls=LoadTls(f"{certs}/other/ca.crt"))
+        runner.fill(closed.endpoints, keys=1, tls=LoadTls(f"{certs}/other/ca.crt"))
 
 
 def test_a_client_cannot_speak_as_a_node(closed: Cluster, certs: Path) -> None:

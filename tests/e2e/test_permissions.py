@@ -17,7 +17,7 @@ from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.settings import Settings
 from fastkv.errors import PermissionDenied
-from fastkv.service.callers import sha256_of
+from fastkv.service.authentication import sha256_of
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e

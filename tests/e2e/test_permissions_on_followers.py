@@ -18,9 +18,9 @@ import fastkv
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import PermissionDenied
-from fastkv.net.authority import Authority
+from fastkv.net.ca import Authority
 from fastkv.net.certificates import EVERY_NODE
-from fastkv.service.callers import sha256_of
+from fastkv.service.authentication import sha256_of
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, paused

@@ -11,7 +11,7 @@ import hiredis
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from fastkv.net.authority import Authority
+from fastkv.net.ca import Authority
 from fastkv.net.certificates import EVERY_NODE
 from tests.e2e.cluster import Cluster, running_cluster
 

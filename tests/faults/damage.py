@@ -13,8 +13,8 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import NodeConfig, load_config
-from fastkv.log_types import HardState, Segment
-from fastkv.server.assembly import Assembly
+from fastkv.raft_log_types import HardState, Segment
+from fastkv.server.builder import Assembly
 from fastkv.storage.directory import DataDirectory
 
 CLUSTER, NODE = "damaged", "node-1"

@@ -8,8 +8,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 
-from fastkv.chaos.links import PASS, Links, Rule
 from fastkv.chaos.ports import free_ports
+from fastkv.chaos.proxy import PASS, Links, Rule
 from tests.e2e.cluster import Cluster, Node
 
 BLOCKED = Rule(blocked=True)

@@ -25,8 +25,8 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import ClusterSettings, NodeConfig, StorageSettings
 from fastkv.kv.store import Snapshot, SnapshotInfo
-from fastkv.log_types import HardState, Segment
-from fastkv.server.assembly import Assembly
+from fastkv.raft_log_types import HardState, Segment
+from fastkv.server.builder import Assembly
 from fastkv.storage.directory import DataDirectory
 from tests.postgres.engines import LMDB, Engine
 

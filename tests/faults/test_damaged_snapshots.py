@@ -14,11 +14,11 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.state.state_hash import hash_of
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
-from fastkv.node.audit import Audit
+from fastkv.node.hash_check import Audit
 from fastkv.node.snapshots import SnapshotServer
 from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode_meta, encode_meta
-from fastkv.storage.lmdb.pages import EVERYTHING, survey
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
+from fastkv.storage.lmdb.verify import EVERYTHING, survey
 from fastkv.wire.peer import SnapshotAsk, encode_snapshot_ask
 from tests.node.test_snapshot_fetch import parameters
 from tests.storage.stores import Opened

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.links import Rule
+from fastkv.chaos.proxy import Rule
 from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, eventually
 from tests.faults.network import linked_cluster

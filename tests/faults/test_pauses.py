@@ -14,8 +14,8 @@ import pytest
 
 from fastkv._core.codes import Consistency, FrameFlag, Opcode
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv.client import load
 from fastkv.client.addresses import Address
+from fastkv.loadgen import runner
 from fastkv.wire.client import decode_stale_prefix, encode_get
 from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
@@ -94,7 +94,7 @@ def test_a_stale_read_is_told_of_the_pause_in_which_it_waited(tmp_path: Path) ->
     with running_cluster(tmp_path, extra=FAST_ELECTIONS) as cluster:
         assert write(cluster, "k", "v")
         for node in cluster:
-            with load.connect(Address.parse(node.endpoint)) as connection:
+            with runner.connect(Address.parse(node.endpoint)) as connection:
                 connection.settimeout(LIMIT_S)
                 with paused(node):
                     began = time.monotonic()

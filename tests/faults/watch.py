@@ -15,8 +15,8 @@ from functools import partial
 
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv.client import load
 from fastkv.client.addresses import Address
+from fastkv.loadgen import runner
 from fastkv.wire.client import decode_record, encode_get
 from tests.e2e.background import LIMIT_S, Background
 from tests.e2e.cluster import Cluster, Node, eventually
@@ -107,7 +107,7 @@ class Questions:
 
     def _greeted(self) -> socket.socket | None:
         try:
-            return load.connect(Address.parse(self.node.endpoint))
+            return runner.connect(Address.parse(self.node.endpoint))
         except OSError:
             return None
 

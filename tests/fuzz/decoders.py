@@ -21,8 +21,8 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.client.batch import reads, sorted_out, writes
+from fastkv._core.client.escape import lines
 from fastkv._core.client.items import ItemMaker
-from fastkv._core.client.text import lines
 from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Relation
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv._core.frontend.replies import count_results
@@ -33,30 +33,30 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.state_hash import load_sessions
-from fastkv.api.http.bodies import json_of
-from fastkv.api.http.listing import Range, decode_cursor
-from fastkv.api.http.reader import Budget, RequestReader
+from fastkv.api.http.body_parser import json_of
+from fastkv.api.http.parser import Budget, RequestReader
 from fastkv.api.http.responses import HttpError
-from fastkv.api.http.steps import parse as parse_transaction
-from fastkv.api.redis.answers import Refused
+from fastkv.api.http.scan import Range, decode_cursor
+from fastkv.api.http.txn_json import parse as parse_transaction
+from fastkv.api.redis.counters import fraction
 from fastkv.api.redis.globs import glob
-from fastkv.api.redis.numbers import fraction
-from fastkv.cli.import_export.entries import BadImportError
-from fastkv.cli.import_export.recognise import read_entries
-from fastkv.cli.transaction.document import read_document
-from fastkv.cli.transaction.lines import read_lines
+from fastkv.api.redis.replies import Refused
+from fastkv.cli.import_export.detect_format import read_entries
+from fastkv.cli.import_export.records import BadImportError
+from fastkv.cli.transaction.json_format import read_document
+from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError
-from fastkv.kv.access import Access, NotPossibleError, changed
+from fastkv.kv.auth import Access, NotPossibleError, changed
+from fastkv.kv.scan_views import Cursor
 from fastkv.kv.store import StoreMeta
-from fastkv.kv.views import Cursor
 from fastkv.raft import Member, Membership, Message, messages
-from fastkv.service.callers import name_and_password
-from fastkv.service.page_relay import sign, signed_by
+from fastkv.service.authentication import name_and_password
+from fastkv.service.scan_forwarding import sign, signed_by
 from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
-from fastkv.storage.lmdb.pages import EVERYTHING, NAMES, survey
+from fastkv.storage.lmdb.verify import EVERYTHING, NAMES, survey
 from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, peer, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest

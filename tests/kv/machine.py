@@ -9,9 +9,9 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.kv.state import Page, StateMachine
-from fastkv.log_types import Segment
-from fastkv.storage.memory_store import MemoryStore, StoredState
+from fastkv.kv.state_machine import Page, StateMachine
+from fastkv.raft_log_types import Segment
+from tests.sim.memory_store import MemoryStore, StoredState
 
 FIRST_VIEW_ID = 1000
 NEVER = 10**9

@@ -11,8 +11,8 @@ from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
 from fastkv._core.log.as_user import encode_user, user_id_of
 from fastkv._core.log.command import InvalidCommand, encode_command
 from fastkv._core.log.entry import BatchBuilder, Entry
-from fastkv.kv.access import range_of
-from fastkv.kv.commands import describe
+from fastkv.kv.auth import range_of
+from fastkv.kv.entry_format import describe
 from fastkv.wire.transactions import encode_transaction, lease_term, write_step
 from tests.kv.machine import Harness
 from tests.reference.entry import may_be_asked_for

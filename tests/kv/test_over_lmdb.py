@@ -11,7 +11,7 @@ import pytest
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
 from fastkv.errors import CursorExpired
-from fastkv.kv.state import Page, StateMachine
+from fastkv.kv.state_machine import Page, StateMachine
 from tests.kv.machine import NEVER, Question, delete, put, segment
 from tests.postgres.engines import LMDB, Engine
 from tests.reference.state_machine import State, StateCopy

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from fastkv.errors import CursorExpired
-from fastkv.kv.state import Page
-from fastkv.kv.views import COUNTED, UNREAD, Cursor
+from fastkv.kv.scan_views import COUNTED, UNREAD, Cursor
+from fastkv.kv.state_machine import Page
 from tests.kv.machine import FIRST_VIEW_ID, Harness, delete, keys_of, put
 
 LETTERS = [bytes([letter]) for letter in b"abcdefgh"]

@@ -12,15 +12,15 @@ from fastkv._core.codes import Kind, Opcode
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
 from fastkv._core.log.command import encode_command
-from fastkv.kv.state import StateMachine
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
-from fastkv.node.ports import Addresses
+from fastkv.node.interfaces import Addresses
 from fastkv.raft import Member, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT, PRE_VOTE_REPLY, VOTE_REPLY
-from fastkv.storage.memory_log import MemoryDisk, MemoryLogStore
-from fastkv.storage.memory_store import MemoryStore, StoredState
 from fastkv.wire.client import encode_get
 from fastkv.wire.peer import decode_append, decode_raft, encode_message
+from tests.sim.memory_log import MemoryDisk, MemoryLogStore
+from tests.sim.memory_store import MemoryStore, StoredState
 
 Answer = tuple[int, int, int, bytes]
 Frame = tuple[int, int, int, bytes]

@@ -10,11 +10,11 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.log_types import Segment
 from fastkv.node.admin import change_of
 from fastkv.raft import AddMember, Member, Message, Promote, Readdress, Remove
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
+from fastkv.raft_log_types import Segment
 from tests.node.conftest import Bench
 
 Answers = list[tuple[int, dict[str, Any]]]

@@ -11,14 +11,14 @@ import pytest
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
-from fastkv.kv.state import StateMachine
-from fastkv.log_types import Segment
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import CATCH_UP_LIMIT_MS, LAG_MARGIN_MS, TOLERATED_LAG_MS, ClusterTime
 from fastkv.node.gossip import Gossip
-from fastkv.node.ports import ClockReading, MemoryLagRecord
+from fastkv.node.interfaces import ClockReading, MemoryLagRecord
 from fastkv.raft import FOLLOWER, LEADER, Raft
-from fastkv.storage.memory_store import MemoryStore, StoredState
+from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import OWN_TIME
+from tests.sim.memory_store import MemoryStore, StoredState
 
 pytestmark = pytest.mark.interpreted
 

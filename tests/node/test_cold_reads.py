@@ -8,13 +8,13 @@ import pytest
 
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv.config import NodeConfig
-from fastkv.kv import fetches
-from fastkv.service.caller import NOBODY
-from fastkv.service.local import LocalService
+from fastkv.kv import disk_reads
+from fastkv.service.node_service import LocalService
+from fastkv.service.principal import NOBODY
 from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
 from tests.core.test_transactions import within
 from tests.node.conftest import Answer, Bench
-from tests.reference.steps import get, scan
+from tests.reference.txn_codec import get, scan
 
 
 def of_service(bench: Bench, ask: Callable[..., None], wanted: object) -> list[Answer]:
@@ -71,7 +71,7 @@ def test_a_node_that_stops_answers_it(bench: Bench, kind: str) -> None:
 
 
 def test_only_so_many_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetches, "MOST_PUT_OFF", 2)
+    monkeypatch.setattr(disk_reads, "MOST_PUT_OFF", 2)
     asked = [READS["stale"](bench) for _ in range(3)]
     while bench.store.jobs:
         bench.store.step()

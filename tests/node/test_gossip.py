@@ -8,9 +8,9 @@ from typing import Any, cast
 import orjson
 import pytest
 
-from fastkv.node.audit import Audit
 from fastkv.node.gossip import Gossip
-from fastkv.node.ports import NodeParameters
+from fastkv.node.hash_check import Audit
+from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Raft
 
 pytestmark = pytest.mark.interpreted

@@ -11,11 +11,11 @@ import pytest
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
-from fastkv.node.ports import NodeParameters
+from fastkv.node.interfaces import NodeParameters
 from fastkv.node.snapshots import MAKING_TIMEOUTS, SnapshotFetch, SnapshotServer
-from fastkv.storage.memory_store import MemoryIncoming, MemoryStore, StoredState
 from fastkv.wire.peer import decode_snapshot_ask, decode_snapshot_chunk
 from tests.node.conftest import Bench
+from tests.sim.memory_store import MemoryIncoming, MemoryStore, StoredState
 
 CHUNK_BYTES = 100
 TIMEOUT_TICKS = 10

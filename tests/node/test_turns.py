@@ -7,9 +7,9 @@ from collections import Counter
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.log_types import Segment
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY
+from fastkv.raft_log_types import Segment
 from tests.node.conftest import Bench
 
 VALUE = b"v" * 80

@@ -11,15 +11,15 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.kv.state import StateMachine
-from fastkv.log_types import Segment
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node import watches as module
 from fastkv.node.watches import Wanted, Watch, Watches
-from fastkv.storage.memory_store import MemoryStore, StoredState
+from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import Step, encode_transaction
 from fastkv.wire.watches import Event, decode_events
 from tests.node.conftest import Bench
 from tests.reference.state_machine import State
+from tests.sim.memory_store import MemoryStore, StoredState
 
 ALL = Wanted(b"", b"")
 

@@ -15,10 +15,10 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import ClusterSettings, HostPort, NodeAddress, NodeConfig, StorageSettings
 from fastkv.errors import BadArchive, DataElsewhere, RestoreRefused
 from fastkv.kv.store import StoreMeta
-from fastkv.log_types import HardState, Segment
 from fastkv.offline.check import check
 from fastkv.offline.restore import Plan, Target, restore
 from fastkv.raft import Membership
+from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.archive import TIMES_FILE
 from fastkv.storage.archive_read import find_runs
 from fastkv.storage.directory import DataDirectory

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import StoreAway, StoreMeta
-from fastkv.storage.postgres.copy import PostgresCopy
+from fastkv.storage.postgres.mirror import PostgresCopy
 from tests.e2e.cluster import eventually
 
 Whole = tuple[StoreMeta, dict[bytes, bytes | None]]

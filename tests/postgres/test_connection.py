@@ -19,7 +19,7 @@ from fastkv.kv.store import Changes, StoreAway, StoreMeta
 from fastkv.storage.postgres.connection import connect, explained, transaction
 from fastkv.storage.postgres.rows import OWN_TIME
 from tests.postgres.server import Server
-from tests.postgres.test_copy import NOTHING, opened, settings
+from tests.postgres.test_mirror import NOTHING, opened, settings
 
 POSTGRES = {"KV_STORAGE_ENGINE": "postgres"}
 

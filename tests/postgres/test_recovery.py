@@ -17,7 +17,7 @@ from fastkv.errors import FastKVError
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.restoring import restore, save, snapshot
 from tests.postgres.server import PASSWORD, Server
-from tests.postgres.test_copy import until_released
+from tests.postgres.test_mirror import until_released
 from tests.postgres.test_nodes import refusal_of, shown, storage, until_shown
 
 pytestmark = pytest.mark.e2e

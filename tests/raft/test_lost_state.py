@@ -6,7 +6,6 @@ import random
 
 import pytest
 
-from fastkv.log_types import HardState
 from fastkv.raft import FOLLOWER, Membership, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import (
     APPEND,
@@ -19,6 +18,7 @@ from fastkv.raft.messages import (
     VOTE_REPLY,
 )
 from fastkv.raft.types import InvariantBroken
+from fastkv.raft_log_types import HardState
 from tests.raft.alone import entry
 from tests.raft.harness import Disk, members
 

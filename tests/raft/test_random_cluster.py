@@ -13,11 +13,11 @@ import contextlib
 
 import pytest
 
-from fastkv.log_types import Segment
 from fastkv.raft import LEADER, Message, ProposalRefused, Raft, RaftLog, Ready, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
-from fastkv.raft.office import Office
+from fastkv.raft.leader_state import Office
 from fastkv.raft.progress import CUT
+from fastkv.raft_log_types import Segment
 from tests.raft.harness import Cluster, batch
 from tests.seeds import seeds
 

@@ -24,8 +24,8 @@ from fastkv.raft import (
     Raft,
     Readdress,
     Remove,
+    conf_change,
     quorum,
-    reconfigure,
 )
 from fastkv.raft.membership import Change, Membership
 from tests.raft.harness import Disk
@@ -199,7 +199,7 @@ def test_old_voters_that_are_not_asked_are_missed(monkeypatch: pytest.MonkeyPatc
 
 @pytest.mark.interpreted
 def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    propose = reconfigure.propose
+    propose = conf_change.propose
 
     def hasty(raft: Raft, change: Change, since: int | None = None) -> int:
         commit, raft.commit_index = raft.commit_index, max(raft.commit_index, raft.history.index)
@@ -208,7 +208,7 @@ def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None
         finally:
             raft.commit_index = commit
 
-    monkeypatch.setattr(reconfigure, "propose", hasty)
+    monkeypatch.setattr(conf_change, "propose", hasty)
     assert caught()
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.raft import InvariantBroken, Raft, leader
-from fastkv.raft.office import Office
+from fastkv.raft.leader_state import Office
 from tests.raft.script import SCRIPTS, replay
 
 ALL = sorted(SCRIPTS.glob("*.txt"))

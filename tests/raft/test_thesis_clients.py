@@ -16,7 +16,7 @@ from fastkv.raft.messages import (
     READ_INDEX_REPLY,
     VOTE,
 )
-from fastkv.raft.reads import WAITING_LIMIT
+from fastkv.raft.read_index import WAITING_LIMIT
 from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import batch
 from tests.raft.thesis import all_acknowledge, leader, state_of

@@ -12,7 +12,6 @@ import random
 
 import pytest
 
-from fastkv.log_types import HardState
 from fastkv.raft import (
     CANDIDATE,
     FOLLOWER,
@@ -30,6 +29,7 @@ from fastkv.raft.messages import (
     SNAPSHOT,
     VOTE,
 )
+from fastkv.raft_log_types import HardState
 from tests.raft.alone import Alone, entry, same
 from tests.raft.harness import Cluster, Disk, batch, log_of, members, membership_at
 from tests.raft.thesis import leader, says, state_of, voters

@@ -13,12 +13,12 @@ from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Sca
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.history import Cause
 from fastkv._core.state.leases import EXPIRED_AT_ONCE
-from tests.reference.deletions import Deletions
+from tests.reference.delete_revisions import Deletions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
 from tests.reference.entry import ARGUMENT, Command, User, decode_as_user, decode_command
 from tests.reference.operations import DECIDE, KEEPS_LEASE
 from tests.reference.sessions import Keyed, Result, Sessions, fingerprint_of
-from tests.reference.steps import RELATIONS, SCAN, Compare, Step, Transaction, decode
+from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transaction, decode
 
 NO_LIMIT = 2**32
 OWN_TIME = 2**63

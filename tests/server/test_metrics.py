@@ -12,12 +12,12 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.tally import Tally
+from fastkv._core.frontend.request_metrics import Tally
 from fastkv.api.http.routes import KEY, MEMBER, ROUTES
 from fastkv.raft import FOLLOWER
 from fastkv.server.metrics import Figures, NodeMetrics
-from fastkv.service import request_counts
-from fastkv.service.request_counts import REQUEST_BOUNDS_S, Distribution, RawRequests, RequestMetrics
+from fastkv.service import request_metrics
+from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Distribution, RawRequests, RequestMetrics
 from fastkv.version import __version__
 from tests.server.node_status import status
 
@@ -132,7 +132,7 @@ def test_the_page_lists_what_there_is() -> None:
 def test_every_operation_is_on_the_page() -> None:
     text = PAGE.read_text()
     routes = {op for route in (KEY, MEMBER, *ROUTES.values()) for op, _ in route.methods.values()}
-    named = {request_counts.OTHER, *request_counts._OPS.values(), *routes}
+    named = {request_metrics.OTHER, *request_metrics._OPS.values(), *routes}
     assert {op for op in named if f"`{op}`" not in text} == set()
 
 

@@ -11,7 +11,7 @@ from fastkv.node import NodeStatus, PeerStatus
 from fastkv.raft import FOLLOWER, LEADER
 from fastkv.server.metrics import Figures
 from fastkv.server.overview import FAULTS, LEADERSHIPS, Overview
-from fastkv.service.request_counts import REQUEST_BOUNDS_S, RequestMetrics
+from fastkv.service.request_metrics import REQUEST_BOUNDS_S, RequestMetrics
 from tests.server.node_status import status
 
 BUCKETS = len(REQUEST_BOUNDS_S) + 1

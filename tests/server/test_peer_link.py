@@ -13,7 +13,7 @@ import uvloop
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv.net.names import Names
+from fastkv.net.resolver import Names
 from fastkv.raft.messages import HEARTBEAT, TIMEOUT_NOW, Message
 from fastkv.server import peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink, PeerLinks

@@ -7,14 +7,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from fastkv.kv.state import StateMachine
-from fastkv.log_types import HardState, Segment
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Node, NodeParameters
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
-from fastkv.storage.memory_log import MemoryDisk, MemoryLogStore
-from fastkv.storage.memory_store import MemoryStore
+from fastkv.raft_log_types import HardState, Segment
 from fastkv.version import PROTOCOL_VERSION
 from tests.sim.events import MS
+from tests.sim.memory_log import MemoryDisk, MemoryLogStore
+from tests.sim.memory_store import MemoryStore
 from tests.sim.truth import Truth
 
 if TYPE_CHECKING:

@@ -16,23 +16,23 @@ from unittest import mock
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.kv.state import StateMachine
-from fastkv.log_types import HardState, Segment
+from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.peer_clocks import Age, PeerClocks
+from fastkv.node.pending_writes import Proposals
 from fastkv.node.reads import Reads
 from fastkv.node.watches import Watch, Watches
-from fastkv.node.writes import Proposals
-from fastkv.raft import Message, NotLeader, Raft, election, follower, leader, reconfigure
+from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
+from fastkv.raft.leader_state import Office
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import PRE_VOTE_REPLY, VOTE_REPLY
-from fastkv.raft.office import Office
-from fastkv.storage.memory_log import MemoryLogStore
-from fastkv.storage.memory_store import MemorySnapshot, MemoryStore
-from tests.reference.steps import Transaction, decode
+from fastkv.raft_log_types import HardState, Segment
+from tests.reference.txn_codec import Transaction, decode
 from tests.sim.events import MS
+from tests.sim.memory_log import MemoryLogStore
+from tests.sim.memory_store import MemorySnapshot, MemoryStore
 from tests.sim.plan import LONG_PAUSES, STALE_STATUSES, draw
 from tests.sim.process import Process
 from tests.sim.world import Violation, World
@@ -201,9 +201,9 @@ def _() -> AbstractContextManager[Any]:
         if self.office is None:
             raise NotLeader(self.leader)
         planned = plan(self.membership, change)
-        return reconfigure._append(self, self.office, planned.final() if planned.outgoing else planned)
+        return conf_change._append(self, self.office, planned.final() if planned.outgoing else planned)
 
-    return mock.patch.object(reconfigure, "propose", propose)
+    return mock.patch.object(conf_change, "propose", propose)
 
 
 @bug("expiry-by-local-clock", "a node drops sessions when its own clock says so, not the log")

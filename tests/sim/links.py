@@ -13,7 +13,7 @@ from fastkv._core.codes import Opcode, Status
 from tests.sim.promises import FRAME_HEADER_BYTES, PROMISING, check_frame
 
 if TYPE_CHECKING:
-    from fastkv.node.ports import Addresses
+    from fastkv.node.interfaces import Addresses
     from tests.sim.process import Process
 
 

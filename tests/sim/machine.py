@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from fastkv.node.ports import MemoryLagRecord
+from fastkv.node.interfaces import MemoryLagRecord
 from fastkv.raft import LEADER, Membership
-from fastkv.storage.memory_log import MemoryDisk
-from fastkv.storage.memory_store import StoredState
 from tests.sim import real_log
 from tests.sim.clients import Deliver
 from tests.sim.events import MS
+from tests.sim.memory_log import MemoryDisk
+from tests.sim.memory_store import StoredState
 from tests.sim.process import Process
 
 if TYPE_CHECKING:

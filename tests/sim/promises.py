@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 
 from fastkv.raft import LEADER, quorum
 from fastkv.raft.messages import APPEND_REPLY, VOTE, VOTE_REPLY
-from fastkv.storage.memory_log import LogContent
 from fastkv.wire.peer import RAFT_BODY, REJECT
+from tests.sim.memory_log import LogContent
 from tests.sim.truth import Violation
 
 if TYPE_CHECKING:

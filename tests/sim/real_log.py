@@ -14,9 +14,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from fastkv.errors import DamagedLog
-from fastkv.log_types import HardState
-from fastkv.storage.memory_log import LogContent, MemoryDisk, Record, Restart
+from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
+from tests.sim.memory_log import LogContent, MemoryDisk, Record, Restart
 from tests.sim.truth import Violation
 
 SECTOR_BYTES = 512

@@ -13,11 +13,11 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from fastkv._core.state.finder import Span, WouldWait
+from fastkv._core.state.store_lookup import Span, WouldWait
 from fastkv.kv.store import Changes, SnapshotInfo, StoreAway, StoreMeta
-from fastkv.storage.lmdb.pages import EVERYTHING
 from fastkv.storage.lmdb.snapshot import Incoming, pending_install
 from fastkv.storage.lmdb.store import Done, SnapshotDone
+from fastkv.storage.lmdb.verify import EVERYTHING
 from tests.e2e.cluster import eventually
 from tests.postgres.engines import Engine
 from tests.sim.truth import Violation

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode
-from fastkv._core.log.append import parse_append
-from fastkv.chaos.lines import window_lines
-from fastkv.chaos.window import smallest_window
+from fastkv._core.log.append_entries import parse_append
+from fastkv.chaos.counterexample import smallest_window
+from fastkv.chaos.formatting import window_lines
 from fastkv.raft import messages
 from fastkv.wire.peer import RAFT_BODY, REJECT
 from tests.sim.events import MS

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from fastkv.chaos.counterexample import smallest_window
 from fastkv.chaos.operations import FOREVER
-from fastkv.chaos.window import smallest_window
 from tests.sim.truth import Violation
 from tests.sim.world import World
 

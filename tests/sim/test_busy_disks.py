@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from fastkv.server.assembly import DISK_PATIENCE_MS
+from fastkv.server.builder import DISK_PATIENCE_MS
 from tests.seeds import seeds
 from tests.sim.events import MS
 from tests.sim.lab import Lab

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
-from fastkv._core.frontend.grants import Grants
+from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
-from fastkv.kv.access import range_of
-from fastkv.service.caller import Caller
+from fastkv.kv.auth import range_of
+from fastkv.service.principal import Caller
 from fastkv.wire.transactions import lease_term
 from tests.seeds import seeds
 from tests.sim.clients import NOT_DONE

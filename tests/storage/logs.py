@@ -9,7 +9,7 @@ from pathlib import Path
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.log_types import HardState, Segment
+from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.wal.format import (
     RecordHeader,
     log_identity,

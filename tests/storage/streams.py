@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import socket
 
-from fastkv.storage.lmdb.stream import LmdbStream
+from fastkv.storage.lmdb.backup_stream import LmdbStream
 from tests.storage.stores import Opened
 
 

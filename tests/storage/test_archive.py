@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.errors import BadArchive
-from fastkv.log_types import HardState
+from fastkv.raft_log_types import HardState
 from fastkv.storage.archive import TIMES_FILE, LogArchive
 from fastkv.storage.archive_read import ArchivedLog, find_runs, prune
 from fastkv.storage.wal.recovery import find_segments

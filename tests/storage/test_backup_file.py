@@ -23,7 +23,7 @@ from fastkv.storage.backup_file import (
     read_backup,
     verify_backup,
 )
-from fastkv.storage.lmdb.stream import StreamInfo
+from fastkv.storage.lmdb.backup_stream import StreamInfo
 from tests.storage.logs import patch
 from tests.storage.stores import Opened
 from tests.storage.streams import begin, take_all

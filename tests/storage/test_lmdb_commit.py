@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import commit as lmdb_commit
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
-from fastkv.storage.lmdb.pages import EVERYTHING, survey
-from fastkv.storage.sync import SyncFailed
+from fastkv.storage.lmdb.verify import EVERYTHING, survey
 from tests.storage.stores import Opened, changes_of, meta_at, state_at
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")

@@ -17,8 +17,8 @@ import lmdb
 import pytest
 
 from fastkv.kv.store import Changes, StoreFull, StoreMeta
+from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb.errors import is_no_space
-from fastkv.storage.sync import SyncFailed
 from tests.postgres.engines import Engine
 from tests.storage.stores import Items, Opened, state_at
 
@@ -131,7 +131,7 @@ def test_an_input_output_error_is_not_taken_for_a_full_disk(tmp_path: Path) -> N
 LIMITED = """
 import pathlib, resource, sys
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.sync import SyncFailed
+from fastkv.storage.fsync import SyncFailed
 from tests.storage.stores import Opened
 
 with Opened(pathlib.Path(sys.argv[1])) as opened:
@@ -167,7 +167,7 @@ def test_a_file_that_may_not_grow_is_a_full_disk(tmp_path: Path) -> None:
 CRAMPED = """
 import pathlib, resource, sys
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.sync import SyncFailed
+from fastkv.storage.fsync import SyncFailed
 from tests.storage.stores import Opened
 
 with Opened(pathlib.Path(sys.argv[1]), map_bytes=1 << 24) as opened:

@@ -13,7 +13,7 @@ from packaging.requirements import Requirement
 
 from fastkv.errors import StorageError
 from fastkv.storage.directory import DataDirectory
-from fastkv.storage.lmdb.start import UNFIT
+from fastkv.storage.lmdb.prepare import UNFIT
 
 PROJECT = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
 
@@ -39,8 +39,8 @@ def test_the_environment_does_not_choose_the_format_of_a_new_store(tmp_path: Pat
     """LMDB_DEFAULT_LIB_VERSION is read once, when the package is imported."""
     script = f"""
 import pathlib
-from fastkv.storage.lmdb.pages import survey
-from fastkv.storage.lmdb.start import create
+from fastkv.storage.lmdb.verify import survey
+from fastkv.storage.lmdb.prepare import create
 path = pathlib.Path({str(tmp_path)!r})
 create(path)
 assert not survey(path / "data.mdb", content_limit_bytes=1 << 20).damages

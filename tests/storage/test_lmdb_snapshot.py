@@ -16,10 +16,10 @@ import pytest
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
+from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
-from fastkv.storage.lmdb.pages import Survey
 from fastkv.storage.lmdb.snapshot import pending_install
-from fastkv.storage.sync import SyncFailed
+from fastkv.storage.lmdb.verify import Survey
 from tests.storage.stores import Opened
 
 

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from fastkv.log_types import HardState
-from fastkv.storage.memory_log import MemoryDisk, MemoryLogStore
+from fastkv.raft_log_types import HardState
+from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.storage.logs import entries_of, run
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.kv.store import Changes, StoreFull, StoreMeta
-from fastkv.storage.memory_store import MemoryStore, StoredState
+from tests.sim.memory_store import MemoryStore, StoredState
 
 META = StoreMeta(7, 2, 5, 1)
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.log_types import HardState
+from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, SMALL_BYTES, entries_of, opened, reference, run, write
 
@@ -25,7 +25,7 @@ needs_strace = pytest.mark.needs("strace")
 PREAMBLE = """
 import sys
 from pathlib import Path
-from fastkv.log_types import HardState
+from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import CLUSTER, NODE, opened, run, write
 """

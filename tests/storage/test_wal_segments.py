@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.log_types import HardState
+from fastkv.raft_log_types import HardState
 from fastkv.storage.wal import segments as wal_segments
 from fastkv.storage.wal.wal import Wal
 from tests.storage.logs import (

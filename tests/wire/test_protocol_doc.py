@@ -27,9 +27,9 @@ from fastkv._core.codes import (
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
-from fastkv.log_types import Segment
 from fastkv.raft import messages
 from fastkv.raft.messages import Message
+from fastkv.raft_log_types import Segment
 from fastkv.wire.backup import BackupAsk, encode_backup_ask
 from fastkv.wire.client import (
     CLIENT_ROLE,

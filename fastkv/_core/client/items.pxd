@@ -1,4 +1,4 @@
-# Items of answers, made without a call of their class. See items.pyx.
+# Items of answers, made without a call of their class. See item_format.pyx.
 
 from libc.stdint cimport uint8_t, uint64_t
 

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from fastkv._core.frontend.received cimport Received
+from fastkv._core.frontend.recv_buffer cimport Received
 
 
 # A complete frame. The body is borrowed: good until the reader's next compact(), reserve() or get_buffer().

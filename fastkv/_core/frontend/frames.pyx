@@ -1,6 +1,6 @@
 """Frames of the raw-TCP port, cut from the stream: every complete frame of a read at once, without a copy.
 
-`next` cuts frames in place, in the memory that the socket receives into (`received.pyx`). A length is checked against
+`next` cuts frames in place, in the memory that the socket receives into (`recv_buffer.pyx`). A length is checked against
 `limit_bytes` first, and even a length within it gets memory only as its bytes arrive.
 """
 
@@ -10,7 +10,7 @@ from libc.string cimport memcpy
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
-from fastkv._core.frontend.received cimport GROWTH, READ_BYTES, Received
+from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, Received
 
 
 class FrameTooLarge(ValueError):

@@ -20,14 +20,14 @@ from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport command_bytes, describe_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
-from fastkv._core.log.steps cimport Needs, check_command, complete_command
+from fastkv._core.log.txn_codec cimport Needs, check_command, complete_command
 from fastkv._core.operations cimport Command, Operation, asked_by, longest_argument
-from fastkv._core.frontend.lone_reads cimport LoneRead
+from fastkv._core.frontend.unbatched_reads cimport LoneRead
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
 
 from fastkv._core.frontend.replies import text_for
-from fastkv._core.state.finder import WouldWait
+from fastkv._core.state.store_lookup import WouldWait
 
 cdef enum:
     GET_HEADER_BYTES = 4

@@ -11,7 +11,7 @@ from fastkv._core.state.apply cimport LOOKED_AHEAD, Table
 from fastkv._core.state.leases cimport OWN_TIME
 from fastkv._core.state.memtable cimport APPROACHED, hash_of
 
-from fastkv._core.state.finder import WouldWait
+from fastkv._core.state.store_lookup import WouldWait
 
 cdef enum:
     LEASE_AT = 24                   # in a record

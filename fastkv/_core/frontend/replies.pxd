@@ -3,8 +3,8 @@
 from cpython.object cimport PyObject
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from fastkv._core.frontend.grants cimport Grants
-from fastkv._core.frontend.tally cimport Tally
+from fastkv._core.frontend.acl cimport Grants
+from fastkv._core.frontend.request_metrics cimport Tally
 
 
 cdef class Outbox:

@@ -1,7 +1,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from fastkv._core.frontend.tally import Tally
+from fastkv._core.frontend.request_metrics import Tally
 
 class Outbox:
     tally: Tally

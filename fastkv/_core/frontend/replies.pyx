@@ -14,7 +14,7 @@ from fastkv._core.codes cimport (
     BYTES_AT_ONCE, KEYS_AT_ONCE, LONGEST_ANSWER, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
-from fastkv._core.frontend.tally cimport Tally, look_at_clock
+from fastkv._core.frontend.request_metrics cimport Tally, look_at_clock
 
 
 cdef enum:

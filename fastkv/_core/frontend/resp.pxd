@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint8_t
 
-from fastkv._core.frontend.received cimport Received
+from fastkv._core.frontend.recv_buffer cimport Received
 
 
 cdef enum:

@@ -1,6 +1,6 @@
 from typing import final
 
-from fastkv._core.frontend.received import Received
+from fastkv._core.frontend.recv_buffer import Received
 
 SPEAKS_HTTP: str
 

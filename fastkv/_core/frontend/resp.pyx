@@ -13,7 +13,7 @@ from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, realloc
 from libc.string cimport memchr, memcmp
 
-from fastkv._core.frontend.received cimport GROWTH, READ_BYTES, Received
+from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, Received
 
 cdef enum:
     FIRST_ARGUMENTS = 8

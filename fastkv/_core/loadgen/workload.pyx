@@ -21,7 +21,7 @@ cdef enum:
     SCAN_LIMIT = 100                # items of a scan: from 1 to this, uniformly
     SCAN_LIMIT_BYTES = 1048576
     TRANSACTION_KEYS = 3
-    OUTLINE_BYTES = 8               # of a transaction: see steps.pyx
+    OUTLINE_BYTES = 8               # of a transaction: see txn_json.pyx
     STEP_HEADER_BYTES = 8
 
 cdef double THETA = 0.99            # YCSB's: of 100,000 keys the most popular one gets 8 % of all

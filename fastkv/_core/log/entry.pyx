@@ -14,7 +14,7 @@ from fastkv._core.codes cimport ENTRY_HEADER_BYTES, Kind, Status
 from fastkv._core.cursor cimport load_u32, store_u16, store_u32
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport parse_session
-from fastkv._core.log.steps cimport Needs, check_command
+from fastkv._core.log.txn_codec cimport Needs, check_command
 from fastkv._core.operations cimport Command, Operation, logged_as
 
 from typing import NamedTuple

@@ -8,12 +8,12 @@ from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Command, Operation
 from fastkv._core.state.history cimport Cause
 from fastkv._core.state.idempotency cimport IdempotencyKeys
-from fastkv._core.state.keys cimport Keys
+from fastkv._core.state.keyspace cimport Keys
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport Lease
 from fastkv._core.state.memtable cimport Place
 from fastkv._core.state.result cimport Result
-from fastkv._core.state.rules cimport Rules
+from fastkv._core.state.auth_state cimport Rules
 from fastkv._core.state.sessions cimport Sessions
 from fastkv._core.state.state_hash cimport HashPoints
 

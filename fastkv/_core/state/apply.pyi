@@ -3,11 +3,11 @@ from typing import Any
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.state.finder import Span
-from fastkv._core.state.keys import Keys
+from fastkv._core.state.auth_state import Rules
+from fastkv._core.state.keyspace import Keys
 from fastkv._core.state.memtable import Memtable
-from fastkv._core.state.rules import Rules
-from fastkv._core.state.view import TableView
+from fastkv._core.state.read_view import TableView
+from fastkv._core.state.store_lookup import Span
 
 class CorruptEntry(AssertionError): ...
 

@@ -1,6 +1,6 @@
 """The apply loop: what a committed entry does to the state. No clock, no randomness, no Python object an operation.
 
-A command changes one key (`keys.pyx`), a range, or what a transaction says (`transaction.pyx`); or it grants, keeps and
+A command changes one key (`keyspace.pyx`), a range, or what a transaction says (`transaction.pyx`); or it grants, keeps and
 ends leases (`leases.pyx`). The results that are handed on are laid out as `_core/state/result.pxd` says.
 
 A command of a session, or with an idempotency key, is applied once however often it is in the log: `sessions` and
@@ -21,10 +21,10 @@ from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
 from fastkv._core.operations cimport Argument, Command, Operation, has_key, logged_as
-from fastkv._core.state.finder cimport Finder
+from fastkv._core.state.store_lookup cimport Finder
 from fastkv._core.state.history cimport Cause, History
 from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyRecall
-from fastkv._core.state.keys cimport Keys
+from fastkv._core.state.keyspace cimport Keys
 from fastkv._core.state.lease_access cimport LeaseAccess
 from fastkv._core.state.leases cimport EXPIRED_AT_ONCE, Due, Held, Lease, held_key
 from fastkv._core.state.memtable cimport APPROACHED, Memtable, hash_of
@@ -34,10 +34,10 @@ from fastkv._core.state.sessions cimport FORGOTTEN, NEW, Recall, Session
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
 from fastkv._core.state.transaction cimport Spent, delete_range, transact
 
-from fastkv._core.state.finder import WouldWait
-from fastkv._core.state.keys import EmptyView
+from fastkv._core.state.store_lookup import WouldWait
+from fastkv._core.state.keyspace import EmptyView
 from fastkv._core.state.state_hash import load_sessions
-from fastkv._core.state.view import TableView
+from fastkv._core.state.read_view import TableView
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
 cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits hold at the door; what is committed is applied

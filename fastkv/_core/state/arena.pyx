@@ -8,7 +8,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t
 
-from fastkv._core.state.large_pages cimport wish_large_pages
+from fastkv._core.state.huge_pages cimport wish_large_pages
 
 cdef Py_ssize_t CHUNK_BYTES = 1 << 18
 cdef Py_ssize_t LARGE_CHUNK_BYTES = 32 << 20

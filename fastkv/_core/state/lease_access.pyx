@@ -14,7 +14,7 @@ from fastkv._core.codes cimport CommandFlag, LeaseDeed
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.log.as_user cimport User, may_write, may_write_everything
 from fastkv._core.log.command cimport parse_command
-from fastkv._core.log.steps cimport Compare, Outline, Step, read_compare, read_outline, read_step
+from fastkv._core.log.txn_codec cimport Compare, Outline, Step, read_compare, read_outline, read_step
 from fastkv._core.operations cimport Argument, Command, Operation, asked_by
 from fastkv._core.state.leases cimport OWN_TIME, Held, Lease, Leases, held_key
 from fastkv._core.state.memtable cimport hash_of

@@ -16,7 +16,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
 from fastkv._core.state.memtable cimport compare_keys, hash_of
-from fastkv._core.state.prefetching cimport prefetch
+from fastkv._core.state.prefetch cimport prefetch
 
 cdef enum:
     FIRST_BUCKETS = 64

@@ -1,4 +1,4 @@
-from fastkv._core.state.finder import Finder, Span
+from fastkv._core.state.store_lookup import Finder, Span
 
 class LmdbSearch(Finder):
     def turn_to(self, address: int, page_bytes: int, pages: int, root: int, depth: int) -> None: ...

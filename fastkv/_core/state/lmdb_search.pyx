@@ -4,7 +4,7 @@ The package makes a Python object of each key and each record, and where a page 
 stands still until the disk has it. Here a record is found where it stands, and the event loop can ask first whether it
 would have to wait: then a thread has the disk asked (`fetch`), and the page cache keeps what that brings.
 
-`lmdb_walk.pyx` describes the pages, and has checked those that were there at the start. A page is still not trusted to
+`lmdb_verify.pyx` describes the pages, and has checked those that were there at the start. A page is still not trusted to
 lead to a place within the map: one that does not ends the node. Whoever uses this holds a read transaction open, so
 that LMDB writes over none of the pages that it reaches.
 """
@@ -18,7 +18,7 @@ from posix.time cimport clock_gettime, timespec
 import mmap
 
 from fastkv._core.cursor cimport load_u16, load_u64
-from fastkv._core.state.finder cimport FOUND, NO_RECORD, ON_DISK, Finder
+from fastkv._core.state.store_lookup cimport FOUND, NO_RECORD, ON_DISK, Finder
 
 cdef extern from "<sys/mman.h>" nogil:
     int mincore(void* at, size_t nbytes, unsigned char* pages)

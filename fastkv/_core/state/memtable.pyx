@@ -9,8 +9,8 @@ from libc.string cimport memcmp, memcpy, memmove, memset
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.state.arena cimport Arena
-from fastkv._core.state.prefetching cimport prefetch, prefetch_all
-from fastkv._core.state.tree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
+from fastkv._core.state.prefetch cimport prefetch, prefetch_all
+from fastkv._core.state.btree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
 
 cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than the caches of a processor hold
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member

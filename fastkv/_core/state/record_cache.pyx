@@ -13,10 +13,10 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
-from fastkv._core.state.large_pages cimport LARGE_PAGE_BYTES, wish_large_pages
+from fastkv._core.state.huge_pages cimport LARGE_PAGE_BYTES, wish_large_pages
 from fastkv._core.state.memtable cimport (
     APPROACHED, Place, Record, Slot, hash_of, record_bytes, slot_key, step_forward)
-from fastkv._core.state.prefetching cimport prefetch, prefetch_all
+from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 
 cdef extern from *:
     int trailing_zeros "__builtin_ctz"(unsigned int number) noexcept nogil

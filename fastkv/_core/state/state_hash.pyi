@@ -1,9 +1,9 @@
 from collections.abc import Iterable
 
-from fastkv._core.state.deletions import Deletions
+from fastkv._core.state.auth_state import Rules
+from fastkv._core.state.delete_revisions import Deletions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.leases import Leases
-from fastkv._core.state.rules import Rules
 from fastkv._core.state.sessions import Sessions
 
 FIRST_OF_KEYS: bytes

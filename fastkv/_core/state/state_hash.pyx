@@ -10,10 +10,10 @@ from libc.string cimport memset
 
 from fastkv._core.state.digest cimport digest_record
 
-from fastkv._core.state.deletions import KEY as _DELETIONS, Deletions
+from fastkv._core.state.delete_revisions import KEY as _DELETIONS, Deletions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.leases import Leases
-from fastkv._core.state.rules import KEY as _RULES, Rules
+from fastkv._core.state.auth_state import KEY as _RULES, Rules
 from fastkv._core.state.sessions import Sessions
 
 FIRST_OF_KEYS = bytes([0x80, 0, 0, 0, 0, 0, 0, 0])

@@ -3,7 +3,7 @@
 from libc.stdint cimport uint8_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.state.keys cimport Keys
+from fastkv._core.state.keyspace cimport Keys
 from fastkv._core.state.result cimport Result
 
 

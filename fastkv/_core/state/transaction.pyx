@@ -18,15 +18,15 @@ from fastkv._core.codes cimport (
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, store_u32, store_u64
 from fastkv._core.log.command cimport parse_command
-from fastkv._core.log.steps cimport (
+from fastkv._core.log.txn_codec cimport (
     Compare, Outline, ScanStep, Step, read_compare, read_get_step, read_outline, read_scan_step, read_step,
 )
 from fastkv._core.operations cimport Command, asked_by
 from fastkv._core.state.history cimport Cause
-from fastkv._core.state.keys cimport Keys
+from fastkv._core.state.keyspace cimport Keys
 from fastkv._core.state.result cimport Result, write_result
 
-from fastkv._core.state.finder import WouldWait
+from fastkv._core.state.store_lookup import WouldWait
 
 cdef enum:
     ITEM_HEADER_BYTES = 8

@@ -18,12 +18,12 @@ from typing import Protocol
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import text_for
-from fastkv.api.binary.relay import Relay
+from fastkv.api.binary.tls_relay import Relay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull
 from fastkv.node import Node
+from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamEnded, StreamInfo
 from fastkv.storage.lmdb.store import LmdbStore
-from fastkv.storage.lmdb.stream import LmdbStream, StreamEnded, StreamInfo
 from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_ask, encode_backup_offer
 
 log = logging.getLogger(__name__)

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 import orjson
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.frontend.connection import Connection, Role, speaks_redis
+from fastkv._core.frontend.binary_connection import Connection, Role, speaks_redis
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import text_for
 from fastkv.api.binary.backup_sender import BackupServer
@@ -23,12 +23,12 @@ from fastkv.api.binary.watches import RawWatches
 from fastkv.api.redis.server import CLEAR_TEXT, RedisServer
 from fastkv.config import NodeConfig, interfaces
 from fastkv.net.certificates import common_name
-from fastkv.net.encryption import Encryption
-from fastkv.net.listening import Listening, listen
-from fastkv.net.machine import from_this_machine, network_of
+from fastkv.net.listener import Listening, listen
+from fastkv.net.peer_address import from_this_machine, network_of
+from fastkv.net.tls import Encryption
 from fastkv.node import Node
-from fastkv.service.caller import NOBODY, Caller
-from fastkv.service.local import LocalService
+from fastkv.service.node_service import LocalService
+from fastkv.service.principal import NOBODY, Caller
 from fastkv.wire.client import (
     CLIENT_ROLE,
     PEER_ROLE,

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.connection import Connection
+from fastkv._core.frontend.binary_connection import Connection
 from fastkv._core.frontend.replies import text_for
 from fastkv.node.watches import Wanted
-from fastkv.service.service import Service
+from fastkv.service.interface import Service
 from fastkv.wire.watches import decode_watch
 
 _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})

@@ -11,7 +11,7 @@ How a request goes through the package, and where to read on:
 * `params` reads keys, query parameters and conditions, `steps` transactions;
 * `records` says what is shown of a key, `responses` writes heads, JSON and errors.
 
-No task and no future is made for a request. A handler hands a callback to the node (`fastkv.service.service`), and the
+No task and no future is made for a request. A handler hands a callback to the node (`fastkv.service.interface`), and the
 callback writes the answer straight into the connection, or keeps it until the answers before it are out.
 """
 

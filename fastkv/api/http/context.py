@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from fastkv.config import Limits
-from fastkv.service.service import Service
+from fastkv.service.interface import Service
 
 
 class Context(NamedTuple):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.api.http.bodies import value_from_body
+from fastkv.api.http.body_parser import value_from_body
 from fastkv.api.http.context import Context
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, ending, idempotency_key, invalid, key_from_path, write_condition

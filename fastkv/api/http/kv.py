@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv.api.http.bodies import value_from_body
+from fastkv.api.http.body_parser import value_from_body
 from fastkv.api.http.context import Context
+from fastkv.api.http.long_poll import wait_for_change
 from fastkv.api.http.params import (
     Params,
     ending,
@@ -29,7 +30,6 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.api.http.waiting import wait_for_change
 from fastkv.wire.client import STALE_PREFIX_BYTES, decode_record, decode_stale_prefix
 
 # As plain integers: an IntEnum's members cost a lookup and a slow comparison each.

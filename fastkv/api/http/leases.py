@@ -6,14 +6,14 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from fastkv._core.codes import LeaseDeed, Opcode, Status
-from fastkv.api.http.bodies import json_of
+from fastkv.api.http.body_parser import json_of
 from fastkv.api.http.context import Context
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import MAX_LEASE, Params, idempotency_key, invalid, shown
 from fastkv.api.http.params import ttl_ms as checked_ttl_ms
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import error_from_status, json_body, set_bytes
-from fastkv.service.pieces import in_pieces
+from fastkv.service.chunked import in_pieces
 from fastkv.wire.transactions import lease_term
 from fastkv.wire.watches import Lease, decode_leases, decode_some, lease_count_of
 

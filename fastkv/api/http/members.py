@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.http.bodies import json_object
+from fastkv.api.http.body_parser import json_object
 from fastkv.api.http.context import Context
 from fastkv.api.http.params import Params, invalid, percent_decode, shown
 from fastkv.api.http.request import Request

@@ -17,14 +17,14 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final, Protocol, cast
 
-from fastkv.api.http.events import Asked, Event, Sign
-from fastkv.api.http.reader import Budget, RequestReader
+from fastkv.api.http.parser import Budget, RequestReader
+from fastkv.api.http.parser_events import Asked, Event, Sign
 from fastkv.api.http.request import Request, Surroundings
 from fastkv.api.http.responses import CONTINUE
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
-from fastkv.net.machine import from_this_machine, network_of
-from fastkv.service.caller import NOBODY, Caller
+from fastkv.net.peer_address import from_this_machine, network_of
+from fastkv.service.principal import NOBODY, Caller
 
 MAX_DISPATCHED: Final = 32
 """Pipelined requests of one connection that the node works on at once."""

@@ -7,8 +7,8 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv._core.frontend.allowance import TOO_MUCH, Allowance
-from fastkv.api.http.events import Asked
+from fastkv._core.frontend.rate_limit import TOO_MUCH, Allowance
+from fastkv.api.http.parser_events import Asked
 from fastkv.api.http.responses import (
     EVENTS,
     JSON,
@@ -24,8 +24,8 @@ from fastkv.api.http.responses import (
     json_body,
     not_modified,
 )
-from fastkv.service.caller import Caller
-from fastkv.service.request_counts import RequestMetrics
+from fastkv.service.principal import Caller
+from fastkv.service.request_metrics import RequestMetrics
 
 log = logging.getLogger(__name__)
 

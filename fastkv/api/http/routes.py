@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from fastkv.api.http import cluster, console, in_place, kv, leases, listing, members, removal, txn, watch
+from fastkv.api.http import cluster, console, delete_range, in_place, kv, leases, members, scan, txn, watch
+from fastkv.api.http.auth import identify
 from fastkv.api.http.context import Context
-from fastkv.api.http.identity import identify
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import HttpError
 
@@ -40,7 +40,7 @@ MEMBER = _route(PUT=("member_update", members.update), DELETE=("member_remove", 
 PROMOTION = _route(POST=("member_promote", members.promote))
 ROUTES: dict[bytes, Route] = {
     b"/": _route(GET=("root", cluster.root)),
-    b"/kv": _route(GET=("scan", listing.list_keys), DELETE=("delete_prefix", removal.delete_prefix)),
+    b"/kv": _route(GET=("scan", scan.list_keys), DELETE=("delete_prefix", delete_range.delete_prefix)),
     b"/lease": _route(GET=("leases", leases.leases), POST=("lease", leases.grant)),
     b"/watch": _route(GET=("watch", watch.watch)),
     b"/txn": _route(POST=("txn", txn.transact)),

@@ -7,16 +7,16 @@ import logging
 from email.utils import formatdate
 
 from fastkv.api.http.context import Context
+from fastkv.api.http.parser import Budget
 from fastkv.api.http.protocol import HttpProtocol, State
-from fastkv.api.http.reader import Budget
 from fastkv.api.http.request import Request, Spans
 from fastkv.api.http.responses import JSON, RETRY_AFTER, HttpError, head
 from fastkv.api.http.routes import handle
 from fastkv.config import Limits, interfaces
-from fastkv.net.encryption import Encryption
-from fastkv.net.listening import Listening, listen
-from fastkv.service.request_counts import RequestMetrics
-from fastkv.service.service import Service
+from fastkv.net.listener import Listening, listen
+from fastkv.net.tls import Encryption
+from fastkv.service.interface import Service
+from fastkv.service.request_metrics import RequestMetrics
 
 log = logging.getLogger(__name__)
 

@@ -6,8 +6,8 @@ for MSET. All others have their own names, such as `redis_mget`.
 
 from __future__ import annotations
 
-from fastkv.api.redis.commands import COMMANDS
-from fastkv.service.request_counts import OTHER
+from fastkv.api.redis.dispatch import COMMANDS
+from fastkv.service.request_metrics import OTHER
 
 OPS = {name: f"redis_{name.decode()}" for name in COMMANDS if b"|" not in name}
 """The names by the commands: a small fixed set, whatever clients send."""

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from fastkv.api.redis.answers import Answer, Refused, quoted
-from fastkv.api.redis.keyspace import Keyspace, lasting, until
-from fastkv.api.redis.numbers import LEAST, MOST, whole
-from fastkv.api.redis.table import ONE, Command, OnKeys
+from fastkv.api.redis.command_table import ONE, Command, OnKeys
+from fastkv.api.redis.counters import LEAST, MOST, whole
+from fastkv.api.redis.replies import Answer, Refused, quoted
+from fastkv.api.redis.txn_buffer import Keyspace, lasting, until
 
 UNITS = {b"ex": 1000, b"px": 1, b"exat": 1000, b"pxat": 1}
 """The options that name a time, and the milliseconds of their unit."""

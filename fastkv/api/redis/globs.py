@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from itertools import groupby
 
-from fastkv.api.redis.answers import Refused
 from fastkv.api.redis.limits import MAX_PATTERN_BYTES
+from fastkv.api.redis.replies import Refused
 
 
 def check_pattern(pattern: bytes) -> None:

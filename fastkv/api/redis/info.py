@@ -7,10 +7,10 @@ import resource
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from fastkv.api.redis.answers import Answer
-from fastkv.api.redis.connection import REDIS_VERSION
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.connection_commands import REDIS_VERSION
+from fastkv.api.redis.replies import Answer
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.table import Command
 from fastkv.version import __version__
 
 Fields = Mapping[str, object]

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.answers import OK, SYNTAX, Answer, Refused, Status
-from fastkv.api.redis.keyspace import Keyspace
-from fastkv.api.redis.numbers import whole
-from fastkv.api.redis.table import ALL, BOTH, ONE, Command
+from fastkv.api.redis.command_table import ALL, BOTH, ONE, Command
+from fastkv.api.redis.counters import whole
+from fastkv.api.redis.replies import OK, SYNTAX, Answer, Refused, Status
+from fastkv.api.redis.txn_buffer import Keyspace
 
 
 def delete(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:

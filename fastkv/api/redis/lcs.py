@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.answers import SYNTAX, Answer, Refused
-from fastkv.api.redis.keyspace import Keyspace, Value
-from fastkv.api.redis.numbers import whole
-from fastkv.api.redis.table import BOTH, Command
+from fastkv.api.redis.command_table import BOTH, Command
+from fastkv.api.redis.counters import whole
+from fastkv.api.redis.replies import SYNTAX, Answer, Refused
+from fastkv.api.redis.txn_buffer import Keyspace, Value
 
 MOST_CELLS = 250_000
 """Of the table, which has one for each pair of bytes: nobody else is served while it is filled."""

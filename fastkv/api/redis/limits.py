@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from fastkv.api.redis.answers import Answer, Refused, Status
+from fastkv.api.redis.replies import Answer, Refused, Status
 
 MAX_REPLY_BYTES = 64 << 20
 ELEMENT_BYTES = 16

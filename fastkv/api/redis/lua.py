@@ -12,8 +12,8 @@ from typing import Any
 
 from lupa import lua51
 
-from fastkv.api.redis.answers import Answer, Refused, Status
 from fastkv.api.redis.limits import ReplyBudget, TooLarge
+from fastkv.api.redis.replies import Answer, Refused, Status
 
 log = logging.getLogger(__name__)
 

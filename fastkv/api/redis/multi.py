@@ -16,12 +16,12 @@ from collections.abc import Sequence
 
 from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.api.redis import limits
-from fastkv.api.redis.answers import NO_ARRAY, OK, Answer, Refused, Status
-from fastkv.api.redis.keyspace import Changed, Keyspace, Unstorable
+from fastkv.api.redis.command_table import ALL, Command
+from fastkv.api.redis.errors import without_retry
 from fastkv.api.redis.limits import ReplyBudget, TooLarge
-from fastkv.api.redis.refusals import without_retry
+from fastkv.api.redis.replies import NO_ARRAY, OK, Answer, Refused, Status
 from fastkv.api.redis.session import Ready, Session
-from fastkv.api.redis.table import ALL, Command
+from fastkv.api.redis.txn_buffer import Changed, Keyspace, Unstorable
 
 QUEUED = Status("QUEUED")
 DELETIONS_SINCE = 5

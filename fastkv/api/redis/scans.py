@@ -17,13 +17,13 @@ from dataclasses import replace
 
 from fastkv._core.codes import Consistency
 from fastkv._core.log.command import prefix_end
-from fastkv.api.redis.answers import SYNTAX, Answer, Encoded, Refused, encode
-from fastkv.api.redis.database import FIRST_KEY, read_page
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.counters import whole
 from fastkv.api.redis.globs import fixed_part, glob
 from fastkv.api.redis.limits import ReplyBudget
-from fastkv.api.redis.numbers import whole
+from fastkv.api.redis.replies import SYNTAX, Answer, Encoded, Refused, encode
+from fastkv.api.redis.server_commands import FIRST_KEY, read_page
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.table import Command
 from fastkv.wire.client import ScanRequest
 
 EXACT_BITS = 53

@@ -12,14 +12,14 @@ from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from fastkv.api.redis.answers import OK, Answer, Refused
-from fastkv.api.redis.database import is_flush_mode
-from fastkv.api.redis.keyspace import Keyspace
+from fastkv.api.redis.command_table import Command, Keys, OnKeys, find
+from fastkv.api.redis.counters import whole
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.lua import Interpreter
-from fastkv.api.redis.numbers import whole
+from fastkv.api.redis.replies import OK, Answer, Refused
+from fastkv.api.redis.server_commands import is_flush_mode
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.table import Command, Keys, OnKeys, find
+from fastkv.api.redis.txn_buffer import Keyspace
 
 MOST_SCRIPTS = 10_000
 MOST_BYTES = 32 << 20

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from fastkv.api.redis.answers import NO_ARRAY, Answer, Refused
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.replies import NO_ARRAY, Answer, Refused
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.table import Command
 
 
 def _addresses(session: Session) -> Mapping[str, tuple[bytes, bytes]]:

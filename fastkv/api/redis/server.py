@@ -7,22 +7,22 @@ import logging
 from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.redis import RedisConnection
+from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import SPEAKS_HTTP
 from fastkv.api.redis import multi, scripts
-from fastkv.api.redis.answers import Refused, encode
-from fastkv.api.redis.commands import SCRIPTS
-from fastkv.api.redis.commands import answer as answer_to
 from fastkv.api.redis.counts import op_of
-from fastkv.api.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, over_limit, refused
+from fastkv.api.redis.dispatch import SCRIPTS
+from fastkv.api.redis.dispatch import answer as answer_to
+from fastkv.api.redis.errors import PATIENCE_TICKS, TIMEOUT_TICKS, over_limit, refused
+from fastkv.api.redis.replies import Refused, encode
 from fastkv.api.redis.session import Clients, Session
 from fastkv.config import NodeConfig, interfaces
-from fastkv.net.encryption import Encryption
-from fastkv.net.listening import Listening, listen
+from fastkv.net.listener import Listening, listen
+from fastkv.net.tls import Encryption
 from fastkv.node import Node
-from fastkv.service.caller import STRANGER, Caller
-from fastkv.service.request_counts import OTHER, RequestMetrics
-from fastkv.service.service import Service
+from fastkv.service.interface import Service
+from fastkv.service.principal import STRANGER, Caller
+from fastkv.service.request_metrics import OTHER, RequestMetrics
 
 log = logging.getLogger(__name__)
 

@@ -10,20 +10,20 @@ from contextlib import asynccontextmanager
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.answers import Answer, Refused
-from fastkv.api.redis.attempts import Attempts
-from fastkv.api.redis.channels import Channels
+from fastkv.api.redis.errors import PATIENCE_TICKS, TIMEOUT_TICKS, refused
 from fastkv.api.redis.globs import check_pattern
-from fastkv.api.redis.keyspace import Keyspace
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.lines import Lines
-from fastkv.api.redis.refusals import PATIENCE_TICKS, TIMEOUT_TICKS, refused
-from fastkv.api.redis.told import told
+from fastkv.api.redis.optimistic_txn import Attempts
+from fastkv.api.redis.pubsub_registry import Channels
+from fastkv.api.redis.replies import Answer, Refused
+from fastkv.api.redis.service_call import told
+from fastkv.api.redis.txn_buffer import Keyspace
+from fastkv.api.redis.write_coalescing import Lines
 from fastkv.net.certificates import common_name
-from fastkv.net.machine import from_this_machine, network_of
-from fastkv.service.caller import NOBODY, STRANGER, Caller
-from fastkv.service.callers import Known
-from fastkv.service.service import Service
+from fastkv.net.peer_address import from_this_machine, network_of
+from fastkv.service.authentication import Known
+from fastkv.service.interface import Service
+from fastkv.service.principal import NOBODY, STRANGER, Caller
 
 T = TypeVar("T")
 End = Callable[[], None] | None

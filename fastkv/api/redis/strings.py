@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.answers import OK, SYNTAX, Answer, Refused
+from fastkv.api.redis.command_table import ALL, ONE, PAIRS, Command, OnKeys
+from fastkv.api.redis.counters import whole
 from fastkv.api.redis.expiry import UNITS, lease_for, put_or_end
-from fastkv.api.redis.keyspace import TOO_LONG, Keyspace, Unstorable, Value
-from fastkv.api.redis.numbers import whole
-from fastkv.api.redis.table import ALL, ONE, PAIRS, Command, OnKeys
+from fastkv.api.redis.replies import OK, SYNTAX, Answer, Refused
+from fastkv.api.redis.txn_buffer import TOO_LONG, Keyspace, Unstorable, Value
 
 REDIS_VALUE_BYTES = 512 << 20
 """Redis' own limit. Exceeding it is an ordinary error, which does not abort a transaction."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from fastkv.cli import cli
-from fastkv.cli.docgen.configuration import rewritten
-from fastkv.cli.docgen.described import commands
+from fastkv.cli.docgen.config_tables import rewritten
 from fastkv.cli.docgen.markdown import markdown_page
+from fastkv.cli.docgen.model import commands
 
 DOCS = Path(__file__).parents[3] / "docs"
 

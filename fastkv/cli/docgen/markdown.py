@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from fastkv.cli.docgen.described import Command, Paragraph, is_example
+from fastkv.cli.docgen.model import Command, Paragraph, is_example
 
 HEAD = """\
 <!-- Made by `scripts/docs.sh update` from the commands themselves (fastkv/cli/docgen). Do not edit. -->

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from fastkv.cli.docgen.described import Command, Paragraph
+from fastkv.cli.docgen.model import Command, Paragraph
 
 EXIT_STATUS = (
     ("0", "done"),

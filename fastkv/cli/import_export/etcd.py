@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from fastkv.cli.import_export.entries import BadImportError, Entry, Refused, UnreadableError, from_base64, incomplete
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused, UnreadableError, from_base64, incomplete
 
 Document = tuple[int, dict[str, Any]]
 """A response, after the line on which it begins."""

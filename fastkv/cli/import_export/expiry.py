@@ -9,8 +9,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from functools import lru_cache
 
-from fastkv.cli.import_export.entries import Entry, UnreadableError
-from fastkv.config.values import measured
+from fastkv.cli.import_export.records import Entry, UnreadableError
+from fastkv.config.parsers import measured
 
 WRITTEN = ("ttl", "expires_at", "lease")
 """The fields of an export, in the order of its columns."""

@@ -14,8 +14,8 @@ from dataclasses import replace
 from functools import partial
 from typing import BinaryIO
 
-from fastkv.cli.import_export.entries import BadImportError, Entry, Refused, incomplete, refused_key
-from fastkv.cli.import_export.rdb_bytes import Cursor
+from fastkv.cli.import_export.rdb_encoding import Cursor
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
 
 HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
 HEADER_BYTES = 9

@@ -12,8 +12,8 @@ import click
 from fastkv.cli.inspect.data import data
 from fastkv.cli.inspect.disk import disk
 from fastkv.cli.inspect.raft import raft
+from fastkv.cli.inspect.smoke_test import trial
 from fastkv.cli.inspect.status import status
-from fastkv.cli.inspect.trial import trial
 
 
 @click.group()

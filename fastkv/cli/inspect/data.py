@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from fastkv.cli.inspect.show import looked, shortened, text_of, watch_option
+from fastkv.cli.inspect.formatting import looked, shortened, text_of, watch_option
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, argument_bytes, as_fields, reported, say_json
 from fastkv.cli.tables import table
@@ -57,8 +57,8 @@ def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: flo
 
 
 async def _walk(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> dict[str, Any]:
-    from fastkv.cli.endpoints import each_connected, member_addresses
     from fastkv.cli.inspect.comparison import Agreement, Comparison, compare
+    from fastkv.cli.node_status import each_connected, member_addresses
 
     result = Comparison()
     pairs = []

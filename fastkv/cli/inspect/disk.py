@@ -13,7 +13,7 @@ from fastkv.cli.options import GivenPath, json_option
 from fastkv.cli.output import Exit, fail, say_json
 
 if TYPE_CHECKING:
-    from fastkv.offline.disk_trial import Syncs
+    from fastkv.offline.disk_benchmark import Syncs
 
 
 @click.command()
@@ -32,7 +32,7 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
       fastkv inspect disk /var/lib/fastkv
     """
     require_server()
-    from fastkv.offline.disk_trial import try_disk
+    from fastkv.offline.disk_benchmark import try_disk
 
     try:
         found = try_disk(directory, seconds)

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.inspect.show import looked, text_of, watch_option
+from fastkv.cli.inspect.formatting import looked, text_of, watch_option
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import GivenPath, endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, reported, say_json
@@ -59,7 +59,7 @@ def raft(
 
 
 def _online(endpoints: str, timeout_s: float, first: int, limit: int) -> list[dict[str, Any]]:
-    from fastkv.cli.endpoints import ask_each
+    from fastkv.cli.node_status import ask_each
 
     answers = ask_each(endpoints, timeout_s, lambda client: client.log(first, limit))
     return [
@@ -72,7 +72,7 @@ def _online(endpoints: str, timeout_s: float, first: int, limit: int) -> list[di
 
 def _offline(directory: Path, first: int, limit: int) -> list[dict[str, Any]]:
     require_server("--data-dir")
-    from fastkv.offline.log_files import read_log
+    from fastkv.offline.wal_dump import read_log
 
     return [read_log(directory, first, limit)]
 

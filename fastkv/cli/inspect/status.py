@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from fastkv.cli.inspect.show import looked, watch_option
+from fastkv.cli.inspect.formatting import looked, watch_option
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
 from fastkv.cli.output import Exit, reported, say_json
 from fastkv.cli.tables import table
@@ -47,7 +47,7 @@ def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: boo
 
 def view_of(endpoints: str, timeout_s: float) -> dict[str, Any]:
     """Every member's word about itself, and together who leads."""
-    from fastkv.cli.endpoints import ask_members, leader_among
+    from fastkv.cli.node_status import ask_members, leader_among
 
     answers = ask_members(endpoints, timeout_s)
     nodes = [_node(endpoint, answer) for endpoint, answer in answers.items()]
@@ -59,7 +59,7 @@ def _node(endpoint: str, answer: dict[str, Any] | FastKVError) -> dict[str, Any]
         nothing = dict.fromkeys(("term", "commit_index", "applied_index", "revision", "keys", "log_bytes", "engine"))
         unreachable = {"id": None, "address": endpoint, "state": "Unreachable", **nothing}
         return {**unreachable, "health": "unreachable", "problems": [str(answer)]}
-    from fastkv.cli.endpoints import own_state
+    from fastkv.cli.node_status import own_state
 
     health = answer["health"]
     failed = [name for name, passed in health["checks"].items() if not passed]

@@ -15,8 +15,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from fastkv.cli.local_cluster.plan import CannotStartError, Plan, node_environment
-from fastkv.cli.local_cluster.probe import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.local_cluster.processes import Handle, ProcessRecord, stop_all, wait_any
+from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.local_cluster.running import running_nodes
 from fastkv.config import HostPort, parse_host_port
 from fastkv.errors import FastKVError

@@ -17,9 +17,9 @@ import yaml
 
 from fastkv.cli.local_cluster.postgres import in_postgres
 from fastkv.config import NodeConfig, config_path, given_data_dir, load_config, load_file
-from fastkv.config.document import read_document
 from fastkv.config.fields import rules
 from fastkv.config.settings import HTTP_PORT_BELOW_RAFT
+from fastkv.config.yaml_source import read_document
 from fastkv.errors import ConfigError, FastKVError
 
 DEFAULT_CLUSTER: dict[str, Any] = {
@@ -95,7 +95,7 @@ def make_plan(
     `postgres` is a connection string, of a database for the nodes' stores.
     ConfigError for a bad configuration, DataElsewhere for a directory that is one node's.
     """
-    from fastkv.offline.first_start import refuse_within_a_node  # only who starts nodes needs what it imports
+    from fastkv.offline.bootstrap_check import refuse_within_a_node  # only who starts nodes needs what it imports
 
     source = config_path(config, environ)
     content = _content(source)

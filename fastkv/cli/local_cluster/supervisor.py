@@ -11,10 +11,10 @@ from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from fastkv.background_stream import BackgroundStream
 from fastkv.cli.local_cluster.plan import Plan, node_environment
-from fastkv.cli.local_cluster.probe import PROBE_INTERVAL_S, agreed_leader, fetch_all
+from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.output import Exit
+from fastkv.nonblocking_stream import BackgroundStream
 from fastkv.server.signals import stopping
 
 STOP_DEADLINE_S = 15.0

@@ -7,12 +7,12 @@ import sys
 
 import click
 
-from fastkv.cli.clients import connect
+from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import Exit, reported, say_json
-from fastkv.cli.texts import content_of
-from fastkv.cli.transaction.document import read_document
-from fastkv.cli.transaction.lines import read_lines
+from fastkv.cli.raw_args import content_of
+from fastkv.cli.transaction.json_format import read_document
+from fastkv.cli.transaction.text_format import read_lines
 from fastkv.errors import PreconditionFailed
 
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from fastkv.client.recipes.held import this_process
+from fastkv.client.recipes.client_protocol import Store
 from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.store import Store
+from fastkv.client.recipes.lease_holder import this_process
 from fastkv.client.results import Item
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LeaseNotFound, PreconditionFailed, Timeout

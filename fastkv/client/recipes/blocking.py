@@ -9,14 +9,14 @@ from types import TracebackType
 from typing import Any, Generic, Protocol, Self, TypeVar
 
 from fastkv.client.aio import AsyncClient
-from fastkv.client.faults import ClientClosed
 from fastkv.client.recipes.barrier import Barrier
 from fastkv.client.recipes.cache import Cache, View
 from fastkv.client.recipes.election import Election
-from fastkv.client.recipes.held import Held
+from fastkv.client.recipes.lease_holder import Held
 from fastkv.client.recipes.lock import Lock
 from fastkv.client.recipes.queue import Job, Queue
 from fastkv.client.results import Item, Text
+from fastkv.client.transport_errors import ClientClosed
 
 T = TypeVar("T")
 H = TypeVar("H", bound=Held)

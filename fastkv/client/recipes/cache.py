@@ -10,10 +10,10 @@ from types import TracebackType
 from typing import Self
 
 from fastkv.client.backoff import Backoff
-from fastkv.client.faults import ClientClosed
-from fastkv.client.recipes.store import Store
-from fastkv.client.requests import key_bytes
+from fastkv.client.marshalling import key_bytes
+from fastkv.client.recipes.client_protocol import Store
 from fastkv.client.results import Item, Text
+from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError, NotDone, OutOfHistory, Timeout
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 
+from fastkv.client.recipes.client_protocol import Store
 from fastkv.client.recipes.lock import Lock
-from fastkv.client.recipes.store import Store
 from fastkv.client.results import Item, Text
 from fastkv.client.transaction import Transaction
 

@@ -14,8 +14,8 @@ import time
 from collections.abc import Callable
 from typing import Self
 
-from fastkv.client.faults import ClientClosed
-from fastkv.client.recipes.store import Store
+from fastkv.client.recipes.client_protocol import Store
+from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError, LeaseNotFound, NotDone, OutcomeUnknown
 
 RELIABLE = 0.9

@@ -12,9 +12,9 @@ The keys of a lock called NAME:
 
 from __future__ import annotations
 
-from fastkv.client.recipes.held import Held, Taken, is_gone, this_process, until
+from fastkv.client.recipes.client_protocol import Store
 from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.store import Store
+from fastkv.client.recipes.lease_holder import Held, Taken, is_gone, this_process, until
 from fastkv.client.results import Item, Text
 from fastkv.client.transaction import Transaction
 from fastkv.codec import Compared, Relation

@@ -9,9 +9,9 @@ The items of a queue called NAME, and who has taken them:
 
 from __future__ import annotations
 
-from fastkv.client.recipes.held import Held, Taken, this_process, until
+from fastkv.client.recipes.client_protocol import Store
 from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.store import Store
+from fastkv.client.recipes.lease_holder import Held, Taken, this_process, until
 from fastkv.client.results import Change, Item, Text
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LockLost, PreconditionFailed

@@ -26,8 +26,8 @@ from pathlib import Path
 from xxhash import xxh3_64_intdigest
 
 import lmdb
+from fastkv.storage.fsync import NO_SPACE, SyncFailed, sync_file
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
-from fastkv.storage.sync import NO_SPACE, SyncFailed, sync_file
 from fastkv.storage.write_back import Pace, write_back
 
 META_OFFSET = 16

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import lmdb
 from fastkv.errors import StorageError
-from fastkv.storage.sync import NO_SPACE, lacks_space
+from fastkv.storage.fsync import NO_SPACE, lacks_space
 
 GROWTH_BYTES = 1 << 20
 NO_SPACE_TEXTS = tuple(os.strerror(number) for number in sorted(NO_SPACE))

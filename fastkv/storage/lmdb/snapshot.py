@@ -35,6 +35,7 @@ from xxhash import xxh3_64
 import lmdb
 from fastkv.errors import StorageError
 from fastkv.kv.store import SnapshotInfo, SnapshotRefused, StoreFull, StoreMeta
+from fastkv.storage.fsync import SyncFailed, sync_directory, sync_file
 from fastkv.storage.lmdb.errors import is_input_output, is_no_space
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
@@ -46,9 +47,8 @@ from fastkv.storage.lmdb.format import (
     identity_of,
 )
 from fastkv.storage.lmdb.format import KIND as KIND
-from fastkv.storage.lmdb.pages import EVERYTHING, verify
-from fastkv.storage.lmdb.start import make_durable
-from fastkv.storage.sync import SyncFailed, sync_directory, sync_file
+from fastkv.storage.lmdb.prepare import make_durable
+from fastkv.storage.lmdb.verify import EVERYTHING, verify
 from fastkv.storage.write_back import Pace, write_back, yield_disk
 
 INFO_FILE = "info.json"

@@ -23,8 +23,8 @@ from itertools import chain
 from pathlib import Path
 
 import lmdb
-from fastkv._core.state.finder import Span
 from fastkv._core.state.lmdb_search import LmdbSearch
+from fastkv._core.state.store_lookup import Span
 from fastkv.errors import StorageError, WrongDirectory
 from fastkv.kv.store import (
     Changes,
@@ -36,8 +36,9 @@ from fastkv.kv.store import (
     StoreMeta,
     StorePinned,
 )
-from fastkv.storage.lmdb import early_check
-from fastkv.storage.lmdb.bursts import write_in_bursts
+from fastkv.storage.fsync import lacks_space
+from fastkv.storage.lmdb import startup_check
+from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, Streams
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
 from fastkv.storage.lmdb.errors import cannot_open, is_input_output, is_no_space
 from fastkv.storage.lmdb.format import (
@@ -49,12 +50,11 @@ from fastkv.storage.lmdb.format import (
     encode_meta,
     identity_of,
 )
-from fastkv.storage.lmdb.pages import leased, turn_to
+from fastkv.storage.lmdb.prepare import can_map, create, make_durable
 from fastkv.storage.lmdb.snapshot import KIND, Incoming, LmdbSnapshot, exchange, make_snapshot, reserve_lock_file
-from fastkv.storage.lmdb.start import can_map, create, make_durable
-from fastkv.storage.lmdb.stream import CLOSING, TOO_SLOW, StreamDone, Streams
+from fastkv.storage.lmdb.verify import leased, turn_to
 from fastkv.storage.lmdb.view import LmdbView
-from fastkv.storage.sync import lacks_space
+from fastkv.storage.lmdb.write_batches import write_in_bursts
 from fastkv.storage.write_back import Pace, write_back, yield_disk
 
 log = logging.getLogger(__name__)
@@ -96,7 +96,7 @@ class LmdbStore:
         exchange(path)      # an installation that a crash has interrupted; the log has restarted behind it by now
         path.mkdir(parents=True, exist_ok=True)
         if make_durable(path):
-            early_check.finish(path / DATA_FILE, verify_bytes)
+            startup_check.finish(path / DATA_FILE, verify_bytes)
         self._path = path
         self._cluster = cluster
         self._node_id = node_id

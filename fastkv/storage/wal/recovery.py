@@ -22,8 +22,8 @@ from pathlib import Path
 from fastkv._core.codes import ENTRY_HEADER_BYTES
 from fastkv._core.log import wal_record
 from fastkv.errors import DamagedLog, StorageError, WrongDirectory
-from fastkv.log_types import HardState, Segment
-from fastkv.storage.sync import sync_directory, sync_file
+from fastkv.raft_log_types import HardState, Segment
+from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.wal.format import (
     ALIGNMENT,
     MIN_SEGMENT_BYTES,

@@ -20,7 +20,7 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
-from fastkv.storage.sync import lacks_space, sync_directory, sync_file
+from fastkv.storage.fsync import lacks_space, sync_directory, sync_file
 from fastkv.storage.wal.format import ALIGNMENT
 from fastkv.storage.wal.recovery import Region, find_segments, overwrite, segment_path
 from fastkv.storage.write_back import Pace, Syncing, yield_disk

@@ -10,7 +10,7 @@ from collections import deque
 
 from fastkv._core.codes import Kind
 from fastkv._core.log.entry import EntryBatch
-from fastkv.log_types import Segment
+from fastkv.raft_log_types import Segment
 
 JOIN_BYTES = 64 * 1024
 ENTRY_KIND = 4

@@ -23,7 +23,7 @@ from xxhash import xxh3_64_intdigest
 
 from fastkv._core.log.wal_writer import WalWriter
 from fastkv.errors import DamagedLog
-from fastkv.log_types import HardState, Segment
+from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.interfaces import Recovered
 from fastkv.storage.wal.format import (
     ENTRIES,

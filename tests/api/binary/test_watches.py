@@ -6,10 +6,10 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.connection import Connection
+from fastkv._core.frontend.binary_connection import Connection
 from fastkv.api.binary.watches import RawWatches
 from fastkv.node.watches import Tell
-from fastkv.service.service import Service
+from fastkv.service.interface import Service
 from fastkv.wire.watches import WatchRequest, encode_watch
 
 EVERYTHING = encode_watch(WatchRequest(b"", b""))

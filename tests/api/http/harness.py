@@ -14,13 +14,13 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.frontend.tally import Tally
+from fastkv._core.frontend.request_metrics import Tally
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.http import HttpServer
 from fastkv.config import Limits, NodeConfig
-from fastkv.service.allowances import Allowances
-from fastkv.service.caller import NOBODY, Caller
-from fastkv.service.service import Deliver
+from fastkv.service.interface import Deliver
+from fastkv.service.principal import NOBODY, Caller
+from fastkv.service.rate_limits import Allowances
 from tests.reference.operations import DECIDE, completed
 
 T = TypeVar("T")

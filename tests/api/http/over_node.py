@@ -8,7 +8,7 @@ from typing import Any
 import uvloop
 
 from fastkv.config import NodeConfig
-from fastkv.service.local import LocalService
+from fastkv.service.node_service import LocalService
 from tests.api.http.harness import Face
 from tests.node.conftest import Bench
 

@@ -11,11 +11,11 @@ from unittest import mock
 
 import pytest
 
-from fastkv._core.frontend.tally import Tally
+from fastkv._core.frontend.request_metrics import Tally
 from fastkv.api.http import protocol, server
 from fastkv.api.http.protocol import State
 from fastkv.config import Limits
-from fastkv.service.allowances import Allowances
+from fastkv.service.rate_limits import Allowances
 from tests.api.http.harness import MakeFace, get, put, read_response, receive_all, release, split_responses
 from tests.e2e.cluster import eventually
 

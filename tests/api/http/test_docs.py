@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 import fastkv.api.http
-from fastkv.api.http import cluster, listing, protocol, reader, server
+from fastkv.api.http import cluster, parser, protocol, scan, server
 from fastkv.api.http.protocol import State
 from fastkv.api.http.responses import _HTTP_STATUS
 from tests import failures_page
@@ -35,13 +35,13 @@ def test_every_route_is_documented(endpoint: str) -> None:
     assert f"| `{endpoint}` |" in TEXT
 
 
-@pytest.mark.parametrize("name", listing.LIST_PARAMS)
+@pytest.mark.parametrize("name", scan.LIST_PARAMS)
 def test_every_parameter_is_documented(name: str) -> None:
     assert re.search(rf"^\| .*`{name}`", TEXT, re.MULTILINE)
 
 
 def test_limits_are_those_of_the_code() -> None:
-    assert f"| request line and headers | {reader.HEAD_LIMIT_BYTES // 1024} KiB |" in TEXT
+    assert f"| request line and headers | {parser.HEAD_LIMIT_BYTES // 1024} KiB |" in TEXT
     assert f"{server.BODIES_LIMIT_BYTES >> 20} MiB |" in TEXT
     assert f"at most {protocol.MAX_DISPATCHED} of a connection" in TEXT
     for state, sentence in [

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from fastkv._core.codes import FrameFlag, Status
 from fastkv.config import Limits
 from tests.api.http.harness import AGE_MS, APPLIED_INDEX, Face
-from tests.api.http.test_bodies import value_of
+from tests.api.http.test_body_parser import value_of
 
 JSON = {"Content-Type": "application/json"}
 

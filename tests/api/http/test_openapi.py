@@ -9,9 +9,9 @@ from typing import Any
 
 import yaml
 
-from fastkv.api.http import cluster, kv, listing, routes, watch
+from fastkv.api.http import cluster, kv, routes, scan, watch
+from fastkv.api.http.long_poll import MAX_WAIT_S, WAIT_S
 from fastkv.api.http.params import MAX_IDEMPOTENCY_KEY_BYTES, MAX_KEY_BYTES, MAX_LEASE, MAX_REVISION, MAX_TTL_S
-from fastkv.api.http.waiting import MAX_WAIT_S, WAIT_S
 from fastkv.config.loader import NODE_ID
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES
 from tests import failures_page
@@ -73,8 +73,8 @@ def test_the_codes_of_bad_requests_are_those_of_the_page() -> None:
 
 def test_parameters_and_their_bounds_are_those_of_the_code() -> None:
     assert parameters("get").keys() == set(kv.READ_PARAMS)
-    assert parameters("scan").keys() == set(listing.LIST_PARAMS)
-    assert parameters("scan")["limit"]["maximum"] == listing.MAX_LIMIT
+    assert parameters("scan").keys() == set(scan.LIST_PARAMS)
+    assert parameters("scan")["limit"]["maximum"] == scan.MAX_LIMIT
     assert parameters("put").keys() == set(kv.PUT_PARAMS)
     assert parameters("delete").keys() == set(kv.DELETE_PARAMS)
     assert parameters("put")["ttl"]["maximum"] == MAX_TTL_S

@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from fastkv.api.redis.commands import answer
+from fastkv.api.redis.dispatch import answer
 from fastkv.api.redis.session import Clients
 from fastkv.config import NodeConfig
-from fastkv.service.local import LocalService
+from fastkv.service.node_service import LocalService
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.over_node import Driven
 

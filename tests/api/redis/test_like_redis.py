@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from fastkv.api.redis.answers import encode
+from fastkv.api.redis.replies import encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real import RealRedis, installed
 from tests.seeds import seeds

@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 
 from fastkv.api.redis import limits, scans
-from fastkv.api.redis.answers import OK, Refused
+from fastkv.api.redis.replies import OK, Refused
 from tests.api.redis.conftest import Client
 
 MIB = 1 << 20

@@ -5,10 +5,10 @@ from __future__ import annotations
 from itertools import count
 
 from fastkv._core.codes import Opcode
-from fastkv.api.redis.answers import NO_ARRAY, OK, Refused
-from fastkv.service.caller import NOBODY
-from tests.reference.deletions import group_of
-from tests.reference.steps import decode
+from fastkv.api.redis.replies import NO_ARRAY, OK, Refused
+from fastkv.service.principal import NOBODY
+from tests.reference.delete_revisions import group_of
+from tests.reference.txn_codec import decode
 
 
 def test_all_of_it_has_one_revision(say):

@@ -10,9 +10,9 @@ import hiredis
 import pytest
 import redis
 
-from fastkv._core.frontend import stream
-from fastkv._core.frontend.allowance import Allowance
-from fastkv._core.frontend.tally import Tally
+from fastkv._core.frontend import base_connection
+from fastkv._core.frontend.rate_limit import Allowance
+from fastkv._core.frontend.request_metrics import Tally
 from fastkv.config import Limits
 from tests.api.redis.test_readonly import said
 from tests.api.redis.test_server import Conversation, Served, run, serving
@@ -118,7 +118,7 @@ def test_a_pipeline_longer_than_all_socket_buffers_is_answered() -> None:
 
 
 def test_a_pipeline_over_the_limit_fails_and_is_not_resent(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(stream, "STALL_CHECK_S", 0.05)
+    monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.05)
 
     async def scenario() -> None:
         async with serving(SMALL) as served:
@@ -132,7 +132,7 @@ def test_a_pipeline_over_the_limit_fails_and_is_not_resent(monkeypatch: pytest.M
 
 @pytest.mark.parametrize("rejected", [["MULTI", "DECR a"], ["WATCH a"]])
 def test_a_transaction_that_was_rejected_in_part_fails(monkeypatch: pytest.MonkeyPatch, rejected: list[str]) -> None:
-    monkeypatch.setattr(stream, "STALL_CHECK_S", 0.05)
+    monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.05)
 
     async def scenario() -> None:
         async with serving(SMALL) as served:
@@ -155,8 +155,8 @@ def test_a_transaction_that_was_rejected_in_part_fails(monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize("count", [500, 5000], ids=["within the pipeline limit", "over it"])
 def test_a_client_that_never_reads_is_disconnected(monkeypatch: pytest.MonkeyPatch, count: int) -> None:
-    monkeypatch.setattr(stream, "STALL_CHECK_S", 0.02)
-    monkeypatch.setattr(stream, "STALL_TIMEOUT_S", 0.2)
+    monkeypatch.setattr(base_connection, "STALL_CHECK_S", 0.02)
+    monkeypatch.setattr(base_connection, "STALL_TIMEOUT_S", 0.2)
 
     async def scenario() -> None:
         async with serving(SMALL) as served:

@@ -11,10 +11,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.grants import Grants
+from fastkv._core.frontend.acl import Grants
 from fastkv.api.redis.session import Session
 from fastkv.config import Limits
-from fastkv.service.caller import Caller
+from fastkv.service.principal import Caller
 from tests.api.redis.test_server import Conversation, Served, run, serving
 
 KEYS = [b"a", b"b", b"c"]

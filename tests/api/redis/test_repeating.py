@@ -12,8 +12,8 @@ import pytest
 import redis
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend import redis as door
-from fastkv.api.redis.refusals import CODES
+from fastkv._core.frontend import redis_connection as door
+from fastkv.api.redis.errors import CODES
 from fastkv.config import Limits
 from tests.api.redis.test_plain import turns
 from tests.api.redis.test_readonly import said

@@ -8,9 +8,9 @@ import random
 import pytest
 
 from fastkv.api.redis import session as sessions
-from fastkv.api.redis.answers import encode
-from fastkv.api.redis.commands import answer
+from fastkv.api.redis.dispatch import answer
 from fastkv.api.redis.globs import glob
+from fastkv.api.redis.replies import encode
 from fastkv.api.redis.scans import cursor_at
 from tests.api.redis.conftest import Client
 from tests.api.redis.real import RealRedis, installed

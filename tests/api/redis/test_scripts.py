@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.api.redis.answers import Refused, encode
+from fastkv.api.redis.replies import Refused, encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real import RealRedis, installed
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv.api.redis.answers import NO_ARRAY
+from fastkv.api.redis.replies import NO_ARRAY
 from tests.api.redis.conftest import Client
 
 

@@ -12,11 +12,11 @@ import pytest
 import uvloop
 
 from fastkv.api.redis import server as module
-from fastkv.api.redis.commands import answer
+from fastkv.api.redis.dispatch import answer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import Limits, NodeConfig
-from fastkv.service.local import LocalService
-from fastkv.service.request_counts import RawRequests
+from fastkv.service.node_service import LocalService
+from fastkv.service.request_metrics import RawRequests
 from tests.api.http.over_node import Driven
 
 PATIENCE_S = 60

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 
 from fastkv._core.codes import LeaseDeed, Opcode, Status
-from fastkv.api.redis.answers import OK, Refused
-from fastkv.service.caller import NOBODY
+from fastkv.api.redis.replies import OK, Refused
+from fastkv.service.principal import NOBODY
 from fastkv.wire.transactions import lease_term
 
 YEAR_10000_S = 253_402_300_800

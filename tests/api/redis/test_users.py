@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from fastkv.service import callers
+from fastkv.service import authentication
 from tests.api.redis.conftest import Client
 from tests.api.redis.test_server import run, serving
 from tests.reference.resp import encode
-from tests.server.test_callers import PASSWORD, known_users, made
+from tests.server.test_authentication import PASSWORD, known_users, made
 
 WRONG = "WRONGPASS invalid username-password pair or user is disabled."
 ROLE = {"set": "role", "name": "web", "read": ["web:*"], "write": ["web:*"], "rights": []}
@@ -21,7 +21,7 @@ TOKEN = {"set": "token", "name": "t1", "user": "bob", "sha256": hashlib.sha256(b
 @pytest.fixture
 def stranger(say: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
     """A client of a node whose users are alice, who may do everything, and bob, who has a few keys and a token."""
-    monkeypatch.setattr(callers, "WRONG_COSTS_S", 0)
+    monkeypatch.setattr(authentication, "WRONG_COSTS_S", 0)
     say.service.callers = made(known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"]}, TOKEN))
     return say.another()
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from fastkv.cli.import_export.entries import to_base64
+from fastkv.cli.import_export.records import to_base64
 from fastkv.client import Client, connect
 from tests.cli.test_commands import run
 from tests.e2e.cluster import Cluster, eventually

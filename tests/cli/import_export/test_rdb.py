@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.cli.import_export.entries import BadImportError, Entry, Refused
 from fastkv.cli.import_export.rdb import read_rdb
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused
 from tests.api.redis.real import RealRedis, installed
 
 pytestmark = installed

@@ -12,11 +12,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.cli.import_export import table
+from fastkv.cli.import_export import csv_format
 from fastkv.cli.import_export.cells import escape
-from fastkv.cli.import_export.entries import BadImportError, Entry, Refused, to_base64
-from fastkv.cli.import_export.recognise import read_entries
-from fastkv.cli.import_export.text import open_text
+from fastkv.cli.import_export.charset import open_text
+from fastkv.cli.import_export.detect_format import read_entries
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused, to_base64
 
 TABLE = 'key,value\nuser:john,John Doe\nuser:mary,"Major, Mary"\ncity,Zürich\nlines,"a\r\nb"\nempty,\n'
 PAIRS = {
@@ -100,8 +100,8 @@ DATA = st.binary() | (st.text() | st.text('="&1a,\n', max_size=300)).map(str.enc
 
 @given(st.dictionaries(DATA.filter(bool), DATA), st.booleans())
 def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes], escaped: bool) -> None:
-    written = table.header_row(escaped=escaped).removeprefix("\ufeff")
-    written += "".join(table.row(key, value, escaped=escaped) for key, value in stored.items())
+    written = csv_format.header_row(escaped=escaped).removeprefix("\ufeff")
+    written += "".join(csv_format.row(key, value, escaped=escaped) for key, value in stored.items())
     found = list(read_entries(io.StringIO(written, newline="")))
     assert [(entry.key, entry.value) for entry in found if isinstance(entry, Entry)] == list(stored.items())
 
@@ -149,7 +149,7 @@ def test_one_bad_entry_is_named_and_the_others_are_read(
         ('{"key":"a","value":"1"}\n{"key":"b","value":"', "line 2: the file is truncated"),
         ('{"key":"a","value":"1"}\n{"key"\n\n', "line 2: the file is truncated"),
         ('{"a": "1", "b": "t', "the file is truncated"),
-        (table.header_row(escaped=True) + "a,one\nb,tw", "line 3: the file is truncated"),
+        (csv_format.header_row(escaped=True) + "a,one\nb,tw", "line 3: the file is truncated"),
         ("HOST=db\nZONES=east,west\n", "a .env, properties or YAML file"),
         ("# shell\nexport ZONES=east,west\n", "a .env, properties or YAML file"),
         ("host: db\nzones: east, west\n", "a .env, properties or YAML file"),
@@ -257,8 +257,8 @@ def test_etcd_pages_and_leases_are_joined() -> None:
     "text", ["=A1*2", "+41 5", "-x", "@cmd", "\t=1", "007", "1e5", "3/4", "(12)", "$5", "true", "OCT4", "'x", "#N/A"]
 )
 def test_a_cell_that_a_spreadsheet_would_change_is_a_string_literal(text: str) -> None:
-    assert next(csv.reader([table.row(b"user:1", text.encode(), escaped=True)])) == ["user:1", f'="{text}"']
-    assert next(csv.reader([table.row(b"user:1", text.encode())])) == ["user:1", text]
+    assert next(csv.reader([csv_format.row(b"user:1", text.encode(), escaped=True)])) == ["user:1", f'="{text}"']
+    assert next(csv.reader([csv_format.row(b"user:1", text.encode())])) == ["user:1", text]
 
 
 def test_a_formula_has_no_line_break_and_no_long_literal() -> None:

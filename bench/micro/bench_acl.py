@@ -1,0 +1,25 @@
+"""Asking whether somebody may: what a check at the door adds to each request, by how many ranges they were granted."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.micro.data import key
+from bench.micro.measure import Measure
+from fastkv._core.frontend.acl import Grants
+from fastkv._core.operations import Touch
+
+ASKED = 1000
+
+
+@pytest.mark.parametrize("ranges", [1, 64])
+def bench_covers(measure: Measure, ranges: int) -> None:
+    """One key that the last range has; the call from Python costs more than the answer."""
+    grants = Grants()
+    grants.replace([(key(2 * number), key(2 * number + 1)) for number in range(ranges)], [])
+    start, end = key(2 * ranges - 2), key(2 * ranges - 2) + b"\0"
+
+    def ask() -> int:
+        return sum(grants.covers(Touch.READS, start, end) for _ in range(ASKED))
+
+    assert measure.repeat(ask, operations=ASKED) == ASKED

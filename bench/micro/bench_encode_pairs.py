@@ -1,0 +1,17 @@
+"""Keys and values of `put_many`, as callers give them, made into bytes."""
+
+from __future__ import annotations
+
+import pytest
+
+from bench.micro.data import key, value
+from bench.micro.measure import Measure
+from fastkv._core.client.encode_pairs import as_bytes
+
+
+@pytest.mark.parametrize("what", ["text", "bytes"])
+def bench_as_bytes(measure: Measure, what: str) -> None:
+    """A thousand pairs; for each."""
+    pairs = [(key(number), value(number)) for number in range(1024)]
+    given = pairs if what == "bytes" else [(one.decode(), other.hex()) for one, other in pairs]
+    assert len(measure.repeat(lambda: as_bytes(given, bytes, bytes), operations=1024)) == 1024

@@ -1,0 +1,20 @@
+"""What a request of somebody with a limit costs beside others: it is asked for, and answered."""
+
+from __future__ import annotations
+
+from bench.micro.measure import Measure
+from fastkv._core.frontend.rate_limit import Allowance
+from fastkv._core.frontend.request_metrics import Tally
+
+
+def bench_ask(measure: Measure) -> None:
+    """Leave for a request, and its end."""
+    allowance = Allowance(Tally(), per_s=1_000_000_000, in_flight=1)
+
+    def ask() -> bool:
+        allowed = allowance.ask()
+        allowance.answered()
+        return allowed
+
+    measure.repeat(ask)
+    assert allowance.in_flight == 0

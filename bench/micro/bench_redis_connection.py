@@ -1,0 +1,70 @@
+"""A connection of a Redis client, from received bytes to sent answers: as `bench_connection`, for plain commands."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Callable, Iterator
+
+import pytest
+
+from bench.micro.bench_resp import request
+from bench.micro.data import key, value
+from bench.micro.door import LIMIT_BYTES, Door, SocketTransport
+from bench.micro.measure import Measure
+from fastkv._core.frontend.redis_connection import RedisConnection
+
+DEPTH = 16
+
+
+class Owner:
+    """It is told nothing, as all commands are plain."""
+
+    def connection_made(self, connection: RedisConnection) -> None:
+        """It is known already."""
+
+    def connection_lost(self, connection: RedisConnection) -> None:
+        """The benchmark is over."""
+
+    def command(self, connection: RedisConnection, arguments: object) -> None:
+        raise AssertionError(f"{arguments} is not plain")
+
+    def refusal(self, status: int, text: bytes) -> bytes:
+        raise AssertionError(text)
+
+    def broken(self, connection: RedisConnection, text: str) -> bytes:
+        raise AssertionError(text)
+
+
+@pytest.fixture
+def ask() -> Iterator[Callable[[bytes], bytes]]:
+    """Has a stream of commands done in one turn; the answers to it."""
+    door = Door(0)
+    client, server = socket.socketpair()
+    connection = RedisConnection(
+        door.outbox, door.ingress, Owner(), request_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
+    )
+    connection.connection_made(SocketTransport(server))
+    connection.become(None, 2, plain=True, stale=False, stranger=False)
+
+    def answers_to(stream: bytes) -> bytes:
+        memoryview(connection.get_buffer(-1))[: len(stream)] = stream
+        connection.buffer_updated(len(stream))
+        door.turn()
+        return client.recv(1 << 20)
+
+    yield answers_to
+    connection.connection_lost(None)
+    client.close()
+    server.close()
+
+
+def bench_set(measure: Measure, ask: Callable[[bytes], bytes]) -> None:
+    """A pipeline of SETs; for each."""
+    stream = b"".join(request(b"SET", key(number), value(number)) for number in range(DEPTH))
+    assert measure.repeat(lambda: ask(stream), operations=DEPTH) == DEPTH * b"+OK\r\n"
+
+
+def bench_get(measure: Measure, ask: Callable[[bytes], bytes]) -> None:
+    """A pipeline of GETs; for each."""
+    stream = b"".join(request(b"GET", key(number)) for number in range(DEPTH))
+    assert measure.repeat(lambda: ask(stream), operations=DEPTH).count(b"$") >= DEPTH

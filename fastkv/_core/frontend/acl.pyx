@@ -1,0 +1,169 @@
+"""Which keys somebody may read, and which they may write: some ranges of each, asked at the door for each request.
+
+What a request touches stands in the table of operations, so this knows none of them by name. A transaction is allowed
+if all of it is, whichever branch will be taken, and a comparison reads. Whether the user may use a lease depends on the
+state, so `_core/state/lease_access.pyx` decides that when the entry is applied.
+"""
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
+from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t
+
+from fastkv._core.codes cimport Opcode
+from fastkv._core.cursor cimport Cursor, cursor_init
+from fastkv._core.log.command cimport parse_command
+from fastkv._core.log.txn_codec cimport (
+    Compare, Outline, ScanStep, Step, read_compare, read_get_step, read_outline, read_scan_step, read_step,
+)
+from fastkv._core.operations cimport Argument, Command, Operation, Touch, asked_by
+from fastkv._core.state.memtable cimport compare_keys
+
+from fastkv._core.log.as_user import encode_user, user_id_of
+
+
+cdef bint within(
+    const Span* spans, int count, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+) noexcept nogil:
+    """Whether one of the spans has all of [start, end)."""
+    cdef const Span* span
+    cdef int i
+    for i in range(count):
+        span = &spans[i]
+        if compare_keys(start, start_len, span.start, span.start_len) < 0:
+            continue
+        if not span.end_len or (end_len and compare_keys(end, end_len, span.end, span.end_len) <= 0):
+            return True
+    return False
+
+
+cdef bint has(const Span* spans, int count, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    cdef const Span* span
+    cdef int i
+    for i in range(count):
+        span = &spans[i]
+        if compare_keys(key, key_len, span.start, span.start_len) >= 0 and (
+                not span.end_len or compare_keys(key, key_len, span.end, span.end_len) < 0):
+            return True
+    return False
+
+
+cdef int fill(Span* spans, list ranges) except -1:
+    """Put ranges down that neither overlap nor touch."""
+    cdef bytes start, end
+    cdef int count = 0
+    if len(ranges) > MOST_SPANS:
+        raise ValueError(f"at most {MOST_SPANS} ranges of keys, not {len(ranges)}")
+    for start, end in ranges:
+        spans[count] = Span(
+            <const uint8_t*>PyBytes_AS_STRING(start), <const uint8_t*>PyBytes_AS_STRING(end),
+            PyBytes_GET_SIZE(start), PyBytes_GET_SIZE(end))
+        count += 1
+    return count
+
+
+cdef list merged(ranges):
+    """The same keys in as few ranges as possible: one that was granted in two parts is granted as a whole."""
+    cdef list found = []
+    cdef bytes start, end, begun = None, reached = None
+    for start, end in sorted(ranges):
+        if begun is None or (reached and start > reached):
+            if begun is not None:
+                found.append((begun, reached))
+            begun, reached = start, end
+        elif reached and (not end or end > reached):
+            reached = end
+    if begun is not None:
+        found.append((begun, reached))
+    return found
+
+
+cdef class Grants:
+    """Nothing is allowed at first. `replace` takes effect for whoever has this object."""
+
+    def __init__(self, str name not None=""):
+        self.user_id = user_id_of(name)
+        self.replace((), ())
+
+    def replace(self, reads, writes):
+        """Allow other (start, end) ranges; an empty end is no bound. ValueError for more than there is room for."""
+        cdef tuple kept = (merged(reads), merged(writes))
+        if max(map(len, kept)) > MOST_SPANS:
+            raise ValueError(f"at most {MOST_SPANS} separate ranges of keys can be granted to one user")
+        self.read_count = fill(self.reads, kept[0])
+        self.write_count = fill(self.writes, kept[1])
+        self.kept = kept
+        self.user = encode_user(self.user_id, kept[1])
+
+    def covers(self, int touches, bytes start not None, bytes end not None):
+        """Whether all keys of a range may be read, written or both, as `Touch` says."""
+        return self.allow_keys(
+            touches, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
+            <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
+
+    cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        return has(self.reads, self.read_count, key, key_len)
+
+    cdef bint allow_key(self, int touches, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        if touches & Touch.READS and not has(self.reads, self.read_count, key, key_len):
+            return False
+        return not touches & Touch.WRITES or has(self.writes, self.write_count, key, key_len)
+
+    cdef bint allow_keys(
+        self, int touches, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+    ) noexcept nogil:
+        if touches & Touch.READS and not within(self.reads, self.read_count, start, start_len, end, end_len):
+            return False
+        return not touches & Touch.WRITES or within(self.writes, self.write_count, start, start_len, end, end_len)
+
+    cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil:
+        if operation.argument == Argument.STEPS:
+            return self.allow_steps(command.value, command.value_len)
+        if operation.argument == Argument.BOUND:
+            return self.allow_keys(
+                operation.touches, command.key, command.key_len, command.value, command.value_len)
+        if operation.argument == Argument.TERM:
+            return self.write_count > 0
+        return self.allow_key(operation.touches, command.key, command.key_len)
+
+    cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil:
+        cdef const Operation* operation
+        cdef const uint8_t* key = NULL
+        cdef uint16_t key_len = 0
+        cdef Cursor cursor
+        cdef Outline outline
+        cdef Compare compare
+        cdef ScanStep scan
+        cdef Step step
+        cdef Command within
+        cdef int _
+        cdef bint allowed = True
+        cursor_init(&cursor, at, nbytes)
+        read_outline(&cursor, &outline)
+        for _ in range(outline.compares):
+            read_compare(&cursor, &compare)
+            if compare.is_range:
+                allowed = self.allow_keys(Touch.READS, compare.key, compare.key_len, compare.end, compare.end_len)
+            else:
+                allowed = self.allow_key(Touch.READS, compare.key, compare.key_len)
+            if not allowed:
+                return False
+        for _ in range(outline.then + <int>outline.otherwise):
+            read_step(&cursor, &step)
+            operation = asked_by(step.opcode)
+            if step.opcode == Opcode.GET:
+                read_get_step(&step, &key, &key_len)
+                allowed = self.allow_key(Touch.READS, key, key_len)
+            elif operation == NULL:
+                read_scan_step(&step, &scan)
+                allowed = self.allow_keys(Touch.READS, scan.start, scan.start_len, scan.end, scan.end_len)
+            else:
+                parse_command(operation, step.body, step.nbytes, UINT32_MAX, &within)
+                if operation.argument == Argument.STEPS:
+                    allowed = self.allow_steps(within.value, within.value_len)
+                elif operation.argument == Argument.BOUND:
+                    allowed = self.allow_keys(
+                        operation.touches, within.key, within.key_len, within.value, within.value_len)
+                else:
+                    allowed = self.allow_key(operation.touches, within.key, within.key_len)
+            if not allowed:
+                return False
+        return True

@@ -1,0 +1,185 @@
+"""One TCP connection as answers see it: they gather in `out`, and leave with one `send` for each flush.
+
+That goes directly to the socket while the transport has nothing queued, and through the transport when the kernel's
+buffer is full or the connection is encrypted.
+
+A client that reads nothing for `STALL_TIMEOUT_S` is disconnected if more than the output limit waits for it, or if the
+connection is closing: a transport would wait for such a client for ever.
+"""
+
+from asyncio import get_running_loop
+
+from libc.errno cimport EAGAIN, EINTR, errno
+from libc.stdint cimport uint64_t
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.frontend.rate_limit cimport Allowance
+from fastkv._core.frontend.replies cimport Outbox, Sink
+
+cdef extern from "<sys/socket.h>" nogil:
+    ssize_t c_send "send"(int fd, const void* data, size_t nbytes, int flags)
+    int MSG_DONTWAIT
+    int MSG_NOSIGNAL
+
+STALL_TIMEOUT_S = 30.0
+STALL_CHECK_S = 1.0
+
+# Short requests can have long replies, so one read of the socket can ask for gigabytes. Reads are refused once this
+# multiple of `output_limit_bytes` is unread.
+cdef Py_ssize_t UNREAD_FACTOR = 4
+
+
+cdef class Stream(Sink):
+    """What the protocols of the raw port have in common. A subclass reads, and writes its answers into `out`."""
+
+    def __init__(self, Outbox outbox not None, Py_ssize_t output_limit_bytes):
+        Sink.__init__(self, outbox)
+        self.out = WriteBuffer()
+        self.transport = None
+        self.fd = -1
+        self.direct = True
+        self.queued = self.full = False
+        self.reading = True
+        self.output_limit_bytes = output_limit_bytes
+        self.limited = False
+        self.in_flight = 0
+
+    cdef int open(self, transport) except -1:
+        """Use a transport from now on."""
+        self.transport = transport
+        self.fd = transport.get_extra_info("socket").fileno()
+        self.direct = transport.get_extra_info("ssl_object") is None
+        transport.set_write_buffer_limits(high=self.output_limit_bytes, low=self.output_limit_bytes // 4)
+        return 0
+
+    cdef int lose(self) except -1:
+        """The transport is gone, or somebody else's."""
+        self.transport = None
+        self.fd = -1
+        self.out.clear()
+        if self.timer is not None:
+            self.timer.cancel()
+            self.timer = None
+        while self.in_flight:
+            self.count_answered()
+        return 0
+
+    cdef int limit(self, caller, Allowance address) except -1:
+        """Count requests for the caller and the address from now on."""
+        while self.in_flight:
+            self.count_answered()
+        self.user, self.address = None if caller is None else caller.allowance, address
+        self.limited = self.user is not None or address is not None
+        return 0
+
+    cdef bint count_asked(self) except -1:
+        cdef bint within = True
+        self.in_flight += 1
+        if self.user is not None and not self.user.begin():
+            within = False
+        if self.address is not None and not self.address.begin():
+            within = False
+        return within
+
+    cdef int count_answered(self) except -1:
+        if self.in_flight:
+            self.in_flight -= 1
+            if self.user is not None:
+                self.user.end()
+            if self.address is not None:
+                self.address.end()
+        return 0
+
+    @property
+    def secured(self):
+        """What encrypts the connection, an `ssl.SSLObject`; None in clear text."""
+        return self.about("ssl_object")
+
+    def about(self, name):
+        """What the transport's `get_extra_info` knows; None once the connection is closed."""
+        return None if self.transport is None else self.transport.get_extra_info(name)
+
+    @property
+    def unread(self):
+        """How much is answered that the kernel has not taken yet, in bytes."""
+        return self.unread_bytes()
+
+    @property
+    def congested(self):
+        """Whether so many replies are unread that reads must be refused."""
+        return self.is_congested(0)
+
+    cdef bint is_congested(self, Py_ssize_t extra_bytes) except -1:
+        return self.transport is not None and (
+            self.unread_bytes() + extra_bytes > UNREAD_FACTOR * self.output_limit_bytes)
+
+    cdef Py_ssize_t unread_bytes(self) except -1:
+        cdef Py_ssize_t nbytes = self.out.length
+        if self.queued:
+            nbytes += <Py_ssize_t>self.transport.get_write_buffer_size()
+        return nbytes
+
+    cdef int flush(self) except -1:
+        return self.send()
+
+    cdef int send(self) except -1:
+        """Send what is answered."""
+        cdef ssize_t sent = 0
+        if self.transport is None or not self.out.length:
+            return 0
+        if self.queued and self.transport.get_write_buffer_size() == 0:
+            self.queued = False
+        if self.direct and not self.queued:
+            sent = c_send(self.fd, self.out.data, self.out.length, MSG_DONTWAIT | MSG_NOSIGNAL)
+            if sent < 0:
+                if errno != EAGAIN and errno != EINTR:
+                    self.out.clear()
+                    self.transport.abort()      # connection_lost follows
+                    return 0
+                sent = 0
+        if sent < self.out.length:
+            self.enqueue((<char*>self.out.data)[sent:self.out.length])
+        self.out.clear()
+        return 0
+
+    cdef int enqueue(self, bytes data) except -1:
+        if self.transport.is_closing():
+            return 0
+        self.queued = True
+        self.queued_bytes += len(data)
+        self.transport.write(data)
+        # One that encrypts has mostly passed it all on. Else it would be asked again for each answer.
+        self.queued = self.direct or self.transport.get_write_buffer_size() != 0
+        if self.queued and self.timer is None:
+            self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output)
+        return 0
+
+    def _check_output(self):
+        """Disconnect a client that has stopped reading."""
+        cdef uint64_t held_bytes = self.transport.get_write_buffer_size()
+        cdef uint64_t drained_bytes = self.queued_bytes - held_bytes
+        self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output) if held_bytes else None
+        if drained_bytes != self.drained_bytes or not (self.full or self.transport.is_closing()):
+            self.drained_bytes, self.stalled_checks = drained_bytes, 0
+        elif self.on_stall():
+            self.stalled_checks += 1
+            if self.stalled_checks * STALL_CHECK_S >= STALL_TIMEOUT_S:
+                self.abort()
+
+    cdef bint on_stall(self) except -1:
+        return True
+
+    def abort(self):
+        """Close immediately, and drop what was not sent."""
+        if self.transport is not None:
+            self.transport.abort()
+
+    cdef int set_reading(self, bint reading) except -1:
+        if self.transport is None or reading == self.reading:
+            return 0
+        self.reading = reading
+        if reading:
+            self.transport.resume_reading()
+        else:
+            self.transport.pause_reading()
+        return 0

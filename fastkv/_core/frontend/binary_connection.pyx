@@ -1,0 +1,271 @@
+"""One TCP connection of the raw port, compiled from socket to batch and back.
+
+Bytes land in the frame reader's own memory (asyncio.BufferedProtocol); every complete frame of a read is cut at once.
+A client's GET, SESSION and operations go straight into the ingress, with no Python object for the operation; all
+other frames go to the owner, as Python calls. Answers leave as `backup_stream.pyx` says.
+
+Redis' clients come to the same port. The first bytes say who speaks, and then the owner hands the connection over.
+"""
+
+import os
+import socket
+
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
+from libc.string cimport memcpy
+
+from fastkv._core.codes cimport FRAME_HEADER_BYTES, FrameFlag, Opcode, Status
+from fastkv._core.cursor cimport store_u16, store_u32, store_u64
+from fastkv._core.frontend.rate_limit cimport Allowance
+from fastkv._core.frontend.frames cimport Frame, FrameReader
+from fastkv._core.frontend.ingress cimport Ingress
+from fastkv._core.frontend.replies cimport Outbox
+from fastkv._core.frontend.base_connection cimport Stream
+from fastkv._core.frontend.request_metrics cimport count_answer, look_at_clock
+
+from fastkv._core.frontend.rate_limit import TOO_MUCH as _TOO_MUCH
+from fastkv._core.frontend.frames import FrameTooLarge
+from fastkv._core.frontend.replies import text_for
+
+# A write cannot be refused once it is applied. If this much more is unread than makes reads fail, a result longer than
+# SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
+cdef enum:
+    UNREAD_RESULTS_BYTES = 128 << 20
+    SHORT_RESULT_BYTES = 256
+
+
+cpdef enum Role:
+    UNKNOWN = 0     # before HELLO
+    CLIENT = 1
+    PEER = 2
+    CLOSING = 3     # nothing more is read
+    LEAVING = 4     # a client's: what was asked is still answered, but nothing more is taken
+
+
+cdef inline bint is_text(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
+    """Whether these are the first bytes of a Redis client: an array, or a word that somebody types.
+
+    A frame begins with its length. Before a HELLO that is at most 64 KiB, so that its third byte is 0 if the first one
+    is not.
+    """
+    return nbytes >= 3 and data[2] != 0 and (data[0] == b"*" or b"a" <= data[0] | 0x20 <= b"z")
+
+
+def speaks_redis(const uint8_t[::1] said not None):
+    """Whether whoever begins like this is a Redis client."""
+    return bool(said.shape[0]) and is_text(&said[0], said.shape[0])
+
+
+cdef class Connection(Stream):
+    """A connection of the raw-TCP port. `owner` is told of what is not hot:
+
+    * `connection_made(connection)`, `connection_lost(connection)`;
+    * `hello(connection, request_id, body)`: the owner answers and calls `become`;
+    * `request(connection, opcode, request_id, body)`: a client's other requests;
+    * `other_protocol(connection, received)`: no frame came, but a text; the owner calls `leave` and goes on with that;
+    * `peer_frame(node_id, opcode, code, request_id, body)`: everything a peer says;
+    * `broken(connection, status, text)`: the other side broke the protocol; the connection is closing.
+    """
+
+    cdef FrameReader reader
+    cdef Ingress ingress
+    cdef object owner
+    cdef readonly int role
+    cdef readonly str peer_id
+
+    def __init__(
+        self, Outbox outbox not None, Ingress ingress not None, owner, *,
+        Py_ssize_t hello_limit_bytes, Py_ssize_t output_limit_bytes,
+    ):
+        Stream.__init__(self, outbox, output_limit_bytes)
+        self.reader = FrameReader(hello_limit_bytes)
+        self.ingress = ingress
+        self.owner = owner
+        self.role = UNKNOWN
+        self.peer_id = ""
+
+    # -- what asyncio calls ------------------------------------------------------------------------------------------
+
+    def connection_made(self, transport):
+        self.open(transport)
+        self.owner.connection_made(self)
+
+    def connection_lost(self, exc):
+        self.role = CLOSING
+        self.lose()
+        self.owner.connection_lost(self)
+
+    def get_buffer(self, Py_ssize_t sizehint):
+        return self.reader.get_buffer(sizehint)
+
+    def buffer_updated(self, Py_ssize_t nbytes):
+        cdef Frame frame
+        if not self.ingress.timed:      # once a turn: all that is asked in it counts from then
+            self.ingress.timed = True
+            look_at_clock(&self.tally.counts)
+        self.reader.received(nbytes)
+        if self.role == UNKNOWN and is_text(self.reader.data, self.reader.end):
+            self.owner.other_protocol(self, (<char*>self.reader.data)[:self.reader.end])
+            return
+        try:
+            while self.role < CLOSING and self.reader.next(&frame):
+                self.take(&frame)
+        except FrameTooLarge as error:
+            self.break_off(Status.FRAME_TOO_LARGE, str(error))
+        self.reader.compact()
+        if self.role == CLOSING:
+            self.close()
+
+    def eof_received(self):
+        return False                # close; what is still unanswered has nobody to hear it
+
+    def pause_writing(self):
+        """Stop reading requests, because the other side does not read its answers."""
+        self.full = True
+        if self.role < CLOSING:
+            self.set_reading(False)
+
+    def resume_writing(self):
+        self.full = False
+        if self.role < CLOSING:
+            self.set_reading(True)  # `queued` stays: below the low-water mark is not yet empty
+
+    # -- frames ------------------------------------------------------------------------------------------------------
+
+    cdef int take(self, Frame* frame) except -1:
+        if self.limited and not self.admit(frame):
+            return 0
+        if self.role == CLIENT and self.ingress.take(
+                self, frame.request_id, frame.opcode, frame.body, frame.length):
+            return 0
+        return self.take_slowly(frame)
+
+    cdef int take_slowly(self, Frame* frame) except -1:
+        cdef bytes body = (<char*>frame.body)[:frame.length]
+        if frame.opcode == Opcode.PING:
+            self.answer(
+                frame.request_id, Opcode.PING, Status.OK, 0, self.tally.counts.now_us,
+                NULL, 0, frame.body, frame.length)
+            self.ingress.request_wake()
+        elif self.role == PEER:
+            self.owner.peer_frame(self.peer_id, frame.opcode, frame.code, frame.request_id, body)
+        elif self.role == CLIENT and frame.opcode != Opcode.WATCH and self.is_congested(0):
+            self.ingress.refuse(self, frame.request_id, frame.opcode, Status.OVERLOADED)
+        elif self.role == CLIENT:
+            self.owner.request(self, frame.opcode, frame.request_id, body)
+        elif frame.opcode == Opcode.HELLO:
+            self.owner.hello(self, frame.request_id, body)
+        else:
+            self.break_off(Status.UNAUTHENTICATED, "the first frame of a connection is HELLO")
+        return 0
+
+    cdef bint admit(self, Frame* frame) except -1:
+        """Count a request for whoever asks. False if that is too much, and it was refused."""
+        cdef bint within = self.count_asked()
+        if frame.opcode == Opcode.WATCH:        # has any number of answers, and a limit of its own
+            self.count_answered()
+        if not within:
+            self.reply(frame.request_id, frame.opcode, Status.OVERLOADED, 0, _TOO_MUCH)
+            self.ingress.request_wake()
+        return within
+
+    def become(self, int role, str peer_id, Py_ssize_t frame_limit_bytes, caller=None, Allowance address=None):
+        """Give the connection its role and its caller, once HELLO is accepted."""
+        self.role = role
+        self.speak_for(caller)
+        self.limit(caller, address)
+        self.peer_id = peer_id
+        self.reader.limit_bytes = frame_limit_bytes
+
+    def break_off(self, uint16_t status, str text):
+        """Answer with an ERROR frame and close once it has been sent."""
+        cdef bytes body = text.encode()
+        self.answer(
+            0, Opcode.ERROR, status, 0, self.tally.counts.now_us, NULL, 0, <const uint8_t*><char*>body, len(body))
+        self.role = CLOSING
+        self.owner.broken(self, status, text)
+        self.close()
+
+    # -- answers -----------------------------------------------------------------------------------------------------
+
+    cdef int answer(
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t asked_us,
+        const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
+    ) except -1:
+        cdef uint8_t* at
+        cdef bytes text
+        cdef uint16_t refusal = Status.OK
+        if opcode == Opcode.GET or opcode == Opcode.SCAN or opcode == Opcode.LEASES:
+            if status == Status.OK and self.is_congested(0):
+                refusal = Status.OVERLOADED
+        elif body_bytes > SHORT_RESULT_BYTES and status <= Status.PRECONDITION_FAILED and opcode != Opcode.WATCH:
+            if self.is_congested(-<Py_ssize_t>UNREAD_RESULTS_BYTES):
+                refusal = Status.OUTCOME_UNKNOWN
+        if refusal != Status.OK:
+            text = text_for(refusal)
+            return self.answer(
+                request_id, opcode, refusal, 0, asked_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+        if self.role != PEER:
+            count_answer(&self.tally.counts, opcode, status, asked_us)
+        if self.in_flight and opcode != Opcode.WATCH:       # its first answer has been counted
+            self.count_answered()
+        if self.transport is None:
+            return 0                # whoever asked is gone
+        at = self.out.extend(FRAME_HEADER_BYTES + head_bytes + body_bytes)
+        store_u32(at, <uint32_t>(head_bytes + body_bytes))
+        at[4] = opcode
+        at[5] = flags | <uint8_t>FrameFlag.RESPONSE
+        store_u16(at + 6, status)
+        store_u64(at + 8, request_id)
+        if head_bytes:
+            memcpy(at + FRAME_HEADER_BYTES, head, head_bytes)
+        if body_bytes:
+            memcpy(at + FRAME_HEADER_BYTES + head_bytes, body, body_bytes)
+        return self.touch()
+
+    def stop_taking(self):
+        """Take no more requests from a client. What was taken is still answered."""
+        if self.role == CLIENT:
+            self.set_reading(False)
+            self.role = LEAVING
+
+    def say_goodbye(self):
+        """Tell the client that nothing else was done, and close. Everything that was taken is answered."""
+        if self.role == LEAVING:
+            self.answer(0, Opcode.GOODBYE, Status.OK, 0, self.tally.counts.now_us, NULL, 0, NULL, 0)
+        self.close()
+
+    def close(self):
+        """Send what is answered, then close. Nothing more is read."""
+        self.role = CLOSING
+        if self.transport is not None:
+            self.flush()
+        if self.transport is not None and not self.transport.is_closing():
+            self.transport.close()
+
+    def detach(self):
+        """Hand the socket over, once all answers are with the kernel; None where they are not. Closed in any case.
+
+        The socket is a duplicate, as the loop closes its own.
+        """
+        cdef object taken = None
+        if self.transport is not None:
+            self.flush()
+        if self.transport is not None and not self.transport.is_closing() and self.unread_bytes() == 0:
+            taken = socket.socket(fileno=os.dup(self.fd))
+        self.abort()
+        return taken
+
+    def leave(self):
+        """Hand the transport over, with all answers; None where it is closed. For its owner the connection is lost."""
+        cdef object transport = self.transport
+        if transport is None or transport.is_closing():
+            return None
+        self.flush()
+        self.connection_lost(None)
+        return transport
+
+    def abort(self):
+        """Close at once."""
+        self.role = CLOSING
+        if self.transport is not None:
+            self.transport.abort()

@@ -1,0 +1,66 @@
+"""How much one user, or one address, may ask of this node: so many requests in a second, and so many at a time.
+
+All connections of a user share one `Allowance`, and so do those of an address. Credit for requests grows with the time,
+up to that of a second, and each request takes one. So a request costs a few additions, and no timer runs.
+"""
+
+from libc.stdint cimport uint32_t, uint64_t
+
+from fastkv._core.frontend.request_metrics cimport Tally, look_at_clock
+
+cdef uint64_t ONE = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
+
+TOO_MUCH = (
+    b"this user or address asks for more than limits.user_* or limits.address_* allow; nothing was done, try again"
+    b" a little later")
+
+
+cdef class Allowance:
+    """`per_s` requests in a second, and `in_flight` that have no answer yet; 0 stands for no limit."""
+
+    def __init__(self, Tally tally not None, *, uint32_t per_s, uint32_t in_flight):
+        self.tally = tally
+        self.per_s = per_s
+        self.credit = self.per_s * ONE
+        self.credited_us = tally.counts.now_us
+        self.most_in_flight = in_flight
+        self.in_flight = 0
+        self.refused = 0
+
+    cdef bint begin(self) noexcept:
+        cdef bint within = True
+        self.in_flight += 1
+        if self.most_in_flight:
+            within = self.in_flight <= self.most_in_flight
+        if self.per_s:
+            self.grow()
+            within = within and self.credit >= ONE
+            self.credit -= ONE if within else 0
+        self.refused += not within
+        return within
+
+    cdef void end(self) noexcept:
+        self.in_flight -= 1
+
+    cdef void grow(self) noexcept:
+        cdef uint32_t now_us = self.tally.counts.now_us
+        cdef uint32_t passed_us = now_us - self.credited_us         # the clock goes round in an hour
+        self.credit = min(self.per_s * ONE, self.credit + passed_us * self.per_s)
+        self.credited_us = now_us
+
+    def ask(self):
+        """One more request, from Python. False if it has to be refused. Either way, `answered` has to follow."""
+        look_at_clock(&self.tally.counts)
+        return self.begin()
+
+    def answered(self):
+        """A request has its answer."""
+        self.end()
+
+    @property
+    def rests(self):
+        """Whether nothing of what was asked matters any more."""
+        if self.per_s:
+            look_at_clock(&self.tally.counts)
+            self.grow()
+        return not self.in_flight and self.credit == self.per_s * ONE

@@ -1,0 +1,203 @@
+"""The plainest commands of Redis, as a connection does them by itself: each is one request to the node.
+
+    GET key · SET key value [EX seconds | PX milliseconds] · SETEX key seconds value · PSETEX key milliseconds value ·
+    DEL key · INCR DECR key · INCRBY DECRBY key number · MSET key value … · PING
+
+Whatever is unusual about a command, a mistake included, is left to `api/redis`, which knows all words and options.
+"""
+
+from libc.stdint cimport INT64_MIN, int16_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
+
+from fastkv._core.buffer cimport WriteBuffer
+from fastkv._core.codes cimport COMMAND_HEADER_BYTES, CommandFlag, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES, Status
+from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.decimal cimport read_strict_decimal, write_decimal
+from fastkv._core.frontend.resp cimport Argument
+from fastkv._core.operations cimport Command
+from fastkv._core.state.leases cimport OWN_TIME, is_possible
+
+cdef enum:
+    LONGEST_NAME = 8
+    LEASES_SINCE = 3                # the version of the protocol that brought keys that end
+    TRANSACTIONS_SINCE = 3
+    STRICT_SINCE = 4
+    MOST_PAIRS = 100                # of an MSET: each key is compared with all others
+
+cdef int64_t MOST_SECONDS = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
+
+
+cdef struct Row:
+    uint64_t name
+    uint8_t opcode
+    uint8_t arguments               # the name included
+    int16_t by                      # INCR and DECR add it; the others multiply their number with it
+
+
+cdef inline uint64_t name_of(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
+    """A name as a number, in small letters; 0 for one that is too long."""
+    cdef uint64_t name = 0
+    cdef Py_ssize_t i
+    if nbytes > LONGEST_NAME:
+        return 0
+    for i in range(nbytes):
+        name = name << 8 | text[i] | 0x20
+    return name
+
+
+cdef enum:
+    ROWS = 11
+    SET = 1                         # the rows
+    MSET = 10
+
+cdef Row[ROWS] TABLE
+TABLE[0] = Row(name_of(b"get", 3), Opcode.GET, 2, 0)
+TABLE[SET] = Row(name_of(b"set", 3), Opcode.PUT, 3, 0)            # or 5, with the time to live
+TABLE[2] = Row(name_of(b"incr", 4), Opcode.INCR, 2, 1)
+TABLE[3] = Row(name_of(b"decr", 4), Opcode.INCR, 2, -1)
+TABLE[4] = Row(name_of(b"incrby", 6), Opcode.INCR, 3, 1)
+TABLE[5] = Row(name_of(b"decrby", 6), Opcode.INCR, 3, -1)
+TABLE[6] = Row(name_of(b"del", 3), Opcode.DELETE, 2, 0)
+TABLE[7] = Row(name_of(b"ping", 4), Opcode.PING, 1, 0)
+TABLE[8] = Row(name_of(b"setex", 5), Opcode.PUT, 4, 1000)
+TABLE[9] = Row(name_of(b"psetex", 6), Opcode.PUT, 4, 1)
+TABLE[MSET] = Row(name_of(b"mset", 4), Opcode.TXN, 3, 0)          # or more pairs
+
+cdef uint64_t EX = name_of(b"ex", 2)
+cdef uint64_t PX = name_of(b"px", 2)
+
+
+cdef const Row* row_of(uint64_t name, Py_ssize_t count) noexcept nogil:
+    cdef int i
+    for i in range(ROWS):
+        if TABLE[i].name == name:
+            if i == MSET:
+                return &TABLE[i] if count % 2 and 0 < count // 2 <= MOST_PAIRS else NULL
+            return &TABLE[i] if count == TABLE[i].arguments or i == SET and count == 5 else NULL
+    return NULL
+
+
+cdef bint are_pairs(
+    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit,
+) noexcept nogil:
+    """Whether the arguments of MSET are keys and values that can be stored, and no key comes twice."""
+    cdef Py_ssize_t i, other
+    for i in range(1, count, 2):
+        if not 0 < arguments[i].nbytes <= MAX_KEY_BYTES or arguments[i + 1].nbytes > value_limit:
+            return False
+        for other in range(1, i, 2):
+            if arguments[i].nbytes == arguments[other].nbytes and not memcmp(
+                    request + arguments[i].at, request + arguments[other].at, arguments[i].nbytes):
+                return False
+    return True
+
+
+cdef WriteBuffer puts_of(const uint8_t* request, const Argument* arguments, Py_ssize_t count):
+    cdef WriteBuffer out = WriteBuffer()
+    cdef Py_ssize_t i
+    out.put_u32(0)                  # a command without key and flags
+    out.put_u16(0)                  # see `txn_json.pyx`: no comparisons, the steps, none otherwise
+    out.put_u16(<uint16_t>(count // 2))
+    out.put_u32(0)
+    for i in range(1, count, 2):
+        out.put_u32(<uint32_t>(COMMAND_HEADER_BYTES + arguments[i].nbytes + arguments[i + 1].nbytes))
+        out.put_u32(Opcode.PUT)
+        out.put_u32(<uint32_t>arguments[i].nbytes)
+        out.put(request + arguments[i].at, arguments[i].nbytes)
+        out.put(request + arguments[i + 1].at, arguments[i + 1].nbytes)
+    return out
+
+
+cdef bint read_time_to_live(const uint8_t* text, Py_ssize_t nbytes, int64_t unit_ms, Command* command) noexcept nogil:
+    cdef int64_t number = 0
+    if not unit_ms or not read_strict_decimal(text, nbytes, &number) or not 0 < number < MOST_SECONDS:
+        return False
+    command.flags = CommandFlag.WITH_LEASE
+    command.lease = OWN_TIME | <uint64_t>(number * unit_ms)
+    return is_possible(<uint64_t>(number * unit_ms))
+
+
+cdef inline int64_t unit_of(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
+    """What the option of a SET counts in, in milliseconds; 0 if that is no time to live."""
+    cdef uint64_t name = name_of(text, nbytes)
+    return 1000 if name == EX else 1 if name == PX else 0
+
+
+cdef bint read_plain(
+    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, Plain* out,
+) noexcept nogil:
+    cdef const Row* row = row_of(name_of(request + arguments[0].at, arguments[0].nbytes), count)
+    cdef Command* command = &out.command
+    cdef const Argument* value
+    cdef const Argument* time
+    cdef int64_t number = 1
+    if row == NULL:
+        return False
+    out.opcode = row.opcode
+    out.since = 1
+    if row.opcode == Opcode.PING:
+        return True
+    if row.opcode == Opcode.TXN:
+        out.since = TRANSACTIONS_SINCE
+        return are_pairs(request, arguments, count, value_limit)
+    if not 0 < arguments[1].nbytes <= MAX_KEY_BYTES:
+        return False
+    command.compare = command.lease = command.client_id = command.sequence = 0
+    command.kind = command.flags = 0
+    command.key = request + arguments[1].at
+    command.key_len = <uint16_t>arguments[1].nbytes
+    command.value = command.key     # which nobody reads: it has no length
+    command.value_len = 0
+    if row.opcode == Opcode.PUT:
+        value = &arguments[3 if count == 4 else 2]
+        command.value = request + value.at
+        command.value_len = <uint32_t>value.nbytes
+        if value.nbytes > value_limit or count == 3:
+            return value.nbytes <= value_limit
+        out.since = LEASES_SINCE
+        number = row.by if count == 4 else unit_of(request + arguments[3].at, arguments[3].nbytes)
+        time = &arguments[2 if count == 4 else 4]
+        return read_time_to_live(request + time.at, time.nbytes, number, command)
+    if row.opcode == Opcode.INCR:
+        if count == 3 and not read_strict_decimal(request + arguments[2].at, arguments[2].nbytes, &number):
+            return False
+        if number == INT64_MIN:         # there is no such number without the sign
+            return False
+        out.since = STRICT_SINCE
+        store_u64(out.number, <uint64_t>(number * row.by))
+        command.flags = CommandFlag.STRICT
+        command.value = out.number
+        command.value_len = 8
+        return True
+    return True
+
+
+cdef int write_number(WriteBuffer out, uint8_t kind, int64_t number) except -1:
+    """A line with a number: an answer, or how long the next one is."""
+    cdef uint8_t[24] line
+    cdef size_t nbytes = 1 + write_decimal(number, line + 1)
+    line[0] = kind
+    line[nbytes] = b"\r"
+    line[nbytes + 1] = b"\n"
+    return out.put(line, nbytes + 2)
+
+
+cdef int write_plain(
+    WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
+) except -1:
+    cdef uint8_t* at
+    if opcode == Opcode.PUT or opcode == Opcode.TXN:
+        return out.put(<const uint8_t*>b"+OK\r\n", 5)
+    if opcode == Opcode.DELETE:
+        return write_number(out, b":", status == Status.OK)
+    if opcode == Opcode.INCR:
+        return write_number(out, b":", <int64_t>load_u64(body))
+    if status == Status.KEY_NOT_FOUND:
+        return out.put(<const uint8_t*>(b"_\r\n" if protocol == 3 else b"$-1\r\n"), 3 if protocol == 3 else 5)
+    body_bytes -= RECORD_HEADER_BYTES
+    write_number(out, b"$", body_bytes)
+    at = out.extend(body_bytes + 2)
+    memcpy(at, body + RECORD_HEADER_BYTES, body_bytes)
+    at[body_bytes] = b"\r"
+    at[body_bytes + 1] = b"\n"
+    return 0

@@ -1,0 +1,63 @@
+"""Reads that are served one by one: transactions that change nothing, and keys as they were at an earlier revision.
+
+They wait for the same confirmation as the point reads of their turn.
+"""
+
+from functools import partial
+
+from libc.stdint cimport uint8_t, uint16_t, uint64_t
+
+from fastkv._core.codes cimport Opcode, Status
+from fastkv._core.cursor cimport store_u64
+from fastkv._core.frontend.replies cimport Sink
+from fastkv._core.state.apply cimport Table
+
+from fastkv._core.frontend.replies import text_for
+from fastkv._core.state.store_lookup import WouldWait
+
+
+cdef class LoneRead:
+    """A read of the steps of a transaction, or of a key as of `revision`."""
+
+    def __init__(
+        self, Table table not None, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes wanted not None,
+        uint64_t revision,
+    ):
+        self.table, self.sink, self.request_id, self.opcode = table, sink, request_id, opcode
+        self.wanted, self.revision = wanted, revision
+        self.asked_us = sink.tally.counts.now_us
+
+    def serve(self, bint patient=False):
+        """Answer from the state as it is now; or, unless `patient`, once what is on the disk has been fetched."""
+        cdef uint8_t[8] head
+        cdef bytes answer
+        cdef uint16_t status
+        if getattr(self.sink, "congested", False):      # only connections can be
+            self.fail(Status.OVERLOADED)
+            return
+        self.table.patient = patient
+        try:
+            if self.opcode == Opcode.GET:
+                status, answer = self.table.get_as_of(self.wanted, self.revision)
+            else:
+                status, answer = self.table.read_steps(self.wanted, patient)
+        except WouldWait as away:
+            self.table.put_off(away.args[0], partial(self.serve, True), self.fail)
+            return
+        finally:
+            self.table.patient = True
+        store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
+        if status == Status.OK or status == Status.KEY_NOT_FOUND:
+            self.sink.answer(
+                self.request_id, self.opcode, status, 0, self.asked_us, head, 0 if self.opcode == Opcode.GET else 8,
+                <const uint8_t*><char*>answer, len(answer))
+        elif status == Status.COMPACTED or status == Status.FUTURE_REVISION:
+            self.sink.answer(self.request_id, self.opcode, status, 0, self.asked_us, head, 8, NULL, 0)
+        else:
+            self.fail(status)
+
+    def fail(self, uint16_t status):
+        """Answer with an error."""
+        cdef bytes text = text_for(status)
+        self.sink.answer(
+            self.request_id, self.opcode, status, 0, self.asked_us, NULL, 0, <const uint8_t*><char*>text, len(text))

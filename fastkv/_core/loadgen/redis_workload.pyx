@@ -1,0 +1,177 @@
+"""The load generator as a Redis client: the same workloads as GET, SET and MSET.
+
+Answers have no request id here, and come in the order of the requests. So each connection has a ring of the slots that
+it waits for, and each answer is given to the generator as the header of a frame for the oldest one.
+"""
+
+from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
+from libc.stdlib cimport calloc, free
+from libc.string cimport memcmp, memcpy
+
+from fastkv._core.codes cimport Consistency, FRAME_HEADER_BYTES, Status
+from fastkv._core.cursor cimport store_u16, store_u64
+from fastkv._core.decimal cimport read_decimal, write_decimal
+from fastkv._core.loadgen.generator cimport Link, _Generator
+from fastkv._core.loadgen.workload cimport Workload
+
+cdef enum:
+    MSET_KEYS = 3
+    AROUND_BYTES = 16               # at most: before the first key of a command, and around a key or a value
+
+# The statuses that `status_of` counts errors under, and what Redis' clients call them.
+cdef dict WORDS = {
+    "NO_LEADER": "LOADING", "OVERLOADED": "NOTDONE", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM",
+    "INVALID_REQUEST": "ERR",
+}
+
+
+cdef class RedisWorkload(Workload):
+    """A workload in Redis' commands. ValueError for what they cannot say."""
+
+    def __init__(self, mix, **options):
+        if mix.get("scan"):
+            raise ValueError("Redis has no command that lists values from a key on: choose a workload without scans")
+        Workload.__init__(self, mix, **options)
+        if self.consistency == Consistency.LEASE_READ:
+            raise ValueError("a Redis client cannot ask for reads by lease: set raft.reads on the nodes")
+
+    @property
+    def stale(self):
+        """Whether its connections have to say READONLY."""
+        return self.consistency == Consistency.STALE_READ
+
+    cdef size_t frame_limit_bytes(self) noexcept nogil:
+        cdef size_t pair_bytes = 2 * AROUND_BYTES + <size_t>self.key_bytes + self.value_bytes
+        return AROUND_BYTES + (MSET_KEYS if self.transacts else 1) * pair_bytes
+
+    cdef size_t write_get(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
+        cdef uint8_t* end = at + 13
+        memcpy(at, <const char*>b"*2\r\n$3\r\nGET\r\n", 13)
+        self.write_key(add_argument(&end, self.key_bytes), number)
+        return end - at
+
+    cdef size_t write_put(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
+        memcpy(at, <const char*>b"*3\r\n$3\r\nSET\r\n", 13)
+        return self.write_put_body(at + 13, number) - at
+
+    cdef size_t write_transaction(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
+        cdef uint8_t* end = at + 14
+        cdef uint64_t i
+        memcpy(at, <const char*>b"*7\r\n$4\r\nMSET\r\n", 14)
+        for i in range(MSET_KEYS):
+            end = self.write_put_body(end, (number + i * (self.keys // MSET_KEYS)) % self.keys)
+        return end - at
+
+    cdef uint8_t* write_put_body(self, uint8_t* at, uint64_t number) noexcept nogil:
+        cdef uint8_t* value
+        self.write_key(add_argument(&at, self.key_bytes), number)
+        value = add_argument(&at, self.value_bytes)
+        memcpy(value, self.value_at, self.value_bytes)
+        if self.value_bytes >= 8:
+            store_u64(value, self.written)
+        self.written = self.written + 1
+        return at
+
+
+cdef uint8_t* add_argument(uint8_t** end, uint32_t nbytes) noexcept nogil:
+    """Write what stands around an argument, and move `end` behind it. Answers the room for its bytes."""
+    cdef uint8_t* at = end[0]
+    at[0] = b"$"
+    at += 1 + write_decimal(nbytes, at + 1)
+    memcpy(at, <const char*>b"\r\n", 2)
+    memcpy(at + 2 + nbytes, <const char*>b"\r\n", 2)
+    end[0] = at + nbytes + 4
+    return at + 2
+
+
+cdef struct Ring:
+    uint32_t* slots                 # as many as may be in flight
+    uint64_t asked
+    uint64_t answered
+
+
+cdef class RedisGenerator(_Generator):
+    """One run of a `RedisWorkload`, for `loadgen.drive`."""
+
+    cdef Ring* rings                # one for each link
+    cdef uint32_t* slots            # the memory of all
+
+    def __dealloc__(self):
+        free(self.rings)
+        free(self.slots)
+
+    cdef int open_links(self, list sockets) except -1:
+        cdef int i
+        _Generator.open_links(self, sockets)
+        self.rings = <Ring*>calloc(self.link_count, sizeof(Ring))
+        self.slots = <uint32_t*>calloc(self.link_count, self.depth * sizeof(uint32_t))
+        if self.rings == NULL or self.slots == NULL:
+            raise MemoryError
+        for i in range(self.link_count):
+            self.rings[i].slots = self.slots + i * self.depth
+        return 0
+
+    cdef void write_frame(self, Link* link, uint32_t slot) noexcept nogil:
+        cdef Ring* ring = &self.rings[link - self.links]
+        ring.slots[ring.asked % link.depth] = slot
+        ring.asked += 1
+        _Generator.write_frame(self, link, slot)
+
+    cdef void parse(self, Link* link, const uint8_t* at, const uint8_t* end, uint64_t now_ns) noexcept nogil:
+        """Keep the beginning of each answer's first line in `link.head`, and skip the value behind it."""
+        cdef size_t part
+        while link.fd >= 0 and at < end:
+            part = 1
+            if link.body_left:
+                part = min(<size_t>(end - at), <size_t>link.body_left)
+                link.body_left -= <uint32_t>part
+                if not link.body_left:
+                    self.take_oldest(link, Status.OK, now_ns)
+            elif at[0] == b"\n":
+                link.body_left = bytes_behind(link.head, link.head_have)
+                link.head_have = 0
+                if not link.body_left:
+                    self.take_oldest(link, status_of(link.head), now_ns)
+            elif link.head_have < FRAME_HEADER_BYTES:
+                link.head[link.head_have] = at[0]
+                link.head_have += 1
+            at += part
+
+    cdef void take_oldest(self, Link* link, uint16_t status, uint64_t now_ns) noexcept nogil:
+        """The oldest request of a link is answered. If there is none, its slot is free, which `take_answer` notices."""
+        cdef Ring* ring = &self.rings[link - self.links]
+        cdef uint32_t slot = ring.slots[ring.answered % link.depth]
+        ring.answered += 1
+        link.head[4] = link.slots[slot].opcode
+        link.head[5] = 0
+        store_u16(link.head + 6, status)
+        store_u64(link.head + 8, slot)
+        self.take_answer(link, now_ns)
+
+    cdef dict result(self):
+        cdef dict result = _Generator.result(self)
+        result["errors"] = {WORDS[name]: count for name, count in result["errors"].items()}
+        return result
+
+
+cdef uint32_t bytes_behind(const uint8_t* line, uint32_t nbytes) noexcept nogil:
+    """How much of an answer follows its first line, which is given with its carriage return."""
+    cdef int64_t length = 0
+    if nbytes > 2 and line[0] == b"$" and read_decimal(line + 1, nbytes - 2, &length) and length >= 0:
+        return <uint32_t>length + 2
+    return 0
+
+
+cdef uint16_t status_of(const uint8_t* line) noexcept nogil:
+    """What an answer of one line says."""
+    if line[0] == b"+":
+        return Status.OK
+    if line[0] == b"$":
+        return Status.KEY_NOT_FOUND
+    if not memcmp(line, b"-LOADING", 8):
+        return Status.NO_LEADER
+    if not memcmp(line, b"-NOTDONE", 8) or not memcmp(line, b"-TRYAGAIN", 9):      # the latter from older nodes
+        return Status.OVERLOADED
+    if not memcmp(line, b"-UNCERTAIN", 10):
+        return Status.OUTCOME_UNKNOWN
+    return Status.INVALID_REQUEST if memcmp(line, b"-NOPERM", 7) else Status.PERMISSION_DENIED

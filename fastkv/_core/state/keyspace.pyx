@@ -1,0 +1,360 @@
+"""Keys and their records: where one is found, and what a command does to it. No clock, no randomness.
+
+A key is looked for in `active`, then in `flushing` (frozen while a checkpoint writes it), then in the cache, then in
+the store. A checkpoint is `rotate`, `flushed`, `settle` …: what was frozen stays until the cache has taken it over. So
+the cache has a former record only of keys that are found before.
+
+A record, as kept, stored and answered: `u64 mod revision | u64 create revision | u64 version | u64 lease | value`.
+What becomes of a key is decided by the command's operation, see `_core/operations.pyx`, and carried out here. Whoever
+calls counts the revision: so a transaction changes many keys at one.
+"""
+
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcpy, memmove, memset
+
+from fastkv._core.codes cimport BYTES_AT_ONCE, CommandFlag, FrameFlag, KEYS_AT_ONCE, RECORD_HEADER_BYTES, Status
+from fastkv._core.cursor cimport load_u64, store_u64
+from fastkv._core.operations cimport Change, Command, Deed, Found, Operation, Touch
+from fastkv._core.state.digest cimport digest_record
+from fastkv._core.state.store_lookup cimport ON_DISK
+from fastkv._core.state.history cimport Cause, Event, Spot
+from fastkv._core.state.leases cimport OWN_TIME, UNTIL, Lease
+from fastkv._core.state.memtable cimport APPROACHED, Record, Slot, hash_of, record_bytes
+from fastkv._core.state.result cimport Result
+
+from fastkv._core.state.store_lookup import Span, WouldWait
+from fastkv._core.state.read_view import TableView
+
+
+class EmptyView:
+    """The view of a store that has nothing."""
+
+    def range(self, start, end, reverse):
+        """Nothing."""
+        return iter(())
+
+    def close(self):
+        """There is nothing to close."""
+
+
+cdef class Keys:
+    """Keys and their records.
+
+    `store_get(key)` finds what no memtable holds (a record, or None), and `store_view()` opens a view of the store, for
+    ranges.
+    """
+
+    # -- one key -----------------------------------------------------------------------------------------------------
+
+    cdef Record* find_frozen(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        return NULL if self.flushing is None else self.flushing.find(key, key_len)
+
+    cdef int fetch(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1:
+        cdef int found
+        cdef bytes wanted
+        record[0] = self.cache.find(key, key_len, nbytes)
+        if record[0] != NULL:
+            return 1
+        if self.finder is not None:
+            found = self.finder.find(key, key_len, record, nbytes, self.patient)
+            if found == ON_DISK:
+                raise WouldWait(PyBytes_FromStringAndSize(<const char*>key, key_len))
+            if not found:
+                return 0
+        else:
+            wanted = PyBytes_FromStringAndSize(<const char*>key, key_len)
+            self.borrowed = self.store_get(wanted) if self.patient else self.store_peek(wanted)
+            if self.borrowed is None:
+                return 0
+            record[0] = <const uint8_t*>PyBytes_AS_STRING(<bytes?>self.borrowed)
+            nbytes[0] = PyBytes_GET_SIZE(<bytes>self.borrowed)
+        self.cache.write(key, key_len, record[0], nbytes[0])
+        return 1
+
+    cdef int look_ahead(self, const uint8_t* key, Py_ssize_t key_len) except -1:
+        cdef const uint8_t* record = NULL
+        cdef Py_ssize_t nbytes = 0
+        try:
+            self.lookup(key, key_len, &record, &nbytes)
+        except WouldWait as away:
+            self.awaited.append(away.args[0])
+        return 0
+
+    cdef bint look_ahead_range(
+        self, bytes start, bytes end, bint reverse, Py_ssize_t limit, Py_ssize_t limit_bytes,
+    ) except -1:
+        if self.patient or self.store_is_warm is None:
+            return False
+        span = Span(start, end, reverse, limit, limit_bytes or BYTES_AT_ONCE)
+        if self.store_is_warm(span):
+            return False
+        self.awaited.append(span)
+        return True
+
+    cdef int need(self, list keys) except -1:
+        cdef Py_ssize_t first, i, before = len(self.awaited)
+        cdef uint32_t[APPROACHED] hashes
+        cdef list some
+        cdef bytes key
+        for first in range(0, len(keys), APPROACHED):
+            some = keys[first:first + APPROACHED]
+            for i, key in enumerate(some):
+                hashes[i] = hash_of(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+            self.approach(hashes, len(some))
+            self.leases.approach(hashes, len(some))
+            for key in some:
+                self.look_ahead(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+        if len(self.awaited) > before:
+            raise WouldWait(self.awaited.pop())
+        return 0
+
+    def take_awaited(self):
+        """The keys and spans whose records somebody waits for, to be fetched."""
+        taken, self.awaited = self.awaited, []
+        return taken
+
+    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
+        self.active.approach(hashes, count)
+        if self.flushing is not None:
+            self.flushing.approach(hashes, count)
+        self.cache.approach(hashes, count)
+
+    cdef int lookup(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
+    ) except -1:
+        cdef Record* found = self.active.find(key, key_len)
+        if found == NULL:
+            found = self.find_frozen(key, key_len)
+        if found == NULL:
+            return self.fetch(key, key_len, record, nbytes)
+        record[0] = record_bytes(found)
+        nbytes[0] = found.nbytes
+        return not found.deleted
+
+    def get(self, const uint8_t[::1] key not None):
+        """A key's record, or None."""
+        cdef const uint8_t* record = NULL
+        cdef Py_ssize_t nbytes = 0
+        if not key.shape[0] or not self.lookup(&key[0], key.shape[0], &record, &nbytes):
+            return None
+        return PyBytes_FromStringAndSize(<const char*>record, nbytes)
+
+    cdef int stand(self, const uint8_t* key, Py_ssize_t key_len, Standing* out) except -1:
+        cdef Record* found
+        out.slot = self.active.find_slot(key, key_len)
+        out.record = NULL
+        out.nbytes = 0
+        out.digest = 0
+        found = out.slot.newest if out.slot != NULL else self.find_frozen(key, key_len)
+        if found == NULL:
+            if self.fetch(key, key_len, &out.record, &out.nbytes):
+                out.digest = digest_record(key, key_len, out.record, out.nbytes)
+        elif not found.deleted:
+            out.record = record_bytes(found)
+            out.nbytes = found.nbytes
+            out.digest = found.digest
+        return 0
+
+    # -- a command ---------------------------------------------------------------------------------------------------
+
+    cdef int carry_out(self, const Operation* operation, const Command* command, Result* result) except -1:
+        cdef Standing was
+        cdef Found found
+        cdef Change change
+        cdef uint64_t current, lease = 0
+        self.stand(command.key, command.key_len, &was)
+        result.revision = self.revision
+        if command.flags & CommandFlag.COMPARE:
+            current = load_u64(was.record) if was.record != NULL else 0
+            if command.compare != current:
+                result.status = Status.PRECONDITION_FAILED
+                result.revision = current
+                return 0
+        change.deed = Deed.KEEP
+        change.status = Status.OK
+        change.value_len = change.more_len = change.answer_len = 0
+        found = Found(was.record, was.nbytes)
+        operation.decide(command, &found, &change)
+        if change.deed == Deed.STORE:
+            change.status = self.resolve_lease(
+                operation, command, load_u64(was.record + 24) if was.record != NULL else 0, &lease)
+        result.status = change.status
+        if change.deed == Deed.KEEP or change.status != Status.OK:
+            return 0
+        if change.answer_len:           # it may be the value that is overwritten next
+            self.answer.clear()
+            self.answer.put(change.answer, change.answer_len)
+            result.answer = self.answer.data
+            result.answer_len = <uint32_t>change.answer_len
+        result.revision = self.revision + 1
+        if was.record == NULL:
+            result.flags = FrameFlag.CREATED
+        if change.deed == Deed.REMOVE:
+            self.erase(command.key, command.key_len, &was, Cause.DELETED)
+        else:
+            self.store(command, &change, &was, lease)
+        return 1
+
+    cdef int resolve_lease(
+        self, const Operation* operation, const Command* command, uint64_t standing, uint64_t* lease,
+    ) noexcept nogil:
+        """Find the lease field of a new record. Answers a Status."""
+        cdef Lease* wanted
+        lease[0] = 0
+        if standing and operation.touches & Touch.KEEPS_LEASE:
+            lease[0] = standing
+        elif command.flags & CommandFlag.WITH_LEASE:
+            if command.lease & OWN_TIME and command.lease & UNTIL:
+                lease[0] = command.lease & ~UNTIL
+            elif command.lease & OWN_TIME:
+                lease[0] = OWN_TIME | (self.leases.time_ms + (command.lease & ~OWN_TIME))
+            else:
+                wanted = self.leases.find(command.lease)
+                if wanted == NULL:
+                    return Status.LEASE_NOT_FOUND
+                if wanted.count >= KEYS_AT_ONCE and standing != command.lease:
+                    return Status.TOO_MANY_KEYS
+                lease[0] = command.lease
+        return Status.OK
+
+    cdef int remove(self, const uint8_t* key, Py_ssize_t key_len, Cause cause) except -1:
+        cdef Standing was
+        self.stand(key, key_len, &was)
+        if was.record == NULL:
+            return 0
+        self.erase(key, key_len, &was, cause)
+        return 1
+
+    cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, Standing* was, Cause cause) except -1:
+        cdef bint held = load_u64(was.record + 24) != 0
+        self.history.add(cause, self.revision + 1, key, key_len, was.record, was.nbytes, 0)
+        self.deletions.note(key, key_len)
+        self.data_hash -= was.digest
+        self.key_count -= 1
+        if was.slot == NULL:
+            was.slot = self.active.add_slot(key, key_len)
+        self.write_tombstone(was.slot, self.revision + 1)
+        if held:                        # last: the key may be the one that the leases keep
+            self.leases.release(key, key_len)
+        return 0
+
+    cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1:
+        cdef Record* record = self.active.put(slot, RECORD_HEADER_BYTES, True, self.newest_view)
+        cdef uint8_t* made = record_bytes(record)
+        memset(made, 0, RECORD_HEADER_BYTES)
+        store_u64(made, revision)
+        record.digest = 0
+        return 0
+
+    cdef int store(self, const Command* command, const Change* change, Standing* was, uint64_t lease) except -1:
+        """Write a key's new record."""
+        cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len)
+        cdef uint64_t created = self.revision + 1, version = 1, held = 0
+        cdef uint8_t* kept
+        cdef uint8_t* made
+        cdef Record* record
+        if was.record != NULL:
+            created = load_u64(was.record + 8)
+            version = load_u64(was.record + 16) + 1
+            held = load_u64(was.record + 24)
+        else:
+            self.key_count += 1
+        # All that is to be known of the record before: it may be overwritten in place.
+        kept = self.history.add(
+            Cause.CHANGED, self.revision + 1, command.key, command.key_len, was.record, was.nbytes, nbytes)
+        if was.slot == NULL:
+            was.slot = self.active.add_slot(command.key, command.key_len)
+        record = self.active.put(was.slot, nbytes, False, self.newest_view)
+        made = record_bytes(record)
+        store_u64(made, self.revision + 1)
+        store_u64(made + 8, created)
+        store_u64(made + 16, version)
+        store_u64(made + 24, lease)
+        if change.value_len:        # it may be what is there already, in this very place
+            memmove(made + RECORD_HEADER_BYTES, change.value, change.value_len)
+        if change.more_len:
+            memcpy(made + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
+        memcpy(kept, made, nbytes)
+        record.digest = digest_record(command.key, command.key_len, made, nbytes)
+        self.data_hash += record.digest - was.digest
+        if held != lease:
+            if held:
+                self.leases.release(command.key, command.key_len)
+            if lease:
+                self.leases.hold(command.key, command.key_len, lease)
+        return 0
+
+    # -- many keys ---------------------------------------------------------------------------------------------------
+
+    cdef tuple scan_now(
+        self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only,
+    ):
+        if self.look_ahead_range(start, end, reverse, limit, 0 if keys_only else limit_bytes):
+            raise WouldWait(self.awaited.pop())
+        with TableView(
+            self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
+        ) as view:
+            return view.scan(start, end, limit, limit_bytes, reverse, keys_only)
+
+    cdef list records_now(self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes):
+        if self.look_ahead_range(start, end, False, limit, limit_bytes):
+            raise WouldWait(self.awaited.pop())
+        with TableView(
+            self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
+        ) as view:
+            return view.records(start, end, limit, limit_bytes)
+
+    cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1:
+        cdef Standing was
+        cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(key)
+        was.slot = self.active.find_slot(at, PyBytes_GET_SIZE(key))
+        was.record, was.nbytes = <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record)
+        was.digest = digest_record(at, PyBytes_GET_SIZE(key), was.record, was.nbytes)
+        return self.erase(at, PyBytes_GET_SIZE(key), &was, cause)
+
+    cdef int take_back(self) except -1:
+        cdef Spot begin = self.history.behind(self.revision)
+        cdef Spot spot = begin
+        cdef Event event
+        while self.history.next(&spot, &event):
+            self.restore(event.key, event.key_len, event.former, event.former_len)
+        self.history.cut(begin, self.revision)
+        self.deletions.take_back()
+        return 0
+
+    cdef int settle_entry(self, bint changed) except -1:
+        if changed:
+            self.revision += 1
+        if self.deletions.unsettled:
+            self.deletions.settle(self.revision)
+        return 0
+
+    cdef int restore(
+        self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes,
+    ) except -1:
+        """Give a key back the record that it had; none where there are no bytes of it."""
+        cdef Standing now
+        cdef Record* again
+        self.stand(key, key_len, &now)
+        if now.record != NULL:
+            self.key_count -= 1
+            self.data_hash -= now.digest
+            if load_u64(now.record + 24):
+                self.leases.release(key, key_len)
+        if not nbytes:
+            return self.write_tombstone(now.slot, self.revision)    # whoever looks now sees it, and not the store
+        again = self.active.put(now.slot, nbytes, False, self.newest_view)
+        memcpy(record_bytes(again), record, nbytes)
+        again.digest = digest_record(key, key_len, record, nbytes)
+        self.key_count += 1
+        self.data_hash += again.digest
+        if load_u64(record + 24):
+            self.leases.hold(key, key_len, load_u64(record + 24))
+        return 0
+
+
+def ignore_revision(revision):
+    """Do nothing: a view that is closed before anything changes needs no protection."""

@@ -1,0 +1,39 @@
+"""Finds out who sends a request, where clients have to say so: by their certificate, or by `Authorization`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from fastkv.api.http.context import Context
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import HttpError
+from fastkv.service.principal import Caller
+
+RIGHTS = {b"/metrics": "status", b"/cluster/overview": "status", b"/cluster/log": "log"}
+"""What a caller needs for a path that concerns no key."""
+SIGN_IN = b'WWW-Authenticate: Basic realm="fastkv", charset="UTF-8"\r\n'
+"""Has a browser ask for a name and a password."""
+
+
+def identify(context: Context, request: Request, handler: Callable[[Context, Request], None]) -> None:
+    """Hand a request to its handler once it is known who asks, and that they may. Otherwise the answer is an error."""
+    certified = request.caller.name
+
+    def known(caller: Caller | None, why: str) -> None:
+        try:
+            if caller is None:
+                raise HttpError(401, "UNAUTHENTICATED", why, headers=SIGN_IN)
+            request.count_for(caller.allowance)
+            if (needed := RIGHTS.get(request.path)) is not None and not caller.may(needed):
+                raise HttpError(403, "PERMISSION_DENIED", f"{caller.name} has no role with the right {needed}")
+            request.caller = caller
+            handler(context, request)
+        except HttpError as error:
+            request.fail(error)
+        except Exception:
+            request.broken()
+
+    if context.service.config.tls.verify_clients and not certified:
+        raise HttpError(401, "UNAUTHENTICATED", "this node serves only clients that have a certificate")
+    credentials = request.headers.get(b"authorization", b"").decode("latin-1")
+    context.service.who(credentials, certified, known, from_here=request.connection.from_here)

@@ -1,0 +1,118 @@
+"""`DELETE /kv?prefix=…`: deletes every key that begins with a prefix, at one revision.
+
+If there are too many for that, or the cluster does not speak of it yet, it lists the keys that exist at the start, and
+deletes them a page at a time. Each is a delete of its own then, so other clients may see some gone before the rest.
+"""
+
+from __future__ import annotations
+
+from fastkv._core.codes import MAX_KEY_BYTES, Consistency, Opcode, Status
+from fastkv._core.log.command import prefix_end
+from fastkv._core.operations import OPERATIONS
+from fastkv.api.http.context import Context
+from fastkv.api.http.kv import write_error
+from fastkv.api.http.params import Params, idempotency_key, invalid
+from fastkv.api.http.request import Request
+from fastkv.api.http.responses import HttpError, error_from_status
+from fastkv.api.http.scan import Range
+from fastkv.wire.client import decode_scan_page
+
+PAGE_KEYS = 256
+"""How many deletes of one request are under way at once."""
+CONDITIONS = (b"if-match", b"if-none-match")
+AT_ONCE_SINCE = next(operation.since for operation in OPERATIONS if operation.opcode == Opcode.DELETE_RANGE)
+"""The version of the protocol that can delete many keys at one revision."""
+
+
+def delete_prefix(context: Context, request: Request) -> None:
+    """`DELETE /kv?prefix=…`: answers how many keys it has deleted, and the revision at which the last one went."""
+    prefix = Params(request.query, ("prefix",)).text("prefix")
+    if not prefix:
+        invalid("prefix= says which keys to delete; an empty one would be every key")
+    for name in CONDITIONS:
+        if name in request.headers:
+            invalid(f"{name.decode()} is for one key: here it would not be kept to")
+    once = idempotency_key(request.headers)
+    if context.service.cluster_status().get("protocol_version", 1) < AT_ONCE_SINCE or len(prefix) > MAX_KEY_BYTES:
+        if once is not None:
+            invalid("Idempotency-Key cannot be kept to here: the cluster would delete one key after the other")
+        _Removal(context, request, prefix, {}).ask()
+        return
+
+    def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status == Status.OK:
+            request.respond_json(200, {"deleted": int.from_bytes(payload, "little"), "revision": revision})
+        elif status == Status.TOO_MANY_KEYS and once is None:
+            _Removal(context, request, prefix, {"in_parts": True}).ask()
+        else:
+            request.fail(write_error(request, status, revision, payload))
+
+    request.finish = done
+    end = prefix_end(prefix)
+    context.service.write(request.caller, Opcode.DELETE_RANGE, prefix, end, request.deliver, once=once)
+
+
+class _Removal:
+    """The deletes of one request, one for each key. `says` is what its answer also has."""
+
+    def __init__(self, context: Context, request: Request, prefix: bytes, says: dict[str, object]) -> None:
+        self._context = context
+        self._request = request
+        self._says = says
+        self._range = Range(
+            prefix, prefix_end(prefix), reverse=False, keys_only=True, consistency=int(Consistency.LINEARIZABLE)
+        )
+        self._cursor = b""
+        self._under_way = 0
+        self._deleted = 0
+        self._revision = 0
+        self._may_be_done = False
+        self._failure: HttpError | None = None
+
+    def ask(self) -> None:
+        """Have the node read the next page of keys."""
+        self._request.finish = self._page_done
+        asked = self._range.request(self._cursor, PAGE_KEYS)
+        self._context.service.scan(self._request.caller, asked, self._request.deliver)
+
+    def _page_done(self, request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+        if status != Status.OK:
+            self._failure = error_from_status(status, payload)
+            self._answer()
+            return
+        page = decode_scan_page(payload)
+        self._cursor = page.cursor
+        self._revision = max(self._revision, page.revision)
+        self._under_way = len(page.items)
+        if not page.items:
+            self._answer()
+        for key, _ in page.items:
+            self._context.service.write(self._request.caller, Opcode.DELETE, key, b"", self._key_done)
+
+    def _key_done(self, status: int, flags: int, revision: int, payload: bytes) -> None:
+        self._under_way -= 1
+        if status == Status.OK:
+            self._deleted += 1
+            self._revision = max(self._revision, revision)
+        elif status != Status.KEY_NOT_FOUND:
+            self._may_be_done = self._may_be_done or status == Status.OUTCOME_UNKNOWN
+            self._failure = error_from_status(status, payload)
+        if self._under_way:
+            return
+        try:
+            if self._cursor and self._failure is None:
+                self.ask()
+            else:
+                self._answer()
+        except Exception:
+            self._request.broken()
+
+    def _answer(self) -> None:
+        done = {"deleted": self._deleted, "revision": self._revision, **self._says}
+        if self._failure is None:
+            self._request.respond_json(200, done)
+        elif self._deleted or self._may_be_done:
+            message = f"{self._deleted} keys were deleted, and others may be: {self._failure.message}; try again"
+            self._request.fail(HttpError(504, "PARTLY_DONE", message, members=done))
+        else:
+            self._request.fail(self._failure)

@@ -1,0 +1,59 @@
+"""CONFIG: how this node is set, under the names that Redis' clients ask for. docs/configuration.md has its own."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+from fastkv.api.redis.command_table import Command
+from fastkv.api.redis.globs import glob
+from fastkv.api.redis.limits import check_lookups
+from fastkv.api.redis.replies import OK, SYNTAX, Answer, Refused, quoted
+from fastkv.api.redis.session import Session
+
+
+def _values(session: Session) -> Mapping[str, object]:
+    """Every write is on disk before it is answered, whatever memory there is."""
+    limits = session.service.config.limits
+    return {
+        "appendfsync": "always",
+        "appendonly": "yes",
+        "databases": 1,
+        "maxclients": limits.connections,
+        "maxmemory": 0,
+        "maxmemory-policy": "noeviction",
+        "proto-max-bulk-len": limits.value_bytes,
+        "save": "",
+        "timeout": 0,
+    }
+
+
+async def get(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """CONFIG GET pattern …: the settings of these names."""
+    check_lookups(arguments)
+    patterns = [glob(argument, ignore_case=True) for argument in arguments]
+    shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
+    return {name: value for name, value in shown.items() if any(pattern.fullmatch(name) for pattern in patterns)}
+
+
+async def change(session: Session, arguments: Sequence[bytes]) -> Answer:
+    """CONFIG SET name value …: a node is set by its configuration, so that only what is so already is agreed to."""
+    if len(arguments) % 2:
+        raise Refused(SYNTAX)
+    values = _values(session)
+    for name, value in zip(arguments[::2], arguments[1::2], strict=True):
+        shown = quoted(name.lower())
+        if shown not in values:
+            said = quoted(name)
+            raise Refused(f"ERR Unknown option or number of arguments for CONFIG SET - '{said}'")
+        if value.lower() != str(values[shown]).encode():
+            raise Refused(
+                f"ERR CONFIG SET failed (possibly related to argument '{shown}') - can't set immutable config"
+            )
+    return OK
+
+
+COMMANDS = (
+    Command("config", -2, group=True),
+    Command("config|get", -3, on_session=get),
+    Command("config|set", -4, on_session=change),
+)

@@ -1,0 +1,259 @@
+"""`fastkv user`, `fastkv role` and `fastkv token`: who may do what."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+import sys
+import time
+from typing import Any
+
+import click
+
+from fastkv.cli.client_factory import connect
+from fastkv.cli.options import Duration, cluster_options
+from fastkv.cli.output import reported, say_json
+from fastkv.cli.tables import table
+
+SECRET_BYTES = 32
+ADMIN = "admin"
+
+
+@click.group()
+def user() -> None:
+    """Show and change the users of a cluster that asks who its clients are.
+
+    \b
+    Example:
+      fastkv user init alice
+      fastkv user set bob --role reader
+      fastkv user list
+    """
+
+
+@user.command()
+@click.argument("name")
+@cluster_options
+def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Make NAME the administrator of a cluster that has no users yet. Asks for a password, or reads a line of it.
+
+    Until then the cluster takes this from its own machines, and from whoever has a certificate; and nothing else.
+
+    \b
+    Example:
+      fastkv user init alice
+      fastkv user init alice < password.txt
+    """
+    asked = {"set": "user", "name": name, "roles": [ADMIN], "password": _password(name), "first": True}
+    _change(asked, endpoints, timeout_s, as_json, credentials=b"")      # there is nobody yet whose they could be
+
+
+@user.command(name="set")
+@click.argument("name")
+@click.option("--role", "roles", multiple=True, help="What they may do from now on, instead of before; any number.")
+@click.option("--password", "new_password", is_flag=True, help="Ask for a new password, or read a line of it.")
+@cluster_options
+def set_user(
+    name: str, roles: tuple[str, ...], new_password: bool, endpoints: str, timeout_s: float, as_json: bool
+) -> None:
+    """Make or change a user. One without a password has a certificate of that name, or tokens.
+
+    \b
+    Example:
+      fastkv user set bob --role reader --password
+      fastkv user set backup-job --role backups
+    """
+    asked: dict[str, Any] = {"set": "user", "name": name}
+    if roles:
+        asked["roles"] = list(roles)
+    if new_password:
+        asked["password"] = _password(name)
+    _change(asked, endpoints, timeout_s, as_json)
+
+
+@user.command(name="remove")
+@click.argument("name")
+@cluster_options
+def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Remove a user, and their tokens. Open connections of theirs may do nothing from then on.
+
+    \b
+    Example:
+      fastkv user remove bob
+    """
+    _change({"remove": "user", "name": name}, endpoints, timeout_s, as_json)
+
+
+@user.command(name="list")
+@cluster_options
+def list_users(endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Show every user and their roles.
+
+    \b
+    Example:
+      fastkv user list --json
+    """
+    _show("users", ("user", "roles", "password"), endpoints, timeout_s, as_json)
+
+
+@click.group()
+def role() -> None:
+    """Show and change roles: what their users may do.
+
+    \b
+    Example:
+      fastkv role set reader --read 'app/*'
+      fastkv role list
+    """
+
+
+@role.command(name="set")
+@click.argument("name")
+@click.option("--read", multiple=True, metavar="KEYS", help="A key, or all that begin so: 'app/*'. Any number.")
+@click.option("--write", multiple=True, metavar="KEYS", help="Keys that may be written and deleted.")
+@click.option(
+    "--right", "rights", multiple=True, type=click.Choice(["status", "log", "backup", "members", "users"]),
+    help="What concerns no key: metrics and the console, the log, backups, members and leader, users.",
+)  # fmt: skip
+@cluster_options
+def set_role(
+    name: str,
+    read: tuple[str, ...],
+    write: tuple[str, ...],
+    rights: tuple[str, ...],
+    endpoints: str,
+    timeout_s: float,
+    as_json: bool,
+) -> None:
+    """Make or replace a role. `admin` is always there, and may do everything.
+
+    \b
+    Example:
+      fastkv role set app --read 'app/*' --write 'app/*'
+      fastkv role set watcher --read '*' --right status
+    """
+    asked = {"set": "role", "name": name, "read": list(read), "write": list(write), "rights": list(rights)}
+    _change(asked, endpoints, timeout_s, as_json)
+
+
+@role.command(name="remove")
+@click.argument("name")
+@cluster_options
+def remove_role(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Remove a role. Its users keep their others.
+
+    \b
+    Example:
+      fastkv role remove watcher
+    """
+    _change({"remove": "role", "name": name}, endpoints, timeout_s, as_json)
+
+
+@role.command(name="list")
+@cluster_options
+def list_roles(endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Show every role and what it allows.
+
+    \b
+    Example:
+      fastkv role list
+    """
+    _show("roles", ("role", "read", "write", "rights"), endpoints, timeout_s, as_json)
+
+
+@click.group()
+def token() -> None:
+    """Show, make and remove tokens: what programs show instead of a password.
+
+    \b
+    Example:
+      fastkv token create backup-job --ttl 90d
+      fastkv token list
+    """
+
+
+@token.command()
+@click.argument("user_name", metavar="USER")
+@click.option("--ttl", "ttl_s", type=Duration(), metavar="TIME", help="How long it is good, as in 12h or 90d.")
+@click.option("--note", default="", help="What it is for.")
+@cluster_options
+def create(
+    user_name: str, ttl_s: float | None, note: str, endpoints: str, timeout_s: float, as_json: bool
+) -> None:
+    """Make a token of USER, and print it: it is shown once, and nobody can find it out again.
+
+    \b
+    Example:
+      fastkv token create backup-job --ttl 90d --note "nightly backups"
+    """
+    name, secret = secrets.token_hex(6), secrets.token_urlsafe(SECRET_BYTES)
+    ends_ms = 0 if ttl_s is None else int((time.time() + ttl_s) * 1000)
+    sha256 = hashlib.sha256(secret.encode()).hexdigest()
+    asked = {"set": "token", "name": name, "user": user_name, "sha256": sha256, "ends_ms": ends_ms, "note": note}
+    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        kv.admin({"do": "rules", **asked})
+    made = f"{name}.{secret}"
+    if as_json:
+        say_json({"token": made, "ends_ms": ends_ms or None})
+    else:
+        click.echo(made)
+
+
+@token.command(name="remove")
+@click.argument("name")
+@cluster_options
+def remove_token(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Remove a token, by what stands before its dot.
+
+    \b
+    Example:
+      fastkv token remove 3f9a01c2b7de
+    """
+    _change({"remove": "token", "name": name}, endpoints, timeout_s, as_json)
+
+
+@token.command(name="list")
+@cluster_options
+def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Show every token but its secret.
+
+    \b
+    Example:
+      fastkv token list
+    """
+    _show("tokens", ("token", "user", "ends_ms", "note"), endpoints, timeout_s, as_json)
+
+
+def _password(name: str) -> str:
+    """A new password: asked for twice on a terminal, else the first line of the input."""
+    if sys.stdin.isatty():
+        return str(click.prompt(f"new password of {name}", hide_input=True, confirmation_prompt=True, err=True))
+    try:
+        password = sys.stdin.buffer.readline().decode().rstrip("\r\n")
+    except UnicodeDecodeError:      # its message quotes a byte of the password
+        raise click.UsageError("the password is not valid UTF-8") from None
+    if not password:
+        raise click.UsageError("the password is the first line of the input, and there is none")
+    return password
+
+
+def _change(asked: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, **options: Any) -> None:
+    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, **options) as kv:
+        kv.admin({"do": "rules", **asked})
+    if as_json:
+        say_json({"done": True})
+    else:
+        click.echo(f"{asked.get('set') or asked['remove']} {asked['name']}: done")
+
+
+def _show(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float, as_json: bool) -> None:
+    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        found = kv.admin({"do": "access"})[what]
+    if as_json:
+        say_json({what: found})
+        return
+
+    def cell(value: object) -> str:
+        return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
+
+    table(columns, [((name, *(cell(each[column]) for column in columns[1:])), None) for name, each in found.items()])

@@ -1,0 +1,95 @@
+"""The clients that commands use: encrypted as `--ca`, `--cert` and `--key` say, and with the user's credentials."""
+
+from __future__ import annotations
+
+import functools
+import os
+import ssl
+import stat
+import sys
+from pathlib import Path
+from typing import Any
+
+import click
+
+from fastkv.client import AsyncClient, Client
+from fastkv.client import connect as connect_client
+from fastkv.client.tls import context_of, credentials_of
+
+SYSTEM = "system"
+"""What `--ca` says for the authorities that the system believes."""
+
+
+def encryption() -> ssl.SSLContext | None:
+    """What was asked for; None for clear text. UsageError where it cannot be used."""
+    context = click.get_current_context(silent=True)
+    given = context.meta if context else {}
+    ca, cert, key = (given.get(f"fastkv.{name}") for name in ("ca_file", "cert_file", "key_file"))
+    if ca is None and (cert or key):
+        raise click.UsageError("--cert and --key need --ca: whom to believe")
+    if key and not cert:
+        raise click.UsageError("--key needs --cert, the certificate that it belongs to")
+    try:
+        return context_of(ca is not None if ca in (None, SYSTEM) else ca, (cert, key) if cert and key else cert)
+    except OSError as error:        # ssl.SSLError is one
+        reason = error.strerror or getattr(error, "reason", None) or error
+        raise click.UsageError(f"--ca, --cert, --key: a certificate cannot be used: {reason}") from None
+
+
+def credentials() -> bytes:
+    """Who asks, from the environment, a file or a terminal: secrets are no arguments, which every process can read."""
+    user, password, token = os.environ.get("FASTKV_USER", ""), _secret("PASSWORD"), _secret("ACCESS_TOKEN")
+    if user and not password and sys.stdin.isatty():
+        password = os.environ["FASTKV_PASSWORD"] = click.prompt(f"password of {user}", hide_input=True, err=True)
+    try:
+        return credentials_of(user, password, token)
+    except ValueError as error:
+        raise click.UsageError(f"FASTKV_USER, FASTKV_PASSWORD, FASTKV_ACCESS_TOKEN: {error}") from None
+
+
+def _secret(name: str) -> str:
+    """What is in the file that FASTKV_NAME_FILE names, or else in FASTKV_NAME."""
+    variable = f"FASTKV_{name}_FILE"
+    if file := os.environ.get(variable):
+        try:
+            return _read_secret(Path(file))
+        except OSError as error:
+            raise click.UsageError(f"{variable}: cannot read {file}: {error.strerror}") from None
+        except UnicodeDecodeError:
+            raise click.UsageError(f"{variable}: {file} is no text in UTF-8") from None
+    return os.environ.get(f"FASTKV_{name}", "")
+
+
+@functools.cache
+def _read_secret(file: Path) -> str:
+    """The text of a file, which is read once: it may be a pipe.
+
+    One that everybody may read is not refused, because that is how containers get their secrets by default.
+    """
+    if os.name == "posix" and file.stat().st_mode & stat.S_IROTH:  # Windows reports this bit for every file
+        click.echo(f"warning: everybody on this machine may read {file}: chmod 600 it", err=True)
+    return file.read_text(encoding="utf-8").rstrip("\r\n")
+
+
+def load_options() -> dict[str, Any]:
+    """The same for the load generator, as the parameters `tls` and `credentials` of `client.load`."""
+    from fastkv.loadgen.tls import LoadTls
+
+    context = encryption()      # what is wrong with the files shows here
+    given = click.get_current_context().meta
+    ca, cert, key = (given.get(f"fastkv.{name}") or "" for name in ("ca_file", "cert_file", "key_file"))
+    if ca == SYSTEM:
+        ca = ssl.get_default_verify_paths().cafile or ""
+    return {"tls": LoadTls(ca, cert, key) if context else None, "credentials": credentials()}
+
+
+def connect(endpoints: str, **options: Any) -> Client:
+    """A client, as `fastkv.connect`. Whoever gives `credentials` is not asked for others."""
+    if "credentials" not in options:
+        options["credentials"] = credentials()
+    return connect_client(endpoints, **{"tls": encryption() or False, **options})
+
+
+def async_client(endpoints: str, **options: Any) -> AsyncClient:
+    """A client for a coroutine."""
+    return AsyncClient(endpoints, tls=encryption() or False, credentials=credentials(), **options)

@@ -1,0 +1,196 @@
+"""Entries of a file into the cluster: many at a time, only what differs, and a count of what became of them."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import time
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+from fastkv.cli.import_export.records import Entry, Refused, refused_key
+from fastkv.cli.progress import Report
+from fastkv.client import AsyncClient, Item
+from fastkv.errors import RequestError
+from fastkv.wire.transactions import LONGEST_TTL_MS
+
+BATCH_ENTRIES = 1000
+BATCH_BYTES = 4 << 20
+NAMED = 10
+"""Refused entries that are named with their cause; the others are counted."""
+MOST_WARNINGS = 100
+SAME_DEADLINE_S = 2.0
+"""Deadlines this close count as equal, if that is also within 5% of the TTL: a write takes time to be applied."""
+RECIPE_HOLDER = re.compile(rb"fastkv/(?:(?:lock|semaphore|election|barrier)/[^#]+#|queue/[^#]+#taken/)")
+"""Keys that the client's recipes always attach to a lease. Exports of earlier releases do not record that."""
+RECIPE_TTL_S = 10.0
+
+EXPIRED = "skipped: already expired"
+LEASE_UNKNOWN = (
+    "the key has a lease whose remaining time is not in the file; "
+    "pass --lease-ttl TIME, --leased skip or --leased permanent"
+)
+LEASE_IN_STORE = "the stored key is attached to a lease and has another value; delete the key first to replace it"
+
+Leased = Literal["expire", "skip", "permanent"]
+
+
+@dataclass(frozen=True, slots=True)
+class Policy:
+    """The options that decide what is written."""
+
+    dry_run: bool = False
+    leased: Leased = "expire"
+    lease_ttl_s: float | None = None
+    """The TTL of a leased key whose remaining time is unknown."""
+
+
+@dataclass
+class Outcome:
+    """Counts of the entries so far: `new`, `replaced`, `unchanged`, `refused` and `skipped`."""
+
+    counts: Counter[str] = field(default_factory=Counter)
+    refused: list[Refused] = field(default_factory=list)
+    """The first refused ones."""
+    warnings: Counter[str] = field(default_factory=Counter)
+    """Each warning, with the number of entries that it concerns."""
+
+    @property
+    def total(self) -> int:
+        """How many entries have been dealt with."""
+        return sum(self.counts.values())
+
+    def refuse(self, refused: Refused) -> None:
+        """Count an entry that cannot be stored."""
+        self.counts["refused"] += 1
+        if len(self.refused) < NAMED:
+            self.refused.append(refused)
+
+    def warn(self, *warnings: str) -> None:
+        """Count the warnings of one entry."""
+        for warning in warnings:
+            known = warning in self.warnings or len(self.warnings) < MOST_WARNINGS
+            self.warnings[warning if known else "further warnings"] += 1
+
+
+async def store(
+    kv: AsyncClient, entries: Iterable[Entry | Refused], outcome: Outcome, report: Report, total: int, policy: Policy
+) -> None:
+    """Store the entries in their order, batch by batch, and count them in `outcome`.
+
+    An entry that the cluster refuses for its own sake, such as a value that is too large, is counted, and the others go
+    on. Every other error ends it; the batches before are stored, and some of the last one may be.
+    """
+    writer = _Writer(kv, policy, outcome)
+    for batch in _batches(entries, outcome):
+        for became in await asyncio.gather(*map(writer.store, batch.values())):
+            if isinstance(became, Refused):
+                outcome.refuse(became)
+            else:
+                outcome.counts[became] += 1
+        report(outcome.total, total)
+
+
+def _batches(entries: Iterable[Entry | Refused], outcome: Outcome) -> Iterator[dict[bytes, Entry]]:
+    """Entries of different keys, to be stored side by side. A key that comes again begins the next batch."""
+    batch: dict[bytes, Entry] = {}
+    size = 0
+    for entry in entries:
+        if isinstance(entry, Refused):
+            outcome.refuse(entry)
+            continue
+        if entry.key in batch or len(batch) == BATCH_ENTRIES or size > BATCH_BYTES:
+            yield batch
+            batch, size = {}, 0
+        batch[entry.key] = entry
+        size += len(entry.value)
+    if batch:
+        yield batch
+
+
+class _Writer:
+    """Compares entries with the store, and writes those that differ in value or expiry."""
+
+    def __init__(self, kv: AsyncClient, policy: Policy, outcome: Outcome) -> None:
+        self._kv = kv
+        self._policy = policy
+        self._outcome = outcome
+        self._offset_s: float | None = None
+        self._asking = asyncio.Lock()
+
+    async def store(self, entry: Entry) -> str | Refused:
+        """Store one entry, and return the name under which it is counted."""
+        self._outcome.warn(*entry.warnings)
+        if entry.leased or (_left_s(entry) is None and RECIPE_HOLDER.match(entry.key)):
+            if self._policy.leased == "skip":
+                return "skipped"
+            resolved = self._without_lease(entry)
+            if isinstance(resolved, Refused):
+                return resolved
+            entry = resolved
+        try:
+            return await self._write(entry, await self._kv.get(entry.key))
+        except RequestError as error:
+            return refused_key(entry.line, entry.key, error)
+
+    def _without_lease(self, entry: Entry) -> Entry | Refused:
+        """Replace the entry's lease by a TTL, because no client would keep the lease alive in this cluster."""
+        if self._policy.leased == "permanent":
+            return replace(entry, ttl_s=None, expires_at=None)
+        if _left_s(entry) is not None:
+            self._outcome.warn("the lease is not imported; the key expires when the lease would have")
+            return entry
+        if self._policy.lease_ttl_s is not None:
+            return replace(entry, ttl_s=self._policy.lease_ttl_s)
+        if RECIPE_HOLDER.match(entry.key):
+            self._outcome.warn(f"a lock or similar key has no TTL in the file, and expires in {RECIPE_TTL_S:g} s")
+            return replace(entry, ttl_s=RECIPE_TTL_S)
+        return refused_key(entry.line, entry.key, LEASE_UNKNOWN)
+
+    async def _write(self, entry: Entry, there: Item) -> str | Refused:
+        left_s = _left_s(entry)
+        if left_s is not None and left_s <= 0:
+            self._outcome.warn(EXPIRED)
+            return "skipped"
+        if there.lease:     # a put would detach the key from its lease, and take a lock from its holder
+            if there.value != entry.value:
+                return refused_key(entry.line, entry.key, LEASE_IN_STORE)
+            self._outcome.warn("the stored key has the same value, and stays attached to its lease")
+            return "unchanged"
+        if there.value == entry.value and await self._same_expiry(left_s, there):
+            return "unchanged"
+        if not self._policy.dry_run:
+            await self._kv.put(entry.key, entry.value, ttl=left_s)
+        if there.deadline_ms and left_s is None:
+            self._outcome.warn("the stored key had a TTL and the source has none, so the key becomes permanent")
+        return "replaced" if there.exists else "new"
+
+    async def _same_expiry(self, left_s: float | None, there: Item) -> bool:
+        if left_s is None or not there.deadline_ms:
+            return left_s is None and not there.deadline_ms
+        wanted = time.time() + left_s
+        stored = there.deadline_ms / 1000 - await self._cluster_offset_s()
+        if left_s == LONGEST_TTL_MS // 1000:        # a capped deadline moves with every import
+            return stored > wanted - left_s / 100
+        return abs(stored - wanted) <= min(SAME_DEADLINE_S, left_s / 20)
+
+    async def _cluster_offset_s(self) -> float:
+        """Return how far cluster time is ahead of this machine's clock; 0 if the user may not read it."""
+        async with self._asking:
+            if self._offset_s is None:
+                try:
+                    self._offset_s = (await self._kv.leases()).time_ms / 1000 - time.time()
+                except RequestError:
+                    self._offset_s = 0.0
+            return self._offset_s
+
+
+def _left_s(entry: Entry) -> float | None:
+    """Return the seconds from now until the entry expires, or None if it is permanent."""
+    left_s = entry.ttl_s
+    if entry.expires_at is not None:
+        until_s = entry.expires_at - time.time()
+        left_s = until_s if left_s is None else min(left_s, until_s)
+    return None if left_s is None else min(left_s, LONGEST_TTL_MS // 1000)

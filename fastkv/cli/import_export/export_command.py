@@ -1,0 +1,166 @@
+"""`fastkv export`: every key and value, of one consistent view, as a file that people and programs can read."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import tempfile
+import time
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import click
+
+from fastkv.cli.client_factory import connect
+from fastkv.cli.import_export import csv_format, expiry
+from fastkv.cli.import_export.records import from_base64
+from fastkv.cli.json_codec import dumps, loads
+from fastkv.cli.options import GivenPath, cluster_options, consistency_option
+from fastkv.cli.output import argument_bytes, as_fields, reported, say_json, shown
+from fastkv.cli.progress import progress
+from fastkv.client import Client, Item
+from fastkv.client.results import ConsistencyName
+from fastkv.errors import NotDone, RequestError
+
+REPORT_EVERY = 1000
+
+
+@click.command()
+@click.argument("prefix", default="")
+@click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True), default="-")
+@click.option("--format", "kind", type=click.Choice(["json", "csv"]), default="json", show_default=True,
+              help="json: one object per line. csv: a header, then one row per key.")  # fmt: skip
+@click.option("--raw", is_flag=True,
+              help="With --format csv: no byte-order mark and no escaping. Not for spreadsheets.")  # fmt: skip
+@consistency_option
+@cluster_options
+def export(
+    prefix: str,
+    file: Path,
+    kind: str,
+    raw: bool,
+    consistency: ConsistencyName,
+    endpoints: str,
+    timeout_s: float,
+    as_json: bool,
+) -> None:
+    """Write the keys that begin with PREFIX, and their values, to FILE or to standard output.
+
+    A PREFIX of "" means all keys. They are from one consistent view. Keys and values that are not text are written
+    as base64, so that `fastkv import` restores the same bytes. FILE appears only when it is complete; until then, an
+    earlier file of that name stays. An export is not a backup of the cluster, because it has no revisions: see
+    `fastkv snapshot save`.
+
+    A key that expires has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
+    would compute or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
+
+    \b
+    Example:
+      fastkv export > all.jsonl
+      fastkv export settings/ settings.csv --format csv
+    """
+    if as_json and str(file) == "-":
+        raise click.UsageError("--json needs a FILE: without one, the keys go to standard output")
+    if raw and kind != "csv":
+        raise click.UsageError("--raw requires --format csv")
+    count = 0
+    with (
+        reported(as_json=as_json),
+        connect(endpoints, timeout=timeout_s) as kv,
+        _written(file) as out,
+        progress("export", quiet=as_json) as report,
+    ):
+
+        def records() -> Iterator[dict[str, Any]]:
+            nonlocal count
+            expiries = _Expiries(kv)
+            for item in kv.scan(prefix=argument_bytes(prefix), consistency=consistency):
+                assert item.value is not None
+                yield {**as_fields("key", item.key), **as_fields("value", item.value), **expiries.fields(item)}
+                count += 1
+                if count % REPORT_EVERY == 0:
+                    report(count, None)
+
+        if kind == "csv":
+            _write_table(records(), out, escaped=not raw)
+        else:
+            out.writelines(dumps(record) + b"\n" for record in records())
+    if as_json:
+        say_json({"keys": count, "file": str(file)})
+    elif count == 0:
+        hint = '; a FILE comes after the PREFIX, and "" is the prefix of all' if prefix and str(file) == "-" else ""
+        click.echo(f"there is no key that begins with {shown(argument_bytes(prefix))!r}{hint}", err=True)
+    elif str(file) != "-":
+        click.echo(f"{count:,} keys")
+
+
+class _Expiries:
+    """Converts deadlines and leases, which count in cluster time, to the fields of an export."""
+
+    def __init__(self, kv: Client) -> None:
+        self._kv = kv
+        self._asked = False
+        self._offset_s = 0.0
+        self._lease_deadlines: dict[int, float] = {}
+
+    def fields(self, item: Item) -> dict[str, object]:
+        """Return `ttl`, `expires_at` and `lease`, as far as the item has them and they can be read."""
+        if not item.lease and not item.deadline_ms:
+            return {}
+        if not self._asked:
+            self._ask()
+        if not item.lease:
+            return expiry.fields(item.deadline_ms / 1000 - self._offset_s)
+        if item.lease not in self._lease_deadlines:     # not visible to this user, or ended since the scan began
+            return {"lease": item.lease}
+        return {**expiry.fields(self._lease_deadlines[item.lease]), "lease": item.lease}
+
+    def _ask(self) -> None:
+        self._asked = True
+        try:
+            listed = self._kv.leases()
+        except (RequestError, NotDone) as error:    # a user of one prefix, or a stale export without a leader
+            effect = "TTLs are computed by this machine's clock, and leased keys are exported without one"
+            click.echo(f"warning: cannot list the leases ({error}): {effect}", err=True)
+            return
+        now = time.time()
+        self._offset_s = listed.time_ms / 1000 - now
+        self._lease_deadlines = {lease.lease_id: now + lease.left_ms / 1000 for lease in listed.leases}
+
+
+def _write_table(records: Iterable[dict[str, Any]], out: BinaryIO, *, escaped: bool) -> None:
+    """Write the records as CSV. They are spooled first, because the header has only the columns that are used."""
+    used: set[str] = set()
+    with tempfile.TemporaryFile() as spool:
+        for record in records:
+            used.update(record)
+            spool.write(dumps(record) + b"\n")
+        columns = [name for name in expiry.WRITTEN if name in used]
+        out.write(csv_format.header_row(columns, escaped=escaped).encode())
+        spool.seek(0)
+        for line in spool:
+            record = loads(line.decode())
+            more = [str(record.get(name, "")) for name in columns]
+            out.write(csv_format.row(_bytes(record, "key"), _bytes(record, "value"), more, escaped=escaped).encode())
+
+
+def _bytes(record: dict[str, Any], name: str) -> bytes:
+    return str(record[name]).encode() if name in record else from_base64(record[f"{name}_base64"], name)
+
+
+@contextlib.contextmanager
+def _written(file: Path) -> Iterator[BinaryIO]:
+    """Standard output for "-"; else a file that takes its name once it is whole."""
+    if str(file) == "-":
+        yield sys.stdout.buffer
+        sys.stdout.buffer.flush()
+    elif file.exists() and not file.is_file():      # a pipe or a device
+        with file.open("wb") as out:
+            yield out
+    else:
+        file = file.resolve()                       # a link stays one
+        partial = file.with_name(file.name + ".partial")
+        with partial.open("wb") as out:
+            yield out
+        partial.replace(file)

@@ -1,0 +1,166 @@
+"""`fastkv import`: store what a file has.
+
+The file is read twice. The first time nothing is written: a file that breaks off in the middle, or is of no known kind,
+changes nothing, and the progress bar knows how much there is. What is stored already is not written again, so an import
+that was interrupted goes on when it is started again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+import sys
+import tempfile
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import click
+
+from fastkv.cli.client_factory import async_client
+from fastkv.cli.import_export.bulk_load import Leased, Outcome, Policy, store
+from fastkv.cli.import_export.charset import open_text
+from fastkv.cli.import_export.detect_format import Format, read_entries
+from fastkv.cli.import_export.rdb import is_rdb, read_rdb
+from fastkv.cli.import_export.records import Entry, Refused
+from fastkv.cli.import_export.redis_source import RunningRedis
+from fastkv.cli.options import Duration, GivenPath, cluster_options
+from fastkv.cli.output import Exit, reported, say_json
+from fastkv.cli.progress import progress
+from fastkv.errors import FastKVError
+
+REDIS = ("redis://", "rediss://", "unix://")
+
+
+class Source(GivenPath):
+    """A file, or the address of a Redis."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Convert a text to a path, unless it is an address."""
+        return value if isinstance(value, str) and value.startswith(REDIS) else super().convert(value, param, ctx)
+
+
+@click.command(name="import")
+@click.argument("file", type=Source(exists=True, dir_okay=False, allow_dash=True))
+@click.option("--format", "kind", type=click.Choice(["auto", "json", "csv"]), default="auto", show_default=True,
+              help="The format of FILE. auto: recognised by how FILE begins.")  # fmt: skip
+@click.option("--encoding", help="The encoding of FILE, such as cp1252, if it is not UTF-8 and has no byte-order mark.")
+@click.option("--header/--no-header", default=None, help="Whether a table's first row is a header. Default: detect it.")
+@click.option("--leased", type=click.Choice(["expire", "skip", "permanent"]), default="expire", show_default=True,
+              help="What becomes of keys that had a lease. expire: they get its remaining time as a TTL.")  # fmt: skip
+@click.option("--lease-ttl", "lease_ttl_s", type=Duration(), metavar="TIME",
+              help="The TTL of leased keys whose remaining time is not in FILE, as in etcd's output.")  # fmt: skip
+@click.option("--allow-partial", "partial", is_flag=True,
+              help="Accept an incomplete source: one shard of a Redis Cluster, or one page from etcd.")  # fmt: skip
+@click.option("--dry-run", is_flag=True, help="Read and compare everything, and write nothing.")
+@cluster_options
+def import_(
+    file: Path | str,
+    kind: Format,
+    encoding: str | None,
+    header: bool | None,
+    leased: Leased,
+    lease_ttl_s: float | None,
+    partial: bool,
+    dry_run: bool,
+    endpoints: str,
+    timeout_s: float,
+    as_json: bool,
+) -> None:
+    """Store the keys and values of FILE; "-" reads standard input.
+
+    FILE may be what `fastkv export` writes (JSON Lines or CSV), what `consul kv export` or
+    `etcdctl get --prefix -w json` prints, a JSON object of strings, or a table. A table has two columns, or more and a
+    header that names key and value. If a key has several entries, the last one counts. An entry that cannot be stored
+    is reported with its line, and the others are stored. A truncated or incomplete source is refused as a whole.
+
+    A key expires as its `ttl` (seconds) or `expires_at` specifies, and is permanent if it has neither. Leases are not
+    imported: a leased key gets a TTL, or is refused if the remaining time is unknown.
+
+    From Redis, FILE is what `redis-cli --rdb` gives, or the address of a running server: redis://HOST:PORT/DATABASE, or
+    rediss:// with TLS. Strings are stored with the time that they have left. A password is read from the variable
+    REDISCLI_AUTH.
+
+    Each key is written on its own, so an import is not a transaction. Keys that already have the same value and
+    expiry are not written again, so the same command resumes after an interruption. Exit status: 0 nothing was refused,
+    1 the source or some entries were refused.
+
+    \b
+    Example:
+      fastkv import settings.csv --dry-run
+      fastkv import consul.json
+      fastkv import redis://localhost:6379
+    """
+    if lease_ttl_s is not None and leased != "expire":
+        raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
+    outcome = Outcome()
+    with (
+        reported(as_json=as_json),
+        _read(file, kind, encoding, timeout_s, header=header, partial=partial) as (total, entries),
+        progress("import", quiet=as_json) as report,
+    ):
+
+        async def run() -> None:
+            async with async_client(endpoints, timeout=timeout_s) as kv:
+                await store(kv, entries, outcome, report, total, Policy(dry_run, leased, lease_ttl_s))
+
+        try:
+            asyncio.run(run())
+        except (FastKVError, KeyboardInterrupt):
+            if outcome.total:
+                left = f"stopped after {outcome.total:,} of {total:,} entries"
+                click.echo(f"{left}; the same command goes on from there", err=True)
+            raise
+    _tell(outcome, dry_run=dry_run, as_json=as_json)
+    sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)
+
+
+@contextmanager
+def _read(
+    file: Path | str, kind: Format, encoding: str | None, timeout_s: float, *, header: bool | None, partial: bool
+) -> Iterator[tuple[int, Iterable[Entry | Refused]]]:
+    """How many entries there are, and each of them."""
+    if isinstance(file, str):
+        redis = RunningRedis(file, timeout_s)
+        if not partial:
+            redis.check_complete()
+            if others := ", ".join(redis.other_databases()):
+                click.echo(f"warning: only database 0 is read; these databases have keys too: {others}", err=True)
+        yield redis.count(), redis.entries()
+        return
+    with _opened(file) as source:
+        if kind == "auto" and is_rdb(source):
+            total = sum(1 for _ in read_rdb(source, verify=True, partial=partial))
+            yield total, read_rdb(source, verify=False, partial=partial)
+            return
+        with open_text(source, encoding) as text:
+            total = sum(1 for _ in read_entries(text, kind, header=header, partial=partial))
+        with open_text(source, encoding) as text:
+            yield total, read_entries(text, kind, header=header, partial=partial)
+
+
+def _opened(file: Path) -> BinaryIO:
+    """The file, or a copy of standard input, to be read twice."""
+    if str(file) != "-":
+        return file.open("rb")
+    copy = tempfile.TemporaryFile()     # noqa: SIM115 - closed by who reads it
+    shutil.copyfileobj(sys.stdin.buffer, copy)
+    return copy
+
+
+def _tell(outcome: Outcome, *, dry_run: bool, as_json: bool) -> None:
+    counts = {name: outcome.counts[name] for name in ("new", "replaced", "unchanged", "refused", "skipped")}
+    if as_json:
+        errors = [{"line": refused.line, "error": refused.cause} for refused in outcome.refused]
+        warnings = [{"entries": count, "warning": text} for text, count in outcome.warnings.items()]
+        say_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run})
+        return
+    for text, count in outcome.warnings.items():
+        click.echo(f"warning: {count:,} {'entry' if count == 1 else 'entries'}: {text}", err=True)
+    for refused in outcome.refused:
+        click.echo(f"line {refused.line}: {refused.cause}", err=True)
+    if counts["refused"] > len(outcome.refused):
+        click.echo(f"and {counts['refused'] - len(outcome.refused):,} more", err=True)
+    told = ", ".join(f"{number:,} {name}" for name, number in counts.items() if number or name != "skipped")
+    click.echo(f"{told}{'; nothing was written' if dry_run else ''}")

@@ -1,0 +1,127 @@
+"""A running Redis, read with what every version and fork of it knows: SCAN, GET and PTTL."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+from urllib.parse import urlsplit
+
+from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
+
+AT_A_TIME = 1000
+NO_DEADLINE, NO_KEY = -1, -2
+"""What PTTL answers where there is no time to tell."""
+
+
+class RunningRedis:
+    """One database of a server, at an address such as `redis://localhost:6379/0`."""
+
+    def __init__(self, url: str, timeout_s: float) -> None:
+        try:
+            from redis import Redis
+        except ImportError as error:
+            missing = f"to read from Redis needs more than there is: pip install 'fastkv-raft[redis]' ({error})"
+            raise BadImportError(missing) from None
+        _check_address(url)
+        with _told(url):
+            password = os.environ.get("REDISCLI_AUTH")
+            self._redis: Any = Redis.from_url(url, password=password, socket_timeout=timeout_s)
+        self._url = url
+
+    def check_complete(self) -> None:
+        """Raise BadImportError if SCAN on this server would return only some of the data."""
+        with _told(self._url):
+            info = self._info()
+            if info.get("cluster_enabled") and not self._is_only_shard():
+                raise incomplete(
+                    f"{_public(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
+                    "import from every primary that `redis-cli cluster nodes` lists"
+                )
+        if info.get("master_link_status") == "down":
+            raise incomplete(f"{_public(self._url)} is a replica that is not in sync; import from its primary")
+
+    def other_databases(self) -> list[str]:
+        """Return the databases that have keys but are not read, unless the address selects a database."""
+        if "db" in self._redis.get_connection_kwargs():
+            return []
+        with _told(self._url):
+            return [name[2:] for name in self._info() if name[:2] == "db" and name[2:].isdigit() and name != "db0"]
+
+    def _info(self) -> dict[str, Any]:
+        from redis import ResponseError
+
+        try:
+            return dict(self._redis.info())
+        except ResponseError:       # an ACL can deny INFO, but not HELLO
+            hello = self._redis.execute_command("HELLO")
+            fields = hello if isinstance(hello, dict) else dict(zip(hello[::2], hello[1::2], strict=True))
+            return {"cluster_enabled": fields.get(b"mode") == b"cluster"}
+
+    def _is_only_shard(self) -> bool:
+        from redis import ResponseError
+
+        try:
+            info = self._redis.execute_command("CLUSTER INFO")
+        except ResponseError:       # denied, so other shards cannot be ruled out
+            return False
+        return info["cluster_state"] == "ok" and int(info["cluster_size"]) == 1
+
+    def count(self) -> int:
+        """How many keys there are."""
+        with _told(self._url):
+            return int(self._redis.dbsize())
+
+    def entries(self) -> Iterator[Entry | Refused]:
+        """Every key that holds a string, with the time that it has left. Others are refused."""
+        number, cursor = 0, 0
+        while True:
+            with _told(self._url):
+                cursor, keys = self._redis.scan(cursor, count=AT_A_TIME)
+                asked = self._redis.pipeline(transaction=False)
+                for key in keys:
+                    asked.get(key)
+                    asked.pttl(key)
+                answers = asked.execute(raise_on_error=False)
+            now = time.time()
+            for key, value, left_ms in zip(keys, answers[::2], answers[1::2], strict=True):
+                number += 1
+                if isinstance(value, Exception) and str(value).startswith("WRONGTYPE"):
+                    yield refused_key(number, key, "fastkv stores strings, and this key has another type")
+                elif errors := [answer for answer in (value, left_ms) if isinstance(answer, Exception)]:
+                    yield refused_key(number, key, f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}")
+                elif value is not None and left_ms != NO_KEY:       # it may have ended since SCAN
+                    yield Entry(number, key, value, expires_at=None if left_ms == NO_DEADLINE else now + left_ms / 1000)
+            if not cursor:
+                return
+
+
+def _check_address(url: str) -> None:
+    """Refuse an address in which a part of the password would be read as the host or port, and appear in errors."""
+    try:
+        parts = urlsplit(url)
+        valid = "@" not in parts.query + parts.fragment + ("" if parts.scheme == "unix" else parts.path)
+        valid = valid and parts.port != 0
+    except ValueError:
+        valid = False
+    if not valid:
+        expected = "expected redis://HOST:PORT/DATABASE, with any password in REDISCLI_AUTH"
+        raise BadImportError(f"invalid Redis address: {expected}")
+
+
+def _public(url: str) -> str:
+    """Return the address without the user and the query, either of which may contain a password."""
+    return url.rpartition("@")[2].partition("?")[0]
+
+
+@contextmanager
+def _told(url: str) -> Iterator[None]:
+    """Have what goes wrong told without the password that an address may have."""
+    from redis import RedisError
+
+    try:
+        yield
+    except (RedisError, ValueError, OSError) as error:
+        raise BadImportError(f"{_public(url)}: {error}") from None

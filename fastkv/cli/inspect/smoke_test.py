@@ -1,0 +1,96 @@
+"""`fastkv inspect test`: put, get and delete across the nodes, with a verdict."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import secrets
+import sys
+from collections.abc import Awaitable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from fastkv.cli.options import cluster_options
+from fastkv.cli.output import Exit, reported, say_json
+from fastkv.cli.tables import table
+from fastkv.errors import FastKVError, OutcomeUnknown
+
+if TYPE_CHECKING:
+    from fastkv.client import AsyncClient
+
+Step = dict[str, Any]
+PREFIX = "fastkv-inspect-test/"
+
+
+@click.command(name="test")
+@cluster_options
+def trial(endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Write through each node, read it on every node, delete it again.
+
+    The keys begin with "fastkv-inspect-test/" and are gone afterwards. Exit status 0 where every step did what it
+    must, 1 otherwise.
+
+    \b
+    Example:
+      fastkv inspect test
+    """
+    with reported(as_json=as_json):
+        steps = asyncio.run(_walk(endpoints, timeout_s))
+    passed = all(step["passed"] for step in steps)
+    if as_json:
+        say_json({"passed": passed, "steps": steps})
+    else:
+        rows = [
+            ([step["step"], step["node"], "passed" if step["passed"] else "FAILED", step["found"]],
+             "green" if step["passed"] else "red")
+            for step in steps
+        ]
+        table(("step", "on", "", "found"), rows)
+        click.echo("every node takes writes and sees them at once" if passed else "NOT every node works as it must")
+    sys.exit(Exit.DONE if passed else Exit.FAILED)
+
+
+async def _walk(endpoints: str, timeout_s: float) -> list[Step]:
+    """What every node makes of a put through each of them, and of a delete; of a node that is down, only that."""
+    from fastkv.cli.node_status import each_connected, member_addresses
+
+    async with each_connected(await member_addresses(endpoints, timeout_s), timeout_s) as nodes:
+        clients = {name: node for name, node in nodes.items() if not isinstance(node, FastKVError)}
+        walks = await asyncio.gather(*(_walk_from(writer, clients) for writer in clients))
+    down = [_judged("connect", name, node, ...) for name, node in nodes.items() if isinstance(node, FastKVError)]
+    return [*down, *itertools.chain.from_iterable(walks)]
+
+
+async def _walk_from(writer: str, clients: dict[str, AsyncClient]) -> list[Step]:
+    """A put through one node, and what every node reads then; a delete, and what every node reads then."""
+    key, value = f"{PREFIX}{secrets.token_hex(8)}", secrets.token_hex(8)
+
+    async def read_everywhere(name: str, expected: str | None) -> list[Step]:
+        found = await asyncio.gather(*(_outcome(_read(client, key)) for client in clients.values()))
+        return [_judged(name, reader, text, expected) for reader, text in zip(clients, found, strict=True)]
+
+    put = await _outcome(clients[writer].put(key, value))
+    steps = [_judged("put", writer, put, ...)]
+    if isinstance(put, FastKVError) and not isinstance(put, OutcomeUnknown):
+        return steps  # nothing was done
+    steps += await read_everywhere(f"get what was put on {writer}", value)
+    steps.append(_judged("delete", writer, await _outcome(clients[writer].delete(key)), True))
+    return steps + await read_everywhere(f"see it gone after {writer}", None)
+
+
+def _judged(name: str, node: str, found: object, expected: object) -> Step:
+    """A step, and whether it did what it must; `...` expects anything but an error."""
+    right = found == expected or (expected is ... and not isinstance(found, FastKVError))
+    return {"step": name, "node": node, "passed": right, "found": "" if right else str(found)}
+
+
+async def _outcome(doing: Awaitable[object]) -> object:
+    try:
+        return await doing
+    except FastKVError as error:
+        return error
+
+
+async def _read(client: AsyncClient, key: str) -> str | None:
+    return (await client.get(key)).text

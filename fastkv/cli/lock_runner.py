@@ -1,0 +1,193 @@
+"""Commands that run for as long as something is held: a lock, or a term as the leader.
+
+A command has a process group of its own, so that whatever it has started ends with it. Who holds something for most of
+its time without a word from the cluster tells the command to end, and kills it before the lease expires. A
+revoked lease gives no such warning: the command is killed when the deletion of the holder's key is reported.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from types import FrameType
+from typing import Protocol
+
+from fastkv.cli.subprocesses import Variables, environment
+from fastkv.client import Client
+from fastkv.errors import FastKVError
+
+GRACE = 0.3
+"""The part of the ttl that a command has to end by itself. A keep-alive comes three times in a ttl, so that two can
+fail before that."""
+GRACE_S = 10.0
+"""And how long it is at most."""
+LOOKS = 30
+"""How often in a ttl we look whether it is still held."""
+LOOK_S = 0.05
+REWATCH_S = 1.0
+"""The pause after a watch has failed."""
+PASSED_ON = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
+_GROUP_IS_GONE = (ProcessLookupError, PermissionError) if sys.platform == "darwin" else (ProcessLookupError,)
+"""macOS reports EPERM for a process group that contains only zombies."""
+
+
+class Held(Protocol):
+    """A lock, or a term as the leader."""
+
+    @property
+    def left(self) -> float:
+        """For how many seconds it cannot expire; 0 once it is known to be lost."""
+
+
+class WatchedKey:
+    """A `Held` that is also lost once its key is deleted. A thread watches the key until `close`.
+
+    A keep-alive notices a revoked lease only a third of a TTL later, and never notices a deleted key.
+    """
+
+    def __init__(self, kv: Client, held: Held, key: bytes, token: int) -> None:
+        self._kv, self._held, self._key, self._token = kv, held, key, token
+        self._closed = threading.Event()
+        self.deleted = False
+        threading.Thread(target=self._watch, name="lock-watch", daemon=True).start()
+
+    @property
+    def left(self) -> float:
+        """See `Held`."""
+        return 0.0 if self.deleted else self._held.left
+
+    def close(self) -> None:
+        """Ignore deletions from now on. The thread ends with the next change of the key, or with the client."""
+        self._closed.set()
+
+    def _watch(self) -> None:
+        while not self._closed.is_set():
+            try:
+                with self._kv.watch(self._key) as changes:
+                    gone = self._kv.get(self._key).create_revision != self._token
+                    gone = gone or any(change.kind != "put" for change in changes)
+            except FastKVError:
+                gone = False        # the lease still limits the command, and the next attempt reads the key again
+            if gone:
+                self.deleted = not self._closed.is_set()
+                return
+            self._closed.wait(REWATCH_S)
+
+
+def run_while_held(held: Held, ttl_s: float, command: Sequence[str], told: Variables) -> tuple[int, bool]:
+    """Run a command until it ends, or until what is `held` is lost.
+
+    Returns its exit status as a shell has it, and whether it was told to end.
+    """
+    ends_early_s, look_s = min(ttl_s * GRACE, GRACE_S), min(ttl_s / LOOKS, LOOK_S)
+    group = _Group()
+    with _passing_on(group.tell):
+        child = subprocess.Popen(command, env=environment(told), process_group=0)
+        group.begun(child.pid)
+        with _ending_with_us(child.pid), _terminal_of(child.pid):
+            asked_to_end = False
+            while True:
+                left_s = held.left
+                if not left_s:
+                    group.tell(signal.SIGKILL)
+                elif left_s < ends_early_s and not asked_to_end:
+                    asked_to_end = True
+                    group.tell(signal.SIGTERM)
+                try:
+                    status = child.wait(min(look_s, left_s) or None)
+                except subprocess.TimeoutExpired:
+                    if _may_be_stopped(child.pid):
+                        group.tell(signal.SIGCONT)      # after Ctrl-Z, which would leave the lock to a sleeper
+                else:
+                    if asked_to_end:
+                        group.tell(signal.SIGKILL)      # what it has started may have heard, and gone on
+                    return status if status >= 0 else 128 - status, asked_to_end or not left_s
+
+
+def _may_be_stopped(pid: int) -> bool:
+    """Return whether a child is stopped; always True without `os.waitid`, as on macOS before Python 3.13."""
+    return not hasattr(os, "waitid") or os.waitid(os.P_PID, pid, os.WSTOPPED | os.WNOHANG) is not None
+
+
+def wait_while_held(held: Held, ttl_s: float) -> None:
+    """Return once what is `held` is lost."""
+    while left_s := held.left:
+        time.sleep(min(left_s, ttl_s / LOOKS, LOOK_S))
+
+
+class _Group:
+    """The processes of a command, which are told of signals together. One that comes before they begin waits."""
+
+    def __init__(self) -> None:
+        self._id = 0
+        self._early: list[int] = []
+
+    def begun(self, group_id: int) -> None:
+        self._id = group_id
+        for number in self._early:
+            self.tell(number)
+
+    def tell(self, number: int) -> None:
+        if not self._id:
+            self._early.append(number)
+            return
+        with contextlib.suppress(*_GROUP_IS_GONE):
+            os.killpg(self._id, number)
+
+
+@contextlib.contextmanager
+def _passing_on(tell: Callable[[int], None]) -> Iterator[None]:
+    """Pass on the signals that would end us. Those that we ignore, the command ignores as well."""
+
+    def passed_on(number: int, _frame: FrameType | None) -> None:
+        tell(number)
+
+    wanted = [number for number in PASSED_ON if signal.getsignal(number) is not signal.SIG_IGN]
+    before = {number: signal.signal(number, passed_on) for number in wanted}
+    try:
+        yield
+    finally:
+        for number, handler in before.items():
+            signal.signal(number, handler)
+
+
+@contextlib.contextmanager
+def _ending_with_us(group_id: int) -> Iterator[None]:
+    """See to it that the command does not go on without us if we are killed: another process notices, by a pipe."""
+    notice = "import os, sys; sys.stdin.read(); os.killpg(int(sys.argv[1]), 9)"
+    guard = subprocess.Popen(
+        [sys.executable, "-I", "-S", "-c", notice, str(group_id)],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    try:
+        yield
+    finally:
+        guard.kill()
+        guard.communicate()
+
+
+@contextlib.contextmanager
+def _terminal_of(group_id: int) -> Iterator[None]:
+    """If the terminal is ours, it is the command's meanwhile: it can read, and a Ctrl-C is for it."""
+    if not sys.stdin.isatty() or os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp():
+        yield
+        return
+    before = signal.signal(signal.SIGTTOU, signal.SIG_IGN)      # who takes the terminal back is in the background
+    try:
+        with contextlib.suppress(OSError):      # the command has ended already
+            os.tcsetpgrp(sys.stdin.fileno(), group_id)
+            os.killpg(group_id, signal.SIGCONT)
+        yield
+    finally:
+        with contextlib.suppress(OSError):
+            os.tcsetpgrp(sys.stdin.fileno(), os.getpgrp())
+        signal.signal(signal.SIGTTOU, before)

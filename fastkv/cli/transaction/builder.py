@@ -1,0 +1,172 @@
+"""What may stand in a transaction that is written down, and how its results are shown."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from fastkv.cli.item_format import item_fields
+from fastkv.cli.output import as_fields, shown
+from fastkv.client import Item
+from fastkv.client.transaction import Deferred, Steps, Transaction
+
+
+class Kind(enum.Enum):
+    """What a field of a step is."""
+
+    TEXT = "a text"
+    TIME = "a time, as in 30s"
+    WHOLE = "a whole number"
+    FLAG = "true or false"
+
+
+RANGES = {"lease": (1, (1 << 63) - 1), "limit": (1, (1 << 32) - 1)}
+"""What whole numbers may be."""
+
+
+class Verb(NamedTuple):
+    """A kind of step."""
+
+    add: Callable[..., Deferred[Any]]
+    """Adds the step to others; takes the fields by their names."""
+    texts: tuple[str, ...]
+    """The fields that stand behind the verb in a line, in this order."""
+    needs: int
+    """How many of these there have to be."""
+    options: Mapping[str, Kind]
+
+
+def _put(steps: Steps, *, prev: bool = False, **fields: Any) -> Deferred[Any]:
+    return steps.get_and_set(**fields) if prev else steps.put(**fields)
+
+
+def _delete(steps: Steps, *, key: bytes = b"", prefix: bytes | None = None, prev: bool = False) -> Deferred[Any]:
+    if (prefix is None) != bool(key) or (prefix is not None and prev):
+        raise ValueError("delete takes a key, or a prefix and no more")
+    if prefix == b"":
+        raise ValueError("an empty prefix is that of every key")
+    if prefix is not None:
+        return steps.delete_prefix(prefix)
+    return steps.get_and_delete(key) if prev else steps.delete(key)
+
+
+ENDS = {"ttl": Kind.TIME, "lease": Kind.WHOLE}
+VERBS = {
+    "get": Verb(Steps.get, ("key",), 1, {}),
+    "put": Verb(_put, ("key", "value"), 2, {**ENDS, "prev": Kind.FLAG}),
+    "delete": Verb(_delete, ("key",), 0, {"prefix": Kind.TEXT, "prev": Kind.FLAG}),
+    "incr": Verb(Steps.incr, ("key",), 1, {"by": Kind.WHOLE, **ENDS}),
+    "append": Verb(Steps.append, ("key", "value"), 2, ENDS),
+    "scan": Verb(
+        Steps.scan,
+        ("prefix",),
+        0,
+        {"start": Kind.TEXT, "end": Kind.TEXT, "limit": Kind.WHOLE, "reverse": Kind.FLAG, "keys_only": Kind.FLAG},
+    ),
+}
+
+
+class Branch:
+    """Steps that are done one after the other, and how to show what came of each."""
+
+    def __init__(self, steps: Steps) -> None:
+        self._steps = steps
+        self._written: list[tuple[str, dict[str, Any]]] = []
+
+    def add(self, name: str, fields: dict[str, Any]) -> None:
+        """Add a step. ValueError and FastKVError for what can be none."""
+        verb = VERBS[name]
+        if missing := [text for text in verb.texts[: verb.needs] if text not in fields]:
+            raise ValueError(f"{name} needs a {missing[0]}")
+        for field, (low, high) in RANGES.items():
+            if field in fields and not low <= fields[field] <= high:
+                raise ValueError(f"{field} is from {low} to {high}, not {fields[field]}")
+        verb.add(self._steps, **fields)
+        self._written.append((name, fields))
+
+    def add_within(self, written: Written) -> None:
+        """Add a transaction as a step."""
+        self._steps.transaction(written.transaction)
+        self._written.append(("txn", {"within": written}))
+
+    def as_json(self, results: Sequence[Any], revision: int) -> list[dict[str, Any]]:
+        """What came of each step, as the command of that name has it in JSON."""
+        return [
+            _as_json(verb, fields, result, revision)
+            for (verb, fields), result in zip(self._written, results, strict=True)
+        ]
+
+    def as_lines(self, results: Sequence[Any]) -> Iterator[str]:
+        """What came of the steps that answer something, in lines."""
+        for (verb, fields), result in zip(self._written, results, strict=True):
+            yield from _as_lines(verb, fields, result)
+
+
+class Written:
+    """A transaction that was written down."""
+
+    def __init__(self) -> None:
+        self.transaction = Transaction()
+        self.then = Branch(self.transaction)
+        self.otherwise = Branch(self.transaction.otherwise)
+
+    def require(self, fields: dict[str, Any]) -> None:
+        """Require something: `{"key": …, "revision": …, "op": "="}`."""
+        self.transaction.require(**fields)
+
+    def as_json(self, revision: int) -> dict[str, Any]:
+        """What came of it."""
+        results = self._done.as_json(self.transaction.results, revision)
+        return {"succeeded": self.transaction.succeeded, "revision": revision, "results": results}
+
+    def as_lines(self) -> Iterator[str]:
+        """What came of the steps that answer something, in lines."""
+        return self._done.as_lines(self.transaction.results)
+
+    @property
+    def _done(self) -> Branch:
+        return self.then if self.transaction.succeeded else self.otherwise
+
+
+def _as_json(verb: str, fields: dict[str, Any], result: Any, revision: int) -> dict[str, Any]:
+    if verb == "txn":
+        return dict(fields["within"].as_json(revision))
+    if verb == "scan":
+        return {"items": [item_fields(item) for item in result]}
+    name = "prefix" if fields.get("prefix") is not None else "key"
+    told = as_fields(name, fields[name])
+    match verb:
+        case "get":
+            return item_fields(result) if result.exists else {**told, "value": None}
+        case "put" | "delete" if fields.get("prev"):
+            done = {"revision": revision} if verb == "put" else {"deleted": result.exists}
+            return {**told, **done, "prev": item_fields(result) if result.exists else None}
+        case "put":
+            return {**told, "revision": revision}
+        case "delete":
+            return {**told, "deleted": result}
+        case "incr":
+            return {**told, "value": str(result), "number": result, "revision": revision}
+        case _:
+            return {**told, "value_bytes": result, "revision": revision}
+
+
+def _as_lines(verb: str, fields: dict[str, Any], result: Any) -> Iterator[str]:
+    match verb:
+        case "txn":
+            yield from fields["within"].as_lines()
+        case "scan":
+            for item in result:
+                yield shown(item.key) if item.value is None else f"{shown(item.key)}\t{shown(item.value)}"
+        case "get" | "put" | "delete" if isinstance(result, Item):
+            missing = f"key not found: {shown(result.key)}"
+            yield missing if result.value is None else f"{shown(result.key)}\t{shown(result.value)}"
+        case "delete" if "prefix" in fields:
+            yield f"{result:,} deleted"
+        case "delete":
+            yield "deleted" if result else f"key not found: {shown(fields['key'])}"
+        case "incr":
+            yield str(result)
+        case "append":
+            yield f"{result} bytes"

@@ -1,0 +1,47 @@
+"""Transactions as JSON, as `POST /txn` takes them; `wire.transaction_json` has the parser."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from fastkv.cli.transaction.builder import Written
+from fastkv.errors import FastKVError, RequestError
+from fastkv.wire.transaction_json import Document, DocumentError, parse_transaction
+
+
+def read_document(text: str) -> Written:
+    """Read a transaction. RequestError names the line that is not valid JSON, or the invalid field."""
+    try:
+        return _build(parse_transaction(json.loads(text, object_pairs_hook=_each_once)))
+    except json.JSONDecodeError as error:
+        raise RequestError(f"line {error.lineno}, character {error.colno}: this is no JSON: {error.msg}") from None
+    except DocumentError as error:
+        raise RequestError(str(error)) from None
+    except (ValueError, RecursionError) as error:
+        raise RequestError(f"the transaction: {error}") from None
+
+
+def _build(document: Document) -> Written:
+    written = Written()
+    for compare in document.compares:
+        written.transaction.compare(compare)
+    for branch, operations in ((written.then, document.then), (written.otherwise, document.otherwise)):
+        for verb, place, fields, _ in operations:
+            if verb == "txn":
+                branch.add_within(_build(fields["within"]))
+                continue
+            try:
+                branch.add(verb, fields)
+            except FastKVError as error:        # a key is written twice
+                raise RequestError(f"{place}: {error}") from None
+    return written
+
+
+def _each_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    found: dict[str, Any] = {}
+    for name, value in pairs:
+        if name in found:
+            raise ValueError(f"{name!r} stands twice in one object")
+        found[name] = value
+    return found

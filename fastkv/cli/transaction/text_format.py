@@ -1,0 +1,152 @@
+"""The form of transactions for people: a line for each requirement and each step.
+
+    if    stock:7 revision = 41
+          order:9 missing
+    then  put stock:7 4
+          put order:9 "two of them" --ttl 1h
+    else  get stock:7
+
+`if`, `then` and `else` may also have lines of their own. A step is written as the command of that name, and a word as
+`fastkv scan` prints it, or in quotes.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from fastkv.cli.options import seconds_in
+from fastkv.cli.transaction.builder import VERBS, Branch, Kind, Written
+from fastkv.errors import FastKVError, RequestError
+from fastkv.wire.transaction_json import COMPARED, RELATIONS
+
+COMMANDS = {"del" if verb == "delete" else verb: verb for verb in VERBS}
+"""What steps are called on the command line."""
+
+_PART = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)"|((?:[^\s"'\\]|\\.)+)""")
+_ESCAPE = re.compile(r"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|.)")
+_CONTROLS = {"n": "\n", "r": "\r", "t": "\t"}
+_PUNCTUATION = "\\\"'# "
+
+
+class Word(NamedTuple):
+    """A word of a line."""
+
+    text: bytes
+    bare: bool
+    """Without quotes: only such a word means more than itself."""
+
+    def __str__(self) -> str:
+        return self.text.decode(errors="backslashreplace")
+
+
+def read_lines(text: str) -> Written:
+    """Read a transaction. RequestError names the line that cannot be read."""
+    written = Written()
+    part = "then"
+    for number, line in enumerate(text.split("\n"), start=1):
+        if line.lstrip().startswith("#"):
+            continue
+        try:
+            words = list(_words(line))
+            if words and words[0].bare and str(words[0]).removesuffix(":") in ("if", "then", "else"):
+                part = str(words.pop(0)).removesuffix(":")
+            if words and part == "if":
+                _require(written, words)
+            elif words:
+                _add(written.then if part == "then" else written.otherwise, words)
+        except (ValueError, FastKVError) as error:
+            raise RequestError(f"line {number}: {error}") from None
+    return written
+
+
+def _words(line: str) -> Iterator[Word]:
+    at, end = 0, len(line)
+    while at < end:
+        if line[at].isspace():
+            at += 1
+            continue
+        text, bare = "", True
+        while at < end and not line[at].isspace():
+            found = _PART.match(line, at)
+            if found is None:
+                raise ValueError(f"nothing ends what begins with {line[at]}; as a character it is \\{line[at]}")
+            quoted, escaped, plain = found.groups()
+            text += quoted if quoted is not None else _ESCAPE.sub(_unescaped, escaped if plain is None else plain)
+            bare, at = bare and plain is not None, found.end()
+        yield Word(text.encode(errors="surrogateescape"), bare)
+
+
+def _unescaped(found: re.Match[str]) -> str:
+    escape = found[1]
+    if len(escape) == 1:
+        if escape not in _CONTROLS and escape not in _PUNCTUATION:
+            raise ValueError(f"\\{escape} stands for nothing; a backslash is \\\\")
+        return _CONTROLS.get(escape, escape)
+    code = int(escape[1:], 16)
+    # A byte above 0x7f is none of UTF-8 by itself, and surrogateescape has a stand-in for it.
+    return chr(code + 0xDC00 if escape[0] == "x" and code > 0x7F else code)
+
+
+def _require(written: Written, words: list[Word]) -> None:
+    """`KEY exists`, `KEY missing`, or `KEY revision = 41`. In the place of KEY there may be `--prefix PREFIX`."""
+    prefix = words.pop(0) if words[0].bare and words[0].text == b"--prefix" else None
+    if not words:
+        raise ValueError("--prefix needs a prefix")
+    name = words.pop(0).text
+    which = {"key" if prefix is None else "prefix": name}
+    match list(map(str, words)):
+        case ["exists" | "missing" as wanted]:
+            written.require({**which, "exists": wanted == "exists"})
+        case [what, relation, text] if what in COMPARED and relation in RELATIONS:
+            operand = words[2].text if what == "value" else _whole(what, text)
+            written.require({**which, "op": relation, what: operand})
+        case _:
+            raise ValueError(
+                f"a requirement is KEY exists, KEY missing, or KEY with one of {', '.join(COMPARED)}, "
+                f"one of {' '.join(RELATIONS)}, and what to compare it with"
+            )
+
+
+def _add(branch: Branch, words: list[Word]) -> None:
+    """`put KEY VALUE --ttl 30s`, and the others."""
+    name = str(words.pop(0))
+    if name not in COMMANDS:
+        raise ValueError(f"there is no step {name!r}; there are {', '.join(COMMANDS)}")
+    verb = VERBS[COMMANDS[name]]
+    options = {"--" + option.replace("_", "-"): option for option in verb.options}
+    fields: dict[str, Any] = {}
+    texts: list[bytes] = []
+    rest = iter(words)
+    for word in rest:
+        if not word.bare or not word.text.startswith(b"--"):
+            texts.append(word.text)
+            continue
+        option, _, behind = str(word).partition("=")
+        if option not in options:
+            raise ValueError(f"{name} has no {option}; a text that begins so stands in quotes")
+        fields[options[option]] = _value(verb.options, options[option], behind, rest)
+    if len(texts) > len(verb.texts):
+        raise ValueError(f"{name} takes {' and '.join(verb.texts)}; a text with blanks stands in quotes")
+    branch.add(COMMANDS[name], {**dict(zip(verb.texts, texts, strict=False)), **fields})
+
+
+def _value(options: Mapping[str, Kind], option: str, behind: str, rest: Iterator[Word]) -> object:
+    """What an option is set to: by what stands behind its `=`, or by the next word."""
+    kind = options[option]
+    if kind is Kind.FLAG:
+        return True
+    word = Word(behind.encode(errors="surrogateescape"), bare=True) if behind else next(rest, None)
+    if word is None:
+        raise ValueError(f"--{option} needs {kind.value}")
+    if kind is Kind.TEXT:
+        return word.text
+    return seconds_in(str(word)) if kind is Kind.TIME else _whole(option, str(word))
+
+
+def _whole(what: str, text: str) -> int:
+    try:
+        return int(text)
+    except ValueError:
+        raise ValueError(f"{what} is a whole number, not {text!r}") from None

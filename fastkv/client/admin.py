@@ -1,0 +1,69 @@
+"""What a client can ask about the cluster itself: its members, its leader, its log."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from fastkv.client.cluster import Cluster
+from fastkv.client.marshalling import answer_error
+from fastkv.codec import Opcode, Status
+from fastkv.errors import ProtocolError, error_for
+from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
+
+
+class Administration:
+    """The part of `AsyncClient` that is about the cluster and not about keys."""
+
+    _cluster: Cluster
+
+    async def admin(
+        self, request: dict[str, Any], *, timeout: float | None = None  # noqa: ASYNC109
+    ) -> dict[str, Any]:
+        """Change or list the members, the leader, or who may do what.
+
+        `request` has what `POST /cluster/members` and its kin take, and says with `do` what is asked. Raises
+        ChangeRefused if nothing was changed, and OutcomeUnknown if the answer was lost: look before you try again.
+        """
+        asks = request.get("do") in ("members", "access")
+        reply = await self._cluster.request(
+            Opcode.ADMIN, json.dumps(request).encode(), writes=not asks, timeout_s=timeout
+        )
+        try:
+            answer = json.loads(reply.body)
+        except ValueError:
+            raise answer_error(reply) from None
+        if reply.status != Status.OK:
+            raise error_for(reply.status, str(answer.get("error", "")))
+        if not isinstance(answer, dict):
+            raise ProtocolError("the server's answer is no JSON object")
+        return answer
+
+    async def status(self, *, timeout: float | None = None) -> dict[str, Any]:  # noqa: ASYNC109
+        """The cluster as the connected node sees it: `GET /cluster/status`, `leader`, and the node's own `health`."""
+        return await self._described(Opcode.STATUS, b"", timeout)
+
+    async def log(
+        self, first: int = 0, limit: int = LOG_ENTRIES, *, timeout: float | None = None  # noqa: ASYNC109
+    ) -> dict[str, Any]:
+        """Entries of the connected node's log, for a person to read: what `GET /cluster/log` answers.
+
+        At most `limit` from index `first` on, the newest if that is 0. With `follow_leader=False` it is the log of the
+        node that was asked for.
+        """
+        if not 0 <= first < 1 << 64 or not 1 <= limit <= MAX_LOG_ENTRIES:
+            raise ValueError(f"first is an index, and limit 1 to {MAX_LOG_ENTRIES}, not {first} and {limit}")
+        return await self._described(Opcode.LOG, encode_log_request(first, limit), timeout)
+
+    async def _described(self, opcode: int, body: bytes, timeout_s: float | None) -> dict[str, Any]:
+        """An answer that is a JSON object."""
+        reply = await self._cluster.request(opcode, body, writes=False, timeout_s=timeout_s)
+        if reply.status != Status.OK:
+            raise answer_error(reply)
+        try:
+            answer = json.loads(reply.body)
+        except ValueError as error:
+            raise ProtocolError(f"the server's answer cannot be read: {error}") from None
+        if not isinstance(answer, dict):
+            raise ProtocolError("the server's answer is no JSON object")
+        return answer

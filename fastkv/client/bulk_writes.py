@@ -1,0 +1,199 @@
+"""Many writes in one call, each a write of its own. They are pipelined, and errors are reported for each key."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from fastkv.client.batch_sender import TOGETHER, Reader, Sender
+from fastkv.client.connection import Reply
+from fastkv.client.marshalling import key_bytes, revision_of, text_bytes
+from fastkv.client.results import Item, Pairs
+from fastkv.client.scan import PAGE_ITEMS
+from fastkv.codec import FrameFlag, Status, as_bytes, prefix_end
+from fastkv.errors import FastKVError, NotDone, OutcomeUnknown, PartlyDone
+
+if TYPE_CHECKING:
+    from fastkv.client.aio import AsyncClient
+
+WORKERS = 4
+"""Batches of one call that are under way at once."""
+WRITES_TOGETHER = 1024
+"""The most writes of a batch. The nodes spend a fixed time on each batch, whatever is in it."""
+BYTES_TOGETHER = 1 << 20
+"""About so many bytes of keys and values are in a batch at most, unless a single one has more."""
+
+Pairing = Mapping[bytes, bytes]
+"""Keys, each with the argument of its write."""
+PartS = Callable[[], float | None]
+"""Says how many seconds the next request of a call may take; None for the client's own limit."""
+NOTHING = Item(b"", None)
+"""Stands where an item is yet to come."""
+
+
+def as_values(items: Pairs) -> dict[bytes, bytes]:
+    """Keys and values as bytes; of a key that comes twice, the last value. Errors as for a single write."""
+    pairs = items.items() if isinstance(items, Mapping) else items
+    return as_bytes(pairs, key_bytes, partial(text_bytes, what="a value"))
+
+
+class Tally:
+    """The outcomes of the writes so far."""
+
+    def __init__(self) -> None:
+        self.done = 0
+        self.created = 0
+        self.revision = 0
+        self.failed: dict[bytes, FastKVError] = {}
+
+    def finish(self) -> None:
+        """Raise the error for the whole call, if there is one.
+
+        If all writes ended in the same way, it is the error of any one of them; PartlyDone otherwise.
+        """
+        if not self.failed:
+            return
+        unknown = {key: error for key, error in self.failed.items() if isinstance(error, OutcomeUnknown)}
+        first = next(iter(self.failed.values()))
+        if not self.done and len(unknown) in (0, len(self.failed)):
+            raise first
+        not_done = {key: error for key, error in self.failed.items() if key not in unknown}
+        raise PartlyDone(
+            f"{self.done} done, {len(not_done)} not done, {len(unknown)} may or may not be done: {first}",
+            done=self.done,
+            created=self.created,
+            not_done=not_done,
+            unknown=unknown,
+        ) from first
+
+
+class _Left:
+    """The writes that have not begun. Their pairs are made batch by batch, while the nodes work on those before."""
+
+    def __init__(self, pairs: Pairing) -> None:
+        self._pairs: Iterator[tuple[bytes, bytes]] = iter(pairs.items())
+        self._count = len(pairs)
+
+    def __len__(self) -> int:
+        return self._count
+
+    def take(self, most: int) -> list[tuple[bytes, bytes]]:
+        """The next ones."""
+        part = list(islice(self._pairs, most))
+        self._count -= len(part)
+        return part
+
+
+class Writes:
+    """Carries out writes of one kind for many keys, in batches.
+
+    A write that the cluster could not take in its time ends all: what was not begun is not done.
+    """
+
+    def __init__(self, sender: Sender) -> None:
+        self._sender = sender
+        self._stopped: FastKVError | None = None
+
+    async def carry_out(self, pairs: Pairing, part_s: PartS, tally: Tally) -> None:
+        """Write all pairs of a key and an argument. `part_s` says how long the next batch may take."""
+        left = _Left(pairs)
+        nbytes = sum(map(len, pairs)) + sum(map(len, pairs.values()))
+        together = max(1, min(WRITES_TOGETHER, BYTES_TOGETHER * len(left) // max(1, nbytes)))
+        async with asyncio.TaskGroup() as workers:
+            for _ in range(min(WORKERS, -(-len(left) // together))):
+                workers.create_task(self._work(left, together, part_s, tally))
+        for key, _ in left.take(len(left)):
+            tally.failed[key] = NotDone(f"not begun, because another write failed: {self._stopped}")
+
+    async def _work(self, left: _Left, together: int, part_s: PartS, tally: Tally) -> None:
+        part: list[tuple[bytes, bytes]] = []
+
+        def told(number: int, outcome: Reply | FastKVError) -> None:
+            if isinstance(outcome, FastKVError):
+                tally.failed[part[number][0]] = outcome
+                if isinstance(outcome, (NotDone, OutcomeUnknown)):
+                    self._stopped = outcome
+            elif outcome.status == Status.OK:
+                tally.done += 1
+                tally.created += bool(outcome.flags & FrameFlag.CREATED)
+                tally.revision = max(tally.revision, revision_of(outcome))
+
+        while left and self._stopped is None:
+            part = []
+            try:
+                async with self._sender.room(part_s(), together) as room:
+                    if left and self._stopped is None:      # others may have taken all meanwhile
+                        part = left.take(room.most)
+                        batch = await self._sender.send(room, part, told)
+                        tally.done += batch.done
+                        tally.created += batch.created
+                        tally.revision = max(tally.revision, batch.revision)
+            except FastKVError as error:
+                self._stopped = error
+                part = part or left.take(1)
+                tally.failed.update(dict.fromkeys([key for key, _ in part], error))
+
+
+async def read_all(reader: Reader, keys: list[bytes], part_s: PartS) -> list[Item]:
+    """Read many keys, in batches, each key by itself. The first error ends all."""
+    items: list[Item] = [NOTHING] * len(keys)
+    places = deque(range(len(keys)))
+
+    async def work() -> None:
+        first = 0
+        failed: list[FastKVError] = []
+
+        def told(number: int, outcome: Item | FastKVError) -> None:
+            if isinstance(outcome, FastKVError):
+                failed.append(outcome)
+            else:
+                items[first + number] = outcome
+
+        while places:
+            async with reader.room(part_s()) as room:
+                part = [places.popleft() for _ in range(min(room.most, len(places)))]
+                if not part:
+                    return
+                first = part[0]
+                batch = await reader.send(room, keys[first : first + len(part)], told)
+                if failed:
+                    raise failed[0]
+                for place, answer in zip(part, batch.answers, strict=True):
+                    if isinstance(answer, Item):
+                        items[place] = answer
+
+    workers = [asyncio.create_task(work()) for _ in range(min(WORKERS, -(-len(keys) // TOGETHER)))]
+    try:
+        await asyncio.gather(*workers)
+    finally:
+        for worker in workers:
+            worker.cancel()             # where one has failed, nobody waits for the others
+    return items
+
+
+async def delete_range(kv: AsyncClient, deletes: Writes, prefix: bytes, part_s: PartS) -> int:
+    """Delete the present keys with a prefix, and count them. `part_s` says how long the next request may take."""
+    tally = Tally()
+    start, end = prefix, prefix_end(prefix)
+    began_at: int | None = None
+    while True:
+        # Each page is a listing of its own, so that no node has to keep anything for the next one.
+        page = kv.scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=part_s())
+        try:
+            items = await page.next_page()
+        except FastKVError as error:
+            if not tally.done:
+                raise
+            raise PartlyDone(f"{tally.done} deleted, the rest not: {error}", done=tally.done) from error
+        if not items:
+            return tally.done
+        if began_at is None:
+            began_at = page.revision or 0
+        there = {item.key: b"" for item in items if item.create_revision <= began_at}
+        await deletes.carry_out(there, part_s, tally)
+        tally.finish()
+        start = items[-1].key + b"\0"

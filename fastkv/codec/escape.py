@@ -1,0 +1,40 @@
+"""Keys and values as printable text: the pure form of `_core/client/escape.pyx`."""
+
+from __future__ import annotations
+
+from fastkv.codec.items import page_header, row_offsets
+
+
+def escape(character: str) -> str:
+    """Escape one character: `\\n`, `\\u200b`, or `\\xff` for the stand-in of a byte that is not UTF-8."""
+    code = ord(character)
+    if 0xDC80 <= code <= 0xDCFF:  # from surrogateescape
+        return f"\\x{code - 0xDC00:02x}"
+    if 0x80 <= code <= 0xFF:
+        return f"\\u{code:04x}"
+    return ascii(character)[1:-1]
+
+
+def shown(data: bytes) -> str:
+    """Convert bytes to one unambiguous line of text, escaping backslashes and everything unprintable."""
+    text = data.decode(errors="surrogateescape")
+    if text.isprintable() and "\\" not in text:
+        return text
+    return "".join(c if c.isprintable() and c != "\\" else escape(c) for c in text)
+
+
+def lines(page: bytes, count: int, keys_only: bool) -> bytes:
+    """Format the first `count` items of a SCAN response as lines of key, tab and value, in UTF-8.
+
+    Raises ValueError if the page has fewer items.
+    """
+    _, _, start = page_header(page)
+    found = []
+    for number in range(1, count + 1):
+        offsets = row_offsets(page, start)
+        if offsets is None:
+            raise ValueError(f"the page ends in its item {number}")
+        key_at, value_at, start = offsets
+        key = shown(page[key_at:value_at])
+        found.append(f"{key}\n" if keys_only else f"{key}\t{shown(page[value_at:start])}\n")
+    return "".join(found).encode()

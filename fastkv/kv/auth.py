@@ -1,0 +1,228 @@
+"""Who may do what: the users, roles and tokens of a cluster, and how an operator changes them.
+
+All of it is one document, which is part of the state: each change makes a new one. It has hashes of passwords and
+tokens, and never these themselves.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import orjson
+
+from fastkv._core.frontend.acl import Grants
+from fastkv._core.log.command import prefix_end
+
+ADMIN = "admin"
+"""The role that may do everything. It is always there."""
+RIGHTS = ("status", "log", "backup", "members", "users")
+"""What concerns no key: to see figures and the console, to see the log, to take backups, to change members and leader,
+and to change all this."""
+NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
+NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
+
+Range = tuple[bytes, bytes]
+"""The keys from the first up to the second, which is empty for no bound."""
+EVERYTHING: Range = (b"", b"")
+
+
+class NotPossibleError(Exception):
+    """The change makes sense, but not here and now; the text says why."""
+
+
+@dataclass(frozen=True, slots=True)
+class Role:
+    """What its users may do."""
+
+    reads: tuple[Range, ...] = ()
+    writes: tuple[Range, ...] = ()
+    rights: frozenset[str] = frozenset()
+
+
+ADMINISTRATOR = Role((EVERYTHING,), (EVERYTHING,), frozenset(RIGHTS))
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    """Somebody who asks. Without a password they have tokens, or a certificate."""
+
+    password: str = ""
+    roles: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Token:
+    """What a program shows instead of a password."""
+
+    user: str
+    sha256: str
+    ends_ms: int = 0
+    """By the cluster's time; 0: never."""
+    note: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Access:
+    """The document."""
+
+    users: Mapping[str, User] = field(default_factory=dict)
+    roles: Mapping[str, Role] = field(default_factory=dict)
+    tokens: Mapping[str, Token] = field(default_factory=dict)
+
+    def role_of(self, name: str) -> Role:
+        """All that a user may do, by all their roles."""
+        user = self.users.get(name, User())
+        roles = [ADMINISTRATOR if role == ADMIN else self.roles.get(role, Role()) for role in user.roles]
+        return Role(
+            tuple(each for role in roles for each in role.reads),
+            tuple(each for role in roles for each in role.writes),
+            frozenset().union(*(role.rights for role in roles)),
+        )
+
+    def encode(self) -> bytes:
+        """For the log. Keys are written as Latin-1, which has a letter for every byte."""
+        roles = {
+            name: {"reads": _texts(role.reads), "writes": _texts(role.writes), "rights": sorted(role.rights)}
+            for name, role in self.roles.items()
+        }
+        return orjson.dumps({"users": dict(self.users), "roles": roles, "tokens": dict(self.tokens)})
+
+    @classmethod
+    def decode(cls, document: bytes) -> Access:
+        """The document of the log; nobody is known where it is empty."""
+        if not document:
+            return cls()
+        found = orjson.loads(document)
+        return cls(
+            {name: User(user["password"], tuple(user["roles"])) for name, user in found["users"].items()},
+            {
+                name: Role(_ranges(role["reads"]), _ranges(role["writes"]), frozenset(role["rights"]))
+                for name, role in found["roles"].items()
+            },
+            {name: Token(**token) for name, token in found["tokens"].items()},
+        )
+
+    def described(self) -> dict[str, Any]:
+        """For people: without hashes, and with ranges as they are asked for."""
+        return {
+            "users": {
+                name: {"roles": list(user.roles), "password": bool(user.password)} for name, user in self.users.items()
+            },
+            "roles": {
+                name: {"read": _shown(role.reads), "write": _shown(role.writes), "rights": sorted(role.rights)}
+                for name, role in {ADMIN: ADMINISTRATOR, **self.roles}.items()
+            },
+            "tokens": {
+                name: {"user": token.user, "ends_ms": token.ends_ms or None, "note": token.note}
+                for name, token in self.tokens.items()
+            },
+        }
+
+
+def _texts(ranges: tuple[Range, ...]) -> list[list[str]]:
+    return [[start.decode("latin-1"), end.decode("latin-1")] for start, end in ranges]
+
+
+def _ranges(texts: list[list[str]]) -> tuple[Range, ...]:
+    return tuple((start.encode("latin-1"), end.encode("latin-1")) for start, end in texts)
+
+
+def _shown(ranges: tuple[Range, ...]) -> list[str]:
+    """Prefixes end with a star; a key stands alone. No other ranges are granted."""
+    return [
+        start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*") for start, end in ranges
+    ]
+
+
+def range_of(text: str) -> Range:
+    """The keys that somebody names: `app/*` for all that begin with `app/`, `*` for all, `app` for that one."""
+    if text.endswith("*"):
+        prefix = text[:-1].encode(errors="surrogateescape")
+        return prefix, prefix_end(prefix)
+    key = text.encode(errors="surrogateescape")
+    return key, key + b"\0"
+
+
+# -- changes -----------------------------------------------------------------------------------------------------------
+
+
+def changed(access: Access, asked: Mapping[str, Any]) -> Access:
+    """What a change makes of it. ValueError where that makes no sense, NotPossibleError where it cannot be."""
+    what, name = _text(asked, "set") or _text(asked, "remove"), _text(asked, "name")
+    if what not in ("user", "role", "token") or ("set" in asked) == ("remove" in asked):
+        raise ValueError('"set" or "remove" is user, role or token')
+    if not NAME.fullmatch(name):
+        raise ValueError(f'"name" is {NAME_ALLOWED}')
+    kept: dict[str, Any] = dict(getattr(access, f"{what}s"))
+    if "remove" in asked:
+        if name not in kept:
+            if what == "token" and "." in name:     # the secret follows the dot
+                raise NotPossibleError(f"invalid token name: pass the part before the dot, {name.partition('.')[0]}")
+            raise NotPossibleError(f"there is no {what} {name}")
+        del kept[name]
+    else:
+        kept[name] = {"user": _user, "role": _role, "token": _token}[what](access, name, asked)
+    after = replace(access, **{f"{what}s": kept})
+    if what == "user" and "remove" in asked:
+        after = replace(after, tokens={key: token for key, token in after.tokens.items() if token.user != name})
+    if access.users and not any(ADMIN in user.roles for user in after.users.values()):
+        raise NotPossibleError(f"nobody would be left who may change users: one has to have the role {ADMIN}")
+    for who, user in after.users.items():
+        if (what == "user" and who == name) or (what == "role" and name in user.roles):
+            _check_ranges(who, after.role_of(who))
+    return after
+
+
+def _check_ranges(who: str, role: Role) -> None:
+    """Refuse what the door has no room for: once it is in the log, every node has to follow it."""
+    try:
+        Grants().replace(role.reads, role.writes)
+    except ValueError as error:
+        raise NotPossibleError(f"the roles of {who} would name too much: {error}") from None
+
+
+def _user(access: Access, name: str, asked: Mapping[str, Any]) -> User:
+    before = access.users.get(name, User())
+    roles = _list(asked, "roles") if "roles" in asked else before.roles
+    unknown = [role for role in roles if role != ADMIN and role not in access.roles]
+    if unknown:
+        raise NotPossibleError(f"there is no role {', '.join(map(str, unknown))}")
+    return User(_text(asked, "password") or before.password, tuple(dict.fromkeys(roles)))
+
+
+def _role(access: Access, name: str, asked: Mapping[str, Any]) -> Role:
+    if name == ADMIN:
+        raise ValueError(f"the role {ADMIN} may do everything, and stays so")
+    rights = frozenset(_list(asked, "rights"))
+    if not rights <= set(RIGHTS):
+        raise ValueError(f'"rights" are some of {", ".join(RIGHTS)}')
+    reads, writes = (tuple(range_of(text) for text in _list(asked, key)) for key in ("read", "write"))
+    return Role(reads, writes, rights)
+
+
+def _token(access: Access, name: str, asked: Mapping[str, Any]) -> Token:
+    user, sha256, ends_ms = _text(asked, "user"), _text(asked, "sha256"), asked.get("ends_ms", 0)
+    if user not in access.users:
+        raise NotPossibleError(f"there is no user {user}")
+    if name in access.tokens:
+        raise NotPossibleError(f"there is a token {name} already")
+    if not re.fullmatch("[0-9a-f]{64}", sha256) or type(ends_ms) is not int:
+        raise ValueError('a token has the SHA-256 of its secret, as "sha256", and an end in milliseconds')
+    return Token(user, sha256, ends_ms, _text(asked, "note"))
+
+
+def _list(asked: Mapping[str, Any], name: str) -> tuple[str, ...]:
+    texts = asked.get(name, [])
+    if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
+        raise ValueError(f'"{name}" is a list of texts')
+    return tuple(texts)
+
+
+def _text(asked: Mapping[str, Any], name: str) -> str:
+    text = asked.get(name, "")
+    if not isinstance(text, str):
+        raise ValueError(f'"{name}" is a text')
+    return text

@@ -1,0 +1,184 @@
+"""Views that are kept open for listings: a limited number, for a limited time, shared by as many as possible.
+
+A listing's pages show the state at the revision of its first page. All listings that begin while the same memtable is
+written share one view: the memtable keeps what each of their revisions needs, so that another listing costs nothing. So
+it does not matter how many readers take a first page and never ask for a second one.
+
+A cursor is `u64 view id | u64 revision | u32 number of the listing | last key`. Ids begin at a number that the node
+draws at random, so that it does not accept a cursor from another node, or from before its last start.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import OrderedDict
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from fastkv._core.state.read_view import TableView, decode_items
+from fastkv.errors import CursorExpired
+
+UNREAD = 8
+"""How many views are kept of which nobody has read a second page: the newest ones."""
+COUNTED = 1000
+"""How many unfinished listings a view keeps count of. With more, only time ends it."""
+PIECE_ITEMS = 256
+"""How many items of the present are read at a time, for what was before to be laid over them."""
+
+_CURSOR = struct.Struct("<QQI")
+
+
+class Cursor(NamedTuple):
+    """The place where a listing goes on."""
+
+    view_id: int
+    revision: int
+    listing: int
+    last_key: bytes
+
+    def encode(self) -> bytes:
+        """The bytes that the client gets."""
+        return _CURSOR.pack(*self[:3]) + self.last_key
+
+    @classmethod
+    def decode(cls, cursor: bytes) -> Cursor:
+        """Read a client's cursor. CursorExpired if the bytes are none."""
+        if len(cursor) <= _CURSOR.size:
+            raise CursorExpired("that is no cursor of this cluster; start the listing again without it")
+        view_id, revision, listing = _CURSOR.unpack_from(cursor)
+        return cls(view_id, revision, listing, cursor[_CURSOR.size :])
+
+
+class Underlay:
+    """A view of the present as a store's view, for what was before to be laid over it."""
+
+    def __init__(self, present: TableView) -> None:
+        self._present = present
+
+    def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+        """(key, record) of [start, end) in order, or backwards; an empty `end` is no bound."""
+        more = True
+        while more:
+            page, _, last, more = self._present.scan(start, end, PIECE_ITEMS, 0, reverse)
+            yield from decode_items(page)
+            if reverse:
+                end = last
+            else:
+                start = last + b"\0"
+
+    def close(self) -> None:
+        """Close it."""
+        self._present.close()
+
+
+@dataclass(slots=True)
+class _Held:
+    view: TableView
+    until: int
+    read: bool = False
+    """Whether a listing has read a second page of it."""
+    listings: int = 0
+    unfinished: set[int] = field(default_factory=set)
+
+
+class HeldViews:
+    """At most `limit` views, each for `ttl_ticks` after its last use. A new one replaces the least recently used.
+
+    `renew(view)` makes an open view show the present state, too.
+    """
+
+    def __init__(self, *, limit: int, ttl_ticks: int, first_id: int, renew: Callable[[TableView], None]) -> None:
+        self._limit = limit
+        self._ttl_ticks = ttl_ticks
+        self._next_id = first_id
+        self._renew = renew
+        self._now = 0
+        self._held: OrderedDict[int, _Held] = OrderedDict()
+        self._current: int | None = None        # the view of the memtable that is being written
+
+    def __len__(self) -> int:
+        return len(self._held)
+
+    def now(self) -> TableView | None:
+        """An open view that shows the present state, if there is one."""
+        if self._current is None:
+            return None
+        view = self._held[self._current].view
+        self._renew(view)
+        return view
+
+    def begin(self, view: TableView, last_key: bytes) -> Cursor:
+        """Keep a view of the present state, unless one is kept already, for a listing that has more pages."""
+        if self._current is None:
+            self._current = self._keep(view)
+        return self._go_on(self._current, view, last_key)
+
+    def begin_past(self, view: TableView, last_key: bytes) -> Cursor:
+        """Keep a view of an earlier state for a listing. Nobody shares it."""
+        view_id = self._keep(view)
+        return self._go_on(view_id, view, last_key)
+
+    def _keep(self, view: TableView) -> int:
+        while len(self._held) >= self._limit:
+            self._close(next(iter(self._held)))
+        view_id, self._next_id = self._next_id, (self._next_id + 1) & 0xFFFF_FFFF_FFFF_FFFF
+        self._held[view_id] = _Held(view, 0)
+        return view_id
+
+    def _go_on(self, view_id: int, view: TableView, last_key: bytes) -> Cursor:
+        held = self._use(view_id)
+        held.listings = (held.listings + 1) & 0xFFFF_FFFF
+        if len(held.unfinished) <= COUNTED:
+            held.unfinished.add(held.listings)
+        return Cursor(view_id, view.revision, held.listings, last_key)
+
+    def get(self, cursor: Cursor) -> TableView:
+        """The view of a cursor, which stays open for another `ttl_ticks`. CursorExpired if it is closed."""
+        if cursor.view_id not in self._held:
+            raise CursorExpired("the listing's snapshot is no longer kept on this node; start the listing again")
+        held = self._use(cursor.view_id)
+        if cursor.revision > held.view.revision:
+            raise CursorExpired("that is no cursor of this cluster; start the listing again without it")
+        held.read = True
+        return held.view
+
+    def finish(self, cursor: Cursor) -> None:
+        """Note that a listing has had its last page."""
+        held = self._held[cursor.view_id]
+        if len(held.unfinished) <= COUNTED:
+            held.unfinished.discard(cursor.listing)
+            if not held.unfinished:
+                self._close(cursor.view_id)
+
+    def part(self) -> None:
+        """Note that another memtable is being written: listings that begin after this use another view."""
+        self._current = None
+        unread = [view_id for view_id, held in self._held.items() if not held.read]
+        for view_id in unread[:-UNREAD]:
+            self._close(view_id)
+
+    def tick(self, passed: int = 1) -> None:
+        """Count ticks, and close the views that were not used for too long."""
+        self._now += passed
+        while self._held:
+            view_id, held = next(iter(self._held.items()))
+            if held.until > self._now:
+                return
+            self._close(view_id)
+
+    def close(self) -> None:
+        """Close all views."""
+        for view_id in list(self._held):
+            self._close(view_id)
+
+    def _use(self, view_id: int) -> _Held:
+        held = self._held[view_id]
+        held.until = self._now + self._ttl_ticks
+        self._held.move_to_end(view_id)
+        return held
+
+    def _close(self, view_id: int) -> None:
+        if view_id == self._current:
+            self._current = None
+        self._held.pop(view_id).view.close()

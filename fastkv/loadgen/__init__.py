@@ -1,0 +1,1 @@
+"""The Python half of the load generator behind `fastkv bench`: it opens the connections."""

@@ -1,0 +1,28 @@
+"""What a connection of the load generator says first where it is a Redis client."""
+
+from __future__ import annotations
+
+import socket
+from base64 import b64decode
+
+from fastkv.loadgen.tls import SecuredSocket
+
+LINE_LIMIT_BYTES = 1024
+
+
+def greet(client: socket.socket | SecuredSocket, credentials: bytes, *, stale: bool) -> None:
+    """Sign in with the credentials of a HELLO, and say how to read. ConnectionError if the server refuses."""
+    scheme, _, secret = credentials.partition(b" ")
+    if secret:
+        _ask(client, b"AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
+    _ask(client, b"READONLY" if stale else b"READWRITE")
+
+
+def _ask(client: socket.socket | SecuredSocket, *words: bytes) -> None:
+    client.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
+    line = b""
+    while not line.endswith(b"\n") and len(line) < LINE_LIMIT_BYTES and (more := client.recv(LINE_LIMIT_BYTES)):
+        line += more
+    if line != b"+OK\r\n":
+        why = line[1:].decode(errors="replace").strip() or "it closed the connection"
+        raise ConnectionError(f"the server refused {words[0].decode()}: {why}")

@@ -1,0 +1,57 @@
+"""How the leader notes in the log that a member has moved (docs/adr/0025).
+
+Each node reports the address that its own configuration has. Others may not reach it there: it may be behind a port
+mapping, or know itself as `localhost`. So the leader accepts a reported address only if every link to the member goes
+to it. Links try the address in the log first, so the member does not answer there. And they check the disk, so the node
+at the new address is the member.
+"""
+
+from __future__ import annotations
+
+from fastkv.node.gossip import Gossip
+from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.raft import LEADER, ChangeRefused, Member, NoteAddress, Raft
+
+
+class Moves:
+    """Notes the new addresses of members that have moved, while this node leads."""
+
+    def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, transport: Transport) -> None:
+        self._parameters = parameters
+        self._raft = raft
+        self._gossip = gossip
+        self._transport = transport
+
+    def note(self, now: int) -> None:
+        """Called every few ticks: note in the log the new address of a member that has moved."""
+        raft = self._raft
+        if raft.role != LEADER or raft.history.index > raft.commit_index:
+            return
+        moved = next(filter(None, (self._moved(member, now) for member in raft.membership.members)), None)
+        if moved is not None:
+            try:
+                raft.change(moved)
+            except ChangeRefused:
+                return          # it is tried again soon
+
+    def _moved(self, member: Member, now: int) -> NoteAddress | None:
+        """A member's new address; None if it has not moved, or that is not certain."""
+        node_id = member.node_id
+        if node_id == self._parameters.node_id:
+            raft, http = self._parameters.raft_address, self._parameters.http_address
+        else:
+            status = self._gossip.status_of(node_id, now)
+            if status is None:
+                return None
+            raft, http = status.raft_address, status.http_address
+        if not member.disk or raft == member.raft or self._links_to(node_id, now) != {raft}:
+            return None
+        return NoteAddress(node_id, raft, http)
+
+    def _links_to(self, node_id: str, now: int) -> set[str]:
+        """The addresses at which members reach a node. Only members that have applied the newest membership count."""
+        statuses = [self._gossip.status_of(peer, now) for peer in self._raft.peers]
+        known = self._raft.history.index
+        told = [status.reached for status in statuses if status is not None and status.applied_index >= known]
+        links = [self._transport.reached, *told]
+        return {reached[node_id] for reached in links if node_id in reached}

@@ -1,0 +1,59 @@
+"""Committed entries on their way into the state machine, in order.
+
+Where one needs a record that is on the disk, it waits until that was fetched, and so do those behind it. Consensus goes
+on meanwhile.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.write_path import WritePath
+from fastkv.raft import Raft
+from fastkv.raft_log_types import Segment
+
+
+class Applying:
+    """The committed entries of one node. `on_membership` and `on_rules` are called once new ones are applied."""
+
+    def __init__(
+        self,
+        raft: Raft,
+        machine: StateMachine,
+        writes: WritePath,
+        time: ClusterTime,
+        on_membership: Callable[[], None],
+        on_rules: Callable[[], None],
+    ) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._writes = writes
+        self._time = time
+        self._on_membership = on_membership
+        self._on_rules = on_rules
+        self._rules = machine.table.rules.version
+        self.committed: deque[Segment] = deque()
+        """Runs of entries that are not applied, or not all of them."""
+
+    def take(self, segments: list[Segment]) -> None:
+        """Apply these entries, behind those that wait."""
+        self.committed.extend(segments)
+        self.go_on()
+
+    def go_on(self) -> None:
+        """Apply what can be."""
+        committed, machine = self.committed, self._machine
+        while committed and not (machine.ticket and machine.waits):
+            segment = committed[0]
+            if self._writes.apply(segment):
+                committed.popleft()
+                self._time.applied(segment.term)
+                if segment.batch.config is not None:
+                    self._on_membership()
+            if machine.table.rules.version != self._rules:
+                self._rules = machine.table.rules.version
+                self._on_rules()
+            self._raft.applied(machine.applied_index)

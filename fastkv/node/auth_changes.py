@@ -1,0 +1,116 @@
+"""Changes of who may do what: checked by the leader, written into the log, and answered once they are applied."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from fastkv._core.codes import Kind, Status
+from fastkv._core.log.entry import BatchBuilder
+from fastkv.kv.auth import Access, NotPossibleError, changed
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node.auth_guard import Guard
+from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
+
+Deliver = Callable[[int, dict[str, Any]], None]
+OTHER = "another change came first; nothing was done: try again"
+SINCE_VERSION = 3
+"""Of the protocol. A node that speaks an older one stops where it would have to apply rules."""
+TOO_EARLY = "not every node of the cluster knows users yet: upgrade them first; nothing was done"
+
+
+@dataclass(slots=True)
+class _Waiting:
+    index: int
+    term: int
+    document: bytes
+    deadline: int
+    deliver: Deliver
+
+
+@dataclass(slots=True)
+class _Early:
+    """Asked before the cluster speaks the version that has rules; a new one does so after a moment."""
+
+    asked: Mapping[str, Any]
+    deadline: int
+    deliver: Deliver
+
+
+class RuleChanges:
+    """What operators have asked of this leader and it has not answered."""
+
+    def __init__(self, raft: Raft, machine: StateMachine, guard: Guard, *, timeout_ticks: int) -> None:
+        self._raft = raft
+        self._machine = machine
+        self._guard = guard
+        self._timeout_ticks = timeout_ticks
+        self._waiting: list[_Waiting] = []
+        self._early: list[_Early] = []
+
+    def ask(self, asked: Mapping[str, Any], deliver: Deliver, now: int) -> None:
+        """Carry out a change as the leader, once every node knows what it is."""
+        if self._raft.membership.version < SINCE_VERSION:
+            self._early.append(_Early(asked, now + self._timeout_ticks, deliver))
+        else:
+            self._carry_out(asked, deliver, now)
+
+    def _carry_out(self, asked: Mapping[str, Any], deliver: Deliver, now: int) -> None:
+        rules = self._machine.table.rules
+        if not self._guard.is_settled:
+            deliver(Status.CHANGE_REFUSED, {"error": OTHER})
+            return
+        try:
+            document = changed(Access.decode(rules.document), asked).encode()
+        except NotPossibleError as reason:
+            deliver(Status.CHANGE_REFUSED, {"error": str(reason)})
+            return
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, {"error": str(error)})
+            return
+        builder = BatchBuilder()
+        builder.append(Kind.ENTRY_RULES, rules.version.to_bytes(8, "little") + document)
+        try:
+            index, term = self._raft.propose(builder.take())
+        except (NotLeader, Transferring):
+            deliver(Status.NO_LEADER, {"error": "this node does not lead any more; nothing was done"})
+        except Overloaded:
+            deliver(Status.OVERLOADED, {"error": "the cluster cannot keep up; nothing was done"})
+        else:
+            self._guard.proposed(index)
+            self._waiting.append(_Waiting(index, term, document, now + self._timeout_ticks, deliver))
+
+    def progressed(self) -> None:
+        """Answer what is applied, or lost with leadership."""
+        for waiting in list(self._waiting) if self._waiting else ():
+            if self._raft.term != waiting.term:
+                self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "leadership was lost before it was committed"})
+            elif waiting.index <= self._machine.applied_index:
+                done = self._machine.table.rules.document == waiting.document
+                self._end(waiting, Status.OK if done else Status.CHANGE_REFUSED, {} if done else {"error": OTHER})
+
+    def expire(self, now: int) -> None:
+        """Called each tick: begin what was asked too early, and give up what is not committed in time."""
+        early, self._early = self._early, []
+        for one in early:
+            if self._raft.membership.version >= SINCE_VERSION:
+                self._carry_out(one.asked, one.deliver, now)
+            elif one.deadline <= now:
+                one.deliver(Status.UNSUPPORTED, {"error": TOO_EARLY})
+            else:
+                self._early.append(one)
+        for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:
+            self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "the change was not committed in time"})
+
+    def _end(self, waiting: _Waiting, status: int, answer: dict[str, Any]) -> None:
+        self._waiting.remove(waiting)
+        waiting.deliver(status, answer)
+
+    def end(self) -> None:
+        """The node stops: answer everybody."""
+        early, self._early = self._early, []
+        for one in early:
+            one.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
+        for waiting in list(self._waiting):
+            self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "the node stops"})

@@ -1,0 +1,105 @@
+"""Keeps what was allowed at the door from being done after the rules have changed.
+
+The door of any node asks the rules that this node has applied. Until a write is in the log, or a read is served, there
+may be new ones. So whatever is under way on a node when it applies new rules is refused there, provably not done, and
+clients ask again. What is forwarded to the leader carries a stamp of the rules that have allowed it. The leader takes
+it only if these are its own, and all that is in its log is applied. Then the order of the log says which rules hold for
+which write. Requests to change members or rules carry the same stamp.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Protocol
+
+from fastkv._core.codes import Status
+from fastkv._core.frontend.ingress import Ingress
+from fastkv.kv.state_machine import StateMachine
+from fastkv.raft import LEADER, Raft
+
+STAMPS = 0xFFFF
+"""A stamp goes into a frame's 16-bit code, where 0 stands for none."""
+
+
+class Writes(Protocol):
+    """Writes that are not in the log."""
+
+    def refuse_waiting(self, status: int) -> None:
+        """Answer them all."""
+
+
+class Reads(Protocol):
+    """Reads that are not served."""
+
+    def refuse_all(self, status: int) -> None:
+        """Answer them all."""
+
+
+class Watches(Protocol):
+    """Watches that are open."""
+
+    def close(self) -> None:
+        """End them all: whoever may still have one goes on at once."""
+
+
+class Guard:
+    """The rules of one node, for those who propose and forward. `asks`: whether callers have to say who they are."""
+
+    def __init__(self, raft: Raft, machine: StateMachine) -> None:
+        self.asks = False
+        self._raft = raft
+        self._machine = machine
+        self._until = 0
+        self._recovered_index = raft.log.last_index
+        self.on_rules: Callable[[], object] = lambda: None
+        """Called when new rules are applied, before the requests in flight are refused."""
+
+    def protect(self, ingress: Ingress, writes: Writes, reads: Reads, watches: Watches) -> None:
+        """Refuse what is under way here whenever the rules change."""
+        self._ingress, self._writes, self._reads, self._watches = ingress, writes, reads, watches
+
+    def changed(self) -> None:
+        """Other rules are applied."""
+        self.on_rules()     # first: a refused request or a closed watch may send its next request immediately
+        if self.asks:
+            self._ingress.refuse_open_writes(Status.OVERLOADED)     # they would get the stamp of the new rules
+            self._writes.refuse_waiting(Status.OVERLOADED)
+            self._reads.refuse_all(Status.OVERLOADED)
+            self._watches.close()
+
+    @property
+    def document(self) -> bytes:
+        """What says who may do what; see `kv.access`."""
+        return self._machine.table.rules.document
+
+    @property
+    def leads(self) -> bool:
+        """Whether this node takes itself for the leader."""
+        return self._raft.role == LEADER
+
+    @property
+    def stamp(self) -> int:
+        """Of what this node allows now; 0 where everybody may do everything."""
+        return self._machine.table.rules.version % STAMPS + 1 if self.asks else 0
+
+    def begins_to_lead(self) -> None:
+        """There may be new rules among the entries of earlier leaders."""
+        self._until = self._raft.log.last_index
+
+    def proposed(self, index: int) -> None:
+        """Entry `index` may change the rules."""
+        self._until = index
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no entry of the log may still change the rules."""
+        return self._machine.applied_index >= self._until
+
+    @property
+    def has_replayed(self) -> bool:
+        """Whether the log that this node started with is applied. Until then, the log may contain newer rules."""
+        return self._machine.applied_index >= min(self._recovered_index, self._raft.log.last_index)
+
+    def accepts(self, stamp: int) -> bool:
+        """Whether what carries this stamp was allowed by the rules that hold now. They have to be settled."""
+        return not stamp or stamp == self._machine.table.rules.version % STAMPS + 1

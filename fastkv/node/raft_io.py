@@ -1,0 +1,37 @@
+"""Raft's messages on their way in: which of them consensus gets to hear."""
+
+from __future__ import annotations
+
+from fastkv.node.members import Members
+from fastkv.node.snapshot_install import Installation
+from fastkv.node.staleness import Staleness
+from fastkv.raft import Message, Raft
+from fastkv.raft.messages import APPEND, COUNTED, HEARTBEAT, READ_INDEX
+from fastkv.storage.interfaces import LogStore
+
+
+class Inbox:
+    """Hands messages to Raft, but for those that this node cannot store or must not count."""
+
+    def __init__(
+        self, raft: Raft, log: LogStore, members: Members, installation: Installation, staleness: Staleness
+    ) -> None:
+        self._raft = raft
+        self._log = log
+        self._members = members
+        self._installation = installation
+        self._staleness = staleness
+
+    def take(self, message: Message) -> None:
+        """Take a peer's message."""
+        if message.frm in self._members.doubtful:
+            if message.kind in COUNTED:
+                return
+            if message.kind == READ_INDEX:
+                message.reject = True
+        if message.segments and not self._log.has_room(sum(segment.nbytes for segment in message.segments)):
+            return      # not acknowledged, so the leader sends it again; its heartbeats still count as contact
+        if message.kind in (APPEND, HEARTBEAT) and message.term >= self._raft.term:
+            self._staleness.heard()
+        if not self._installation.restarting:
+            self._raft.step(message)

@@ -1,0 +1,137 @@
+"""How long a disk takes for the log's writes, alone and beside a checkpoint.
+
+The log's own writer appends and syncs in a file that has its blocks already, as a segment has. What is written beside
+goes out as the store's pages do. From the slowest sync follows which timeouts suit the disk.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import tempfile
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from fastkv._core.log.wal_writer import WalWriter
+from fastkv.storage.fsync import sync_file
+from fastkv.storage.wal.segments import fill_with_zeros, reserve_space
+from fastkv.storage.write_back import PIECE_BYTES, Pace, write_back
+
+LOG_BYTES = 16 << 20
+CHECKPOINT_BYTES = 64 << 20
+"""As much as a memtable holds."""
+APPEND = bytes(4096)
+SYNCS_IN_A_TIMEOUT = 3
+"""An election timeout that is so many times the slowest sync leaves room for one that is slower still."""
+TIMEOUTS_MS = (100, 150, 200, 300, 500, 750, 1000, 1500, 2000, 3000, 5000, 10_000)
+HEARTBEATS_IN_A_TIMEOUT = 4
+
+
+@dataclass(frozen=True, slots=True)
+class Syncs:
+    """How long appends and their syncs took, in milliseconds."""
+
+    count: int
+    p50_ms: float
+    p99_ms: float
+    slowest_ms: float
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """The results of a trial."""
+
+    alone: Syncs
+    beside_writes: Syncs
+    written_bytes_per_second: float
+    """What was written beside the log."""
+
+    @property
+    def election_timeout_ms(self) -> int:
+        """The election timeout that suits this disk, at most ten seconds: a slower disk is too slow for any."""
+        wanted = SYNCS_IN_A_TIMEOUT * max(self.alone.slowest_ms, self.beside_writes.slowest_ms)
+        return next((each for each in TIMEOUTS_MS if each >= wanted), TIMEOUTS_MS[-1])
+
+    @property
+    def heartbeat_timeout_ms(self) -> int:
+        """The heartbeat timeout that suits the election timeout."""
+        return self.election_timeout_ms // HEARTBEATS_IN_A_TIMEOUT
+
+
+def try_disk(directory: Path, seconds: float) -> Trial:
+    """Measure for so long, in files that are removed afterwards. OSError if the disk is full or fails."""
+    with tempfile.TemporaryDirectory(prefix="fastkv-disk-", dir=directory) as place:
+        segment = Path(place) / "log"
+        reserve_space(segment, LOG_BYTES)
+        fill_with_zeros(segment, LOG_BYTES, lambda fd: True)
+        fd = os.open(segment, os.O_RDWR | os.O_CLOEXEC)
+        try:
+            with WalWriter() as log:
+                tickets = itertools.count(1)
+                alone = _append(log, fd, tickets, _for(seconds / 2))
+                with _Checkpoints(Path(place) / "store", log) as beside:
+                    busy = _append(log, fd, tickets, _for(seconds / 2))
+            return Trial(alone, busy, beside.nbytes / beside.seconds)
+        finally:
+            os.close(fd)
+
+
+def _for(seconds: float) -> Callable[[], bool]:
+    until = time.monotonic() + seconds
+    return lambda: time.monotonic() < until
+
+
+def _append(log: WalWriter, fd: int, tickets: itertools.count[int], go_on: Callable[[], bool]) -> Syncs:
+    took_ms: list[float] = []
+    while not took_ms or go_on():
+        ticket = next(tickets)
+        began = time.monotonic()
+        log.submit(fd, ticket * len(APPEND) % LOG_BYTES, b"", APPEND, 0, ticket)
+        log.kick()
+        log.wait(ticket)
+        took_ms.append((time.monotonic() - began) * 1000)
+    took_ms.sort()
+    count = len(took_ms)
+    return Syncs(count, took_ms[count // 2], took_ms[count * 99 // 100], took_ms[-1])
+
+
+class _Checkpoints:
+    """Checkpoints one after the other, on a thread; a context manager that waits for the last one at its end."""
+
+    def __init__(self, path: Path, log: WalWriter) -> None:
+        self.nbytes = 0
+        self.seconds = 0.0
+        self._path = path
+        self._pace = Pace(lambda: log)
+        self._ended = False
+        self._failure: OSError | None = None
+        self._thread = threading.Thread(target=self._run, name="checkpoints", daemon=True)
+
+    def __enter__(self) -> _Checkpoints:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._ended = True
+        self._thread.join()
+        if self._failure is not None:
+            raise self._failure
+
+    def _run(self) -> None:
+        began = time.monotonic()
+        piece = os.urandom(PIECE_BYTES)
+        fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            while not self._ended:
+                for offset in range(0, CHECKPOINT_BYTES, PIECE_BYTES):
+                    self.nbytes += os.pwrite(fd, piece, offset)
+                write_back(fd, self._pace)
+                sync_file(fd, data_only=True)
+        except OSError as failure:
+            self._failure = failure
+        finally:
+            os.close(fd)
+            self.seconds = time.monotonic() - began

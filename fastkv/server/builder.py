@@ -1,0 +1,279 @@
+"""Builds a node from its configuration and its data directory.
+
+It opens log, store and state machine, and connects them to consensus and the node. Sockets and the event loop come from
+`runtime`.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import random
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from fastkv.config import OFF, NodeConfig
+from fastkv.kv.state_machine import StateMachine
+from fastkv.node import Addresses, Node, NodeParameters, Transport
+from fastkv.node.descriptions import founders
+from fastkv.node.versions import check_speaks
+from fastkv.offline import postgres
+from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
+from fastkv.server.memory_limit import usable_bytes
+from fastkv.storage.archive import LogArchive
+from fastkv.storage.directory import DataDirectory
+from fastkv.storage.lmdb.snapshot import pending_install
+from fastkv.storage.lmdb.store import LmdbStore
+from fastkv.storage.time_lag import LagFile
+from fastkv.storage.wal.wal import Wal
+from fastkv.storage.write_back import Pace
+
+log = logging.getLogger(__name__)
+
+TICKS_A_HEARTBEAT = 5
+"""A tick is a fifth of a heartbeat: fine enough to spread election timeouts."""
+IDLE_MS = 500
+"""A node that has nothing to do looks after itself so often."""
+MEMTABLE_SHARE, CACHE_SHARE = 20, 8
+"""A part so large of the memory may go to each memtable, and to the cache."""
+
+DISK_PATIENCE_MS = 750
+"""How long a leader's disk may lack entries that the others have, or two election timeouts if those are longer. Then
+the node hands leadership over. So with a disk that does not answer at all it leads for less than a second, the handover
+included."""
+
+WATCH_MARK_MS = 5000
+"""How often watchers for whom there is nothing are told so."""
+
+CLOCK_DRIFT = 0.1
+"""By which fraction the speeds of two nodes' clocks may differ with leader leases still safe; real ones: 0.0001."""
+
+
+def tick_s(config: NodeConfig) -> float:
+    """How long a tick is, in seconds."""
+    return config.raft.heartbeat_timeout_ms / 1000 / TICKS_A_HEARTBEAT
+
+
+boot_time_ns = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
+"""The clock of leader leases: nanoseconds since the machine was started, suspended or not.
+
+`time.monotonic` stands still while a machine is suspended, so a leader that wakes up would believe in a lease that has
+run out.
+"""
+
+
+class Assembly:
+    """One node's parts. `poster(callback, *arguments)` brings a call onto the loop from another thread."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        directory: DataDirectory,
+        *,
+        poster: Callable[..., object],
+        on_checkpoint: Callable[[float], None],
+    ) -> None:
+        self._config = config
+        self._directory = directory
+        self._tick_s = tick_s(config)
+        storage, limits = config.storage, config.limits
+        pending = pending_install(directory.store_path, storage.verify_bytes)
+        if pending is not None:
+            # A crash has interrupted the installation of a snapshot. The log restarts behind it first, then the store.
+            log.info("completing the installation of a snapshot that ends with entry %d", pending[0])
+            self._open_log(pending[0], lambda: storage.checkpoint_wal_bytes, restart_at=pending).close()
+        copy = postgres.copy_of(config, directory.disk) if storage.engine == "postgres" else None
+        self.store = LmdbStore(
+            directory.store_path,
+            cluster=config.cluster.name,
+            node_id=config.node_id,
+            map_bytes=storage.lmdb_map_bytes,
+            poster=poster,
+            max_views=limits.snapshots,
+            verify_bytes=storage.verify_bytes,
+            on_checkpoint=on_checkpoint,
+            pace=Pace(lambda: self.log),
+            copy=copy,
+        )
+        if copy is not None:
+            postgres.fill_if_lost(self.store, copy, directory)
+        memory_bytes = usable_bytes()
+        self.machine = StateMachine(
+            self.store,
+            memtable_bytes=storage.memtable_bytes,
+            most_memtable_bytes=memory_bytes // MEMTABLE_SHARE,
+            cache_bytes=storage.cache_bytes or memory_bytes // CACHE_SHARE,
+            checkpoint_log_bytes=storage.checkpoint_wal_bytes,
+            checkpoint_age_ticks=self._ticks(storage.checkpoint_age_s * 1000),
+            retry_ticks=self._ticks(1000),
+            max_views=limits.snapshots,
+            view_ttl_ticks=self._ticks(limits.snapshot_ttl_s * 1000),
+            first_view_id=int.from_bytes(os.urandom(8), "little"),
+            history_bytes=config.history.bytes,
+            history_age_ticks=self._ticks(config.history.age_s * 1000),
+            has_copy=copy is not None,
+        )
+        self.log = self._open_log(self.machine.applied_index, lambda: self.machine.log_limit_bytes)
+        if copy is not None:
+            recovered, meta = self.log.recovered, self.store.meta
+            if recovered.configurations and recovered.configurations[-1][0] > meta.applied_index:
+                meta = replace(meta, membership=recovered.configurations[-1][1])
+            postgres.check_at_start(config, copy, directory, meta, max(recovered.last_index, meta.applied_index))
+        self.archive = self._open_archive()
+        self.lag_file = LagFile(directory.path)
+
+    def _open_log(
+        self, keep_above: int, recycle_bytes: Callable[[], int], restart_at: tuple[int, int] | None = None
+    ) -> Wal:
+        return Wal(
+            self._directory.wal_path,
+            cluster=self._config.cluster.name,
+            node_id=self._config.node_id,
+            segment_bytes=self._config.storage.segment_bytes,
+            keep_above=keep_above,
+            recycle_bytes=recycle_bytes,
+            restart_at=restart_at,
+            awaits_snapshot=self._directory.awaits_snapshot,
+        )
+
+    def _open_archive(self) -> LogArchive | None:
+        backup = self._config.backup
+        if backup.archive_dir == OFF:
+            return None
+        archive = LogArchive(
+            Path(backup.archive_dir),
+            cluster=self._config.cluster.name,
+            node_id=self._config.node_id,
+            disk=self._directory.disk,
+            interval_s=backup.archive_interval_s,
+        )
+        archive.begin(self._directory.wal_path, self.log.first_segment)
+        self.log.kept_from = lambda: archive.next_segment
+        return archive
+
+    def _ticks(self, milliseconds: float) -> int:
+        return max(1, round(milliseconds / 1000 / self._tick_s))
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether this node has never had a term, an entry or a state."""
+        recovered = self.log.recovered
+        return recovered.hard_state.term == 0 and recovered.last_index == 0 and self.machine.applied_index == 0
+
+    # -- consensus -----------------------------------------------------------------------------------------------------
+
+    def _raft(self) -> Raft:
+        raft, recovered = self._config.raft, self.log.recovered
+        return Raft(
+            RaftParameters(
+                node_id=self._config.node_id,
+                election_ticks=self._election_ticks,
+                heartbeat_ticks=TICKS_A_HEARTBEAT,
+                max_append_bytes=raft.max_append_bytes,
+                max_append_entries=raft.max_append_entries,
+                max_inflight_bytes=raft.max_inflight_bytes,
+                max_uncommitted_bytes=raft.max_uncommitted_bytes,
+                leader_lease_ns=self._leader_lease_ns,
+                spares=raft.spares,
+            ),
+            recovered.hard_state,
+            RaftLog(recovered.base_index, recovered.base_term, recovered.segments, self.log),
+            random.SystemRandom(),
+            membership=Membership.decode(self.machine.membership) or self._first_members(),
+            applied=self.machine.applied_index,
+            configurations=recovered.configurations,
+            awaits_snapshot=self._directory.awaits_snapshot,
+        )
+
+    @property
+    def _election_ticks(self) -> int:
+        return round(self._config.raft.election_timeout_ms / 1000 / self._tick_s)
+
+    @property
+    def _leader_lease_ns(self) -> int:
+        """How long a leader lease lasts: the shortest time in which a follower can count an election timeout.
+
+        A follower may count a tick just as the heartbeat arrives. After a pause, it counts up to a heartbeat's worth of
+        ticks at once. And its clock may run faster than ours.
+        """
+        counted = max(0, self._election_ticks - TICKS_A_HEARTBEAT - 1)
+        return int(counted * self._tick_s * 1e9 * (1 - CLOCK_DRIFT))
+
+    def _first_members(self) -> Membership:
+        """The founders of the cluster: the members in the configuration, until the log names others."""
+        if self._config.cluster.join or self._directory.joins:
+            return Membership()         # the cluster exists already, and will tell who belongs to it
+        return founders(self._config.cluster)
+
+    # -- the node ------------------------------------------------------------------------------------------------------
+
+    def node(
+        self,
+        transport: Transport,
+        wake: Callable[[], None],
+        *,
+        count_time: Callable[[], None],
+        on_members: Callable[[Addresses], None],
+        on_removed: Callable[[str], None],
+        report: Callable[[], dict[str, Any]],
+    ) -> Node:
+        """The node, over a transport; see `Node` for the callbacks."""
+        limits = self._config.limits
+        raft = self._raft()
+        check_speaks(raft.membership, self._config.cluster.protocol_version, str(self._config.data_dir))
+        node = Node(
+            self._parameters(),
+            raft,
+            self.machine,
+            self.store,
+            self.log,
+            transport,
+            wake,
+            clock=boot_time_ns,
+            wall_ms=lambda: time.time_ns() // 1_000_000,
+            lag_record=self.lag_file,
+            count_time=count_time,
+            on_members=on_members,
+            on_removed=on_removed,
+            on_disowned=self._directory.note_joins,
+            report=report,
+            value_limit_bytes=limits.value_bytes,
+            open_limit_bytes=self._config.raft.open_limit_bytes,
+        )
+        node.ingress.session_limit = limits.sessions
+        return node
+
+    def _parameters(self) -> NodeParameters:
+        raft, limits = self._config.raft, self._config.limits
+        own = self._config.cluster.nodes[self._config.node_id]
+        return NodeParameters(
+            node_id=self._config.node_id,
+            disk=self._directory.disk,
+            tick_ms=self._tick_s * 1000,
+            request_timeout_ticks=self._ticks(limits.request_timeout_ms),
+            leader_wait_ticks=self._ticks(limits.leader_wait_ms),
+            read_retry_ticks=self._ticks(raft.election_timeout_ms),
+            status_ticks=self._ticks(500),
+            status_expiry_ticks=self._ticks(1500),
+            waiting_limit_bytes=raft.max_uncommitted_bytes,
+            log_memory_bytes=raft.log_memory_bytes,
+            snapshot_log_bytes=raft.snapshot_log_bytes,
+            snapshot_chunk_bytes=raft.snapshot_chunk_bytes,
+            snapshot_window_bytes=raft.snapshot_window_bytes,
+            snapshot_timeout_ticks=self._ticks(raft.snapshot_timeout_ms),
+            rest_ticks=TICKS_A_HEARTBEAT,
+            idle_ticks=self._ticks(IDLE_MS),
+            disk_patience_ticks=self._ticks(max(DISK_PATIENCE_MS, 2 * raft.election_timeout_ms)),
+            watches=limits.watches,
+            watch_unread_bytes=limits.watch_bytes,
+            watch_mark_ticks=self._ticks(WATCH_MARK_MS),
+            lease_reads=raft.reads == "lease",
+            raft_address=str(own.raft),
+            http_address=str(own.http),
+            configured={node_id: str(address.raft) for node_id, address in self._config.cluster.nodes.items()},
+            protocol_version=self._config.cluster.protocol_version,
+        )

@@ -1,0 +1,137 @@
+"""How a node reaches a peer: it tries every address that may lead there, and takes the first that accepts a HELLO.
+
+A peer may be where the log has it, where it was met, and where the configuration says; each may be a name with several
+addresses. Some of these may be silent, or somebody else's by now. The TCP handshakes are raced (`net.race`), the HELLOs
+are not: of one node only the newest link counts, so a second HELLO to the same peer would end the first one's link.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Generic, Protocol, TypeVar, cast
+
+from fastkv.net.certificates import NODES_NAME
+from fastkv.net.happy_eyeballs import AllFailed, race
+from fastkv.net.resolver import Names
+from fastkv.net.tls import Encryption
+
+TIMEOUT_S = 2.0
+"""For the name server, for a handshake, and for the answer to a HELLO, each."""
+
+
+class Link(Protocol):
+    """The protocol of a connection to a peer, which says HELLO by itself."""
+
+    answered: asyncio.Future[bool]
+    """Done when the peer has accepted the HELLO (True), or never will."""
+
+    def abort(self) -> None:
+        """Drop the connection at once."""
+
+
+L = TypeVar("L", bound=Link)
+
+
+class Dialler:
+    """Opens links for one owner, encrypted where there is `encryption`."""
+
+    def __init__(self, names: Names | None = None, encryption: Encryption | None = None) -> None:
+        self._names = names or Names()
+        self._encryption = encryption
+
+    async def reach(self, addresses: Sequence[str], make: Callable[[str], L]) -> L:
+        """Connect to the first of these addresses that accepts a HELLO; early ones of the list begin first.
+
+        `make(address)` makes the link to an address. If somebody answers but nobody accepts, this returns the last link
+        that was refused: it has ended, and knows why. OSError if nobody answers.
+        """
+        greetings: _Greetings[L] = _Greetings(make, self._encryption)
+
+        async def try_address(address: str) -> L:
+            host, _, port = address.rpartition(":")
+            found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
+            return await race([partial(greetings.greet, address, numeric, int(port)) for numeric in found], _drop)
+
+        try:
+            return await race([partial(try_address, address) for address in addresses], _drop)
+        except AllFailed as failed:
+            if greetings.refused is None:
+                raise OSError(str(failed)) from None
+            return greetings.refused
+
+
+class _Greetings(Generic[L]):
+    """The HELLOs of one attempt to reach a peer, one after another."""
+
+    def __init__(self, make: Callable[[str], L], encryption: Encryption | None) -> None:
+        self.refused: L | None = None
+        """The link that was turned away last."""
+        self._make = make
+        self._encryption = encryption
+        self._turn = asyncio.Lock()
+
+    async def greet(self, address: str, numeric: str, port: int) -> L:
+        """Say HELLO on a connection, unless another one has been accepted already."""
+        connected = await _connected(numeric, port)
+        try:
+            await self._turn.acquire()
+        except BaseException:
+            connected.close()
+            raise
+        link = None
+        try:
+            link = await self._say_hello(partial(self._make, address), connected)
+        except ssl.SSLError as error:
+            if self._encryption is None or not self._encryption.clear:
+                raise ConnectionError(f"{address}: no encrypted connection: {error.reason or error}") from None
+            link = await self._say_hello(partial(self._make, address), await _connected(numeric, port), clear=True)
+        finally:
+            if link is None:
+                self._turn.release()
+        return link
+
+    async def _say_hello(self, make: Callable[[], L], connected: socket.socket, *, clear: bool = False) -> L:
+        loop, protocol = asyncio.get_running_loop(), cast(Callable[[], asyncio.BaseProtocol], make)
+        if self._encryption is None or clear:
+            _, made = await loop.create_connection(protocol, sock=connected)
+        else:
+            await self._encryption.nodes.look()
+            _, made = await loop.create_connection(
+                protocol, sock=connected, ssl=self._encryption.nodes.client, server_hostname=NODES_NAME,
+                ssl_handshake_timeout=TIMEOUT_S,
+            )  # fmt: skip
+        link = cast(L, made)
+        try:
+            await asyncio.wait((link.answered,), timeout=TIMEOUT_S)
+            if link.answered.done() and link.answered.result():
+                return link
+        except BaseException:
+            link.abort()
+            raise
+        link.abort()
+        self.refused = link
+        raise ConnectionRefusedError("whoever is there accepts no link")
+
+
+async def _connected(numeric: str, port: int) -> socket.socket:
+    """Open a TCP connection. OSError, also if nobody answers in time."""
+    family, kind, protocol, _, where = socket.getaddrinfo(
+        numeric, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
+    )[0]
+    connecting = socket.socket(family, kind, protocol)
+    try:
+        connecting.setblocking(False)
+        async with asyncio.timeout(TIMEOUT_S):
+            await asyncio.get_running_loop().sock_connect(connecting, where)
+    except BaseException:
+        connecting.close()
+        raise
+    return connecting
+
+
+def _drop(link: Link) -> None:
+    link.abort()

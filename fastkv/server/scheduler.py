@@ -1,0 +1,126 @@
+"""When the event loop runs a node: for a turn once it is woken, for ticks, and when its log is durable."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Final
+
+from fastkv.node import Node
+from fastkv.raft import Leadership
+from fastkv.server.builder import TICKS_A_HEARTBEAT
+from fastkv.server.cpu_pressure import Processors
+from fastkv.server.ticker import Ticker
+from fastkv.storage.archive import LogArchive
+from fastkv.storage.wal.wal import Wal
+
+TURNS_A_LOOK: Final = 128
+"""After so many turns, a node finds out anew whether processors are scarce."""
+
+
+class Turns:
+    """Runs `node`, which is set once it is made: it needs `wake`.
+
+    `on_leadership` and `on_alarm` are called after a turn that has changed these. `on_broken` is given whatever the
+    node raises, and does not return.
+    """
+
+    node: Node
+
+    def __init__(
+        self,
+        log: Wal,
+        archive: LogArchive | None,
+        tick_s: float,
+        *,
+        on_leadership: Callable[[], None],
+        on_alarm: Callable[[], None],
+        on_broken: Callable[[BaseException], None],
+    ) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._log, self._archive = log, archive
+        self._on_leadership, self._on_alarm, self._on_broken = on_leadership, on_alarm, on_broken
+        self.ticker = Ticker(self._loop, tick_s, self._tick, most=TICKS_A_HEARTBEAT, may_rest=self._may_rest)
+        self.closed = False
+        """Whether log and store are closed: what the loop has still scheduled must not reach them."""
+        self._scheduled = False
+        self._processors = Processors()
+        self._turns = 0
+        self._leadership: Leadership | None = None
+        self._alarm = ""
+        self._idle: asyncio.Future[None] | None = None
+
+    def start(self) -> None:
+        """Begin to hear the log, and to count time."""
+        self._loop.add_reader(self._log.fileno(), self._on_durable)
+        self.ticker.start()
+
+    def close(self) -> None:
+        """Run the node no more."""
+        self.ticker.stop()
+        self._loop.remove_reader(self._log.fileno())
+        self.closed = True
+
+    def wake(self) -> None:
+        """Give the node a turn, once the loop has read all that has arrived."""
+        if not self._scheduled:
+            self._scheduled = True
+            self._loop.call_soon(self._turn)
+
+    def until_idle(self) -> asyncio.Future[None]:
+        """A future that is done once nobody waits for an answer of this node."""
+        self._idle = self._loop.create_future()
+        self.wake()
+        return self._idle
+
+    def offer_to_archive(self) -> None:
+        """Tell the archive, if there is one, how much of the log it may copy."""
+        if self._archive is not None:
+            self._archive.offer(self._log.durable_position, self.node.commit_index)
+
+    def _turn(self) -> None:
+        if self.closed:
+            return
+        node = self.node
+        self.ticker.count()
+        self._scheduled = False
+        self._turns += 1
+        if self._turns % TURNS_A_LOOK == 0:
+            node.gathering.wanted = self._processors.were_scarce(self._loop.time())
+        try:
+            node.pump()
+        except Exception as error:
+            self._on_broken(error)
+        self.ticker.review()
+        if node.leadership is not self._leadership:
+            self._leadership = node.leadership
+            self._on_leadership()
+        if node.alarm != self._alarm:
+            self._alarm = node.alarm
+            self._on_alarm()
+        if self._idle is not None and not (node.resting.busy or node.ingress.writes_bytes or self._idle.done()):
+            self._idle.set_result(None)
+
+    def _tick(self, passed: int) -> None:
+        """Have the node count the ticks that have passed.
+
+        After a pause (a stopped process, a suspended machine, a busy one) that is one heartbeat's worth at most. The
+        node first has to read what arrived meanwhile, before it may conclude that anybody is silent. That holds for a
+        follower and its leader, and for a leader and its quorum. Leader leases are safe all the same: they are measured
+        on a clock that does not pause.
+        """
+        try:
+            self.node.tick(passed)
+            self.offer_to_archive()
+        except Exception as error:
+            self._on_broken(error)
+
+    def _may_rest(self) -> int:
+        return self.node.resting.ticks()
+
+    def _on_durable(self) -> None:
+        try:
+            self._log.collect()
+            self.node.durable()
+        except Exception as error:
+            self._on_broken(error)

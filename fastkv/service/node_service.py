@@ -1,0 +1,475 @@
+"""The node as the faces see it: requests with callbacks, and the state of the cluster as plain values."""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from typing import Any
+
+from fastkv._core.codes import Consistency, Status
+from fastkv._core.frontend.replies import CallbackSink, text_for
+from fastkv._core.operations import Touch
+from fastkv._core.state.store_lookup import WouldWait
+from fastkv.config import NodeConfig
+from fastkv.errors import Compacted, CursorExpired, FutureRevision
+from fastkv.net.tls import Encryption
+from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
+from fastkv.node.log_inspect import PAGE_BYTES, described, first_of_page
+from fastkv.node.watches import Tell, Wanted, Watch
+from fastkv.raft import LEADER
+from fastkv.service.audit_log import audited
+from fastkv.service.authentication import Callers, Known
+from fastkv.service.chunked import in_pieces
+from fastkv.service.held_messages import HeldMessages
+from fastkv.service.interface import Deliver
+from fastkv.service.principal import Caller
+from fastkv.service.rate_limits import Allowances
+from fastkv.service.roles import ROLE_NAMES
+from fastkv.service.scan_forwarding import PageRelay, sign, signed_by
+from fastkv.storage.archive import LogArchive
+from fastkv.version import __version__
+from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
+from fastkv.wire.members import ClusterStatus, DescribedNode
+from fastkv.wire.peer import encode_publish
+from fastkv.wire.transactions import encode_reads
+from fastkv.wire.watches import Lease, encode_each, encode_head, encode_leases
+
+log = logging.getLogger(__name__)
+
+PUBLISH_SINCE = 3
+"""The version of the protocol that tells other nodes of messages."""
+
+
+class LocalService:
+    """Implements `service.Service` over a node in this process. Runs on the node's loop."""
+
+    def __init__(
+        self,
+        config: NodeConfig,
+        node: Node,
+        metrics: Callable[[], bytes],
+        overview: Callable[[], dict[str, Any]],
+        missing: Callable[[], Addresses],
+        archive: LogArchive | None = None,
+        encryption: Encryption | None = None,
+        offer: Callable[[bytes], object] = lambda frame: None,
+    ) -> None:
+        self.config = config
+        self._node = node
+        self._metrics = metrics
+        self._overview = overview
+        self._missing = missing
+        self._archive = archive
+        self._offer = offer
+        self._encryption = encryption
+        self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
+        self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
+        self.relay = PageRelay(config.cluster.name, encryption)
+        limits, tally = config.limits, node.outbox.tally
+        self.users = Allowances(tally, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
+        self.addresses = Allowances(
+            tally, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
+        )
+        self.callers = Callers(node, self.users, enabled=config.auth.enabled)
+        self._sinks: dict[Caller, CallbackSink] = {}
+        self.callers.on_gone = lambda caller: self._sinks.pop(caller, None)
+
+    @property
+    def asks_who(self) -> bool:
+        """Whether clients have to say who they are, or to show a certificate."""
+        return self.callers.enabled or self.config.tls.verify_clients
+
+    def who(self, credentials: str, certified: str, known: Known, *, from_here: bool = False) -> None:
+        """Find out who asks; see `service.Service.who`."""
+        self.callers.who(credentials, certified, known, from_here=from_here)
+
+    # -- requests ----------------------------------------------------------------------------------------------------
+
+    def _sink_of(self, caller: Caller) -> CallbackSink:
+        """The sink for the answers to a caller's requests. By the sink, the node knows who asks."""
+        sink = self._sinks.get(caller)
+        if sink is None:
+            sink = self._sinks[caller] = CallbackSink(self._node.outbox, self._callback_failed, caller)
+        return sink
+
+    def write(
+        self,
+        caller: Caller,
+        operation: int,
+        key: bytes,
+        argument: bytes,
+        deliver: Deliver,
+        *,
+        compare: int | None = None,
+        lease: int | None = None,
+        once: tuple[int, int] | None = None,
+    ) -> None:
+        """Have an operation done to a key; see `service.Service.write`."""
+        sink = self._sink_of(caller)
+        self._node.ingress.submit(
+            sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once
+        )
+
+    def publish(self, channel: bytes, message: bytes) -> None:
+        """Tell all other nodes of a message; see `service.Service.publish`."""
+        if self._node.versions.cluster >= PUBLISH_SINCE:
+            self._offer(encode_publish(channel, message))
+            self._node.ingress.request_wake()       # the frames of a turn leave together, at its end
+
+    def receive_published(self, channel: bytes, message: bytes) -> None:
+        """Pass a message from another node to `on_published`, once this node has the current permissions."""
+        if self.callers.enabled:
+            self._held.add(channel, message)
+        else:
+            self.on_published(channel, message)
+
+    def watch(
+        self, caller: Caller, wanted: Wanted, after: int | None, tell: Tell, unread: Callable[[], int]
+    ) -> Callable[[], None]:
+        """Be told of changes; see `service.Service.watch`."""
+        watch: Watch | None = None
+        ended = False
+        keys = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
+        if not _may_read(caller, *keys):
+            tell(Status.PERMISSION_DENIED, 0, b"")
+            return lambda: None
+
+        def begin() -> None:
+            nonlocal watch
+            if ended:
+                return
+            if _may_read(caller, *keys):        # the caller's token may have expired meanwhile
+                watch = self._node.watches.begin(wanted, after, tell, unread)
+            else:
+                tell(Status.PERMISSION_DENIED, 0, b"")
+
+        def end() -> None:
+            nonlocal ended
+            ended = True
+            if watch is not None:
+                self._node.watches.end(watch)
+
+        ingress = self._node.ingress
+        if ingress.refuse_reads:
+            tell(ingress.refuse_reads, 0, b"")
+        else:       # a node that is behind would begin before changes that the caller has seen
+            ingress.add_read_task(begin, lambda status: None if ended else tell(status, 0, b""))
+        return end
+
+    def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
+        """Read all leases, or one with its keys; see `service.Service.leases`."""
+
+        def serve() -> None:
+            leases, now_ms = self._node.leases, self._node.time.now_ms
+            if not lease_id:
+                listed = leases.listed()
+
+                def encoded(some: Sequence[tuple[int, int, int, int]]) -> bytes:
+                    return encode_each([Lease(one, ttl, max(0, due - now_ms), count) for one, ttl, due, count in some])
+
+                head = encode_head(now_ms, len(listed), 0)
+                in_pieces(listed, encoded, lambda made: deliver(Status.OK, 0, 0, b"".join([head, *made])))
+            elif (shown := leases.shown(lease_id)) is None:
+                deliver(Status.LEASE_NOT_FOUND, 0, 0, text_for(Status.LEASE_NOT_FOUND))
+            elif _may_read(caller, b"", b"") or caller.owns(leases.owner_of(lease_id)):
+                ttl_ms, deadline, keys = shown
+                lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), len(keys))
+                readable = [key for key in keys if _may_read(caller, key, key + b"\0")]
+                deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
+            else:
+                deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
+
+        if lease_id or _may_read(caller, b"", b""):
+            self._read_soon(serve, deliver)
+        else:
+            deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
+
+    def confirm(self, deliver: Deliver) -> None:
+        """Deliver OK once all that was acknowledged before is applied here; see `service.Service.confirm`."""
+        self._read_soon(lambda: deliver(Status.OK, 0, 0, b""), deliver)
+
+    def confirm_permissions(self, deliver: Deliver) -> None:
+        """Deliver OK once this node has the current permissions; see `service.Service.confirm_permissions`."""
+
+        def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
+            if status == Status.OVERLOADED and not self._node.ingress.refuse_reads:
+                self.confirm(confirmed)         # new rules were applied, which refuses the reads in flight
+            else:
+                deliver(status, flags, revision, payload)
+
+        if self.callers.enabled:
+            self.confirm(confirmed)
+        else:
+            deliver(Status.OK, 0, 0, b"")
+
+    def _read_soon(self, serve: Callable[[], None], deliver: Deliver) -> None:
+        """Call `serve` once the state is confirmed, or deliver why it is not."""
+        ingress = self._node.ingress
+        if ingress.refuse_reads:
+            deliver(ingress.refuse_reads, 0, 0, text_for(ingress.refuse_reads))
+        else:
+            ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, text_for(status)))
+
+    def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
+        """Read one key as it was at a revision; see `service.Service.read_as_of`."""
+        sink = self._sink_of(caller)
+        self._node.ingress.ask_as_of(sink, sink.expect(deliver), key, revision)
+
+    def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
+        """Read keys from what this node has; see `service.Service.read_stale`."""
+        status = self._node.ingress.refuse_reads
+        if not all(_may_read(caller, key, key + b"\0") for key in keys):
+            status = Status.PERMISSION_DENIED
+        if status == Status.OK:
+            self._node.machine.read_steps(encode_reads(keys), lambda status, answer: deliver(status, 0, 0, answer))
+        else:
+            deliver(status, 0, 0, b"")
+
+    def unchanged_until(self, since: dict[bytes, int]) -> int | None:
+        """Ask the history; see `service.Service.unchanged_until`."""
+        return self._node.machine.unchanged_until(since)
+
+    def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
+        """Read one key; see `service.Service.read`."""
+        sink = self._sink_of(caller)
+        self._node.ingress.ask(sink, sink.expect(deliver), key, consistency)
+
+    def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
+        """Read one page; `body` is a SCAN request's, the payload a SCAN response's."""
+        try:
+            request = decode_scan_request(body)
+        except ValueError as error:
+            deliver(Status.INVALID_REQUEST, 0, 0, str(error).encode())
+            return
+
+        if not _may_read(caller, request.start, request.end):
+            deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
+            return
+        if request.cursor:
+            try:
+                owner, cursor = signed_by(request.cursor)
+            except CursorExpired as error:
+                deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
+                return
+            if owner != self.config.node_id:
+                self._relay_scan(owner, body, deliver)
+                return
+            request = replace(request, cursor=cursor)
+
+        confirmed = bool(request.cursor) or request.consistency == Consistency.STALE_READ
+        if confirmed and not self._node.ingress.refuse_reads:
+            self._serve_scan(request, deliver)      # a cursor's view was confirmed when it was opened
+        else:
+            self._read_soon(lambda: self._serve_scan(request, deliver), deliver)
+
+    def _relay_scan(self, owner: str, body: bytes, deliver: Deliver) -> None:
+        member = self._node.member(owner)
+        if member is None or not member.raft:
+            deliver(Status.CURSOR_EXPIRED, 0, 0, b"no member of this cluster keeps the listing's snapshot; start again")
+            return
+        self.relay.fetch(owner, member.raft, body, deliver)
+
+    def _serve_scan(self, request: ScanRequest, deliver: Deliver, *, patient: bool = False) -> None:
+        limits = self.config.limits
+        try:
+            page = self._node.machine.scan(
+                request,
+                max_items=limits.scan_page_items,
+                max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
+                patient=patient,
+            )
+        except WouldWait as away:
+            self._node.machine.fetches.put_off(
+                away.args[0],
+                lambda: self._serve_scan(request, deliver, patient=True),
+                lambda status: deliver(status, 0, 0, text_for(status)),
+            )
+        except CursorExpired as error:
+            deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
+        except Compacted as error:
+            deliver(Status.COMPACTED, 0, error.revision, b"")
+        except FutureRevision as error:
+            deliver(Status.FUTURE_REVISION, 0, error.revision, b"")
+        else:
+            cursor = sign(self.config.node_id, page.cursor)
+            deliver(Status.OK, 0, 0, encode_scan_page(page.revision, page.count, cursor, page.items))
+
+    def _callback_failed(self, error: BaseException) -> None:
+        log.error("an answer could not be delivered", exc_info=error)
+
+    def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
+        """Ask for other members, another leader, or other rules; see `fastkv.node.admin`."""
+        does = request.get("do")
+        if does == "members":
+            self._node.admin(request, deliver)
+            return
+        if does != "access":
+            deliver = audited(caller, request, deliver)
+
+        def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
+            if status != Status.OK:
+                status = Status.NO_LEADER if status == Status.TIMEOUT else status       # nothing was done
+                deliver(status, {"error": text_for(status).decode()})
+            elif not caller.may("users" if does in ("rules", "access") else "members"):
+                deliver(Status.PERMISSION_DENIED, {"error": text_for(Status.PERMISSION_DENIED).decode()})
+            elif does == "rules":
+                self.callers.admin(caller, request, deliver)
+            elif does == "access":
+                deliver(Status.OK, self.callers.access.described())
+            else:
+                self._node.admin(request, deliver)
+
+        self.confirm_permissions(confirmed)
+
+    # -- state -------------------------------------------------------------------------------------------------------
+
+    @property
+    def protocol_version(self) -> int:
+        """The cluster's; see `service.Service.protocol_version`."""
+        return self._node.versions.cluster
+
+    @property
+    def time_ms(self) -> int:
+        """The cluster's time; see `service.Service.time_ms`."""
+        return self._node.time.expiry_ms
+
+    @property
+    def ready(self) -> bool:
+        """Whether this node can serve: a leader is known and storage works."""
+        return all(_checks(self._node.status()).values())
+
+    def leader(self) -> tuple[str, str]:
+        """The leader's id and raw-TCP address; two empty strings while there is none."""
+        leader = self._node.leader
+        member = self._node.member(leader) if leader else None
+        return (leader, member.raft) if member is not None else ("", "")
+
+    def status(self) -> NodeStatus:
+        """What the node knows of itself at this moment."""
+        return self._node.status()
+
+    def cluster_status(self) -> ClusterStatus:
+        """What GET /cluster/status answers. Each node's state is what that node itself last said."""
+        node = self._node.status()
+        described: dict[str, DescribedNode] = {}
+        for member in node.membership.members:
+            node_id = member.node_id
+            status: PeerStatus | None = None
+            release, protocol = __version__, node.newest_version
+            if node_id == self.config.node_id:
+                role, term = ROLE_NAMES[node.role], node.term
+            else:
+                status = node.peers.get(node_id)
+                role, term = (ROLE_NAMES[status.role], status.term) if status else ("Unknown", 0)
+                release, protocol = (status.release, status.protocol) if status else ("", 0)
+            described[node_id] = {
+                "id": node_id,
+                "address": member.raft,
+                "is_leader": role == "Leader",
+                "state": role,
+                "term": term,
+                "release": release or None,
+                "protocol_version": protocol or None,
+            }
+        return {
+            "cluster_size": len(described),
+            "is_leader": node.role == LEADER,
+            "local_node_id": self.config.node_id,
+            "protocol_version": node.cluster_version,
+            "nodes": described,
+            "timestamp": int(time.time()),
+        }
+
+    def status_with_leader(self) -> dict[str, Any]:
+        """What the STATUS request answers: the cluster's status, where the leader is, and this node's health."""
+        leader, address = self.leader()
+        return {
+            **self.cluster_status(),
+            "leader": {"id": leader, "address": address} if leader else None,
+            "health": self.health(),
+            "time_lag_ms": self._node.time.recorded_lag_ms,
+        }
+
+    def health(self) -> dict[str, Any]:
+        """What GET /health says."""
+        node = self._node.status()
+        checks = _checks(node)
+        return {
+            "status": "ok" if all(checks.values()) else "unavailable",
+            "checks": checks,
+            "node": self.config.node_id,
+            "release": __version__,
+            "leader": node.leader or None,
+            "term": node.term,
+            "commit_index": node.commit_index,
+            "applied_index": node.applied_index,
+            "state_hash": f"{node.state_hash:016x}",    # a text: 64 bits are too many for a number of JSON
+            "revision": node.revision,
+            "keys": node.keys,
+            "log_bytes": node.log_bytes,
+            "engine": self.config.storage.engine,
+            "problems": [text for text in self._problems(node) if text],
+            "snapshot": node.fetch_progress,
+            **({"certificate_days_left": self._encryption.ports.days_left} if self._encryption else {}),
+        }
+
+    def _problems(self, node: NodeStatus) -> list[str]:
+        archive = self._archive.problem if self._archive is not None else ""
+        away = [node.fetch_problem, archive, node.store_away]
+        return [node.alarm, node.refusal, *node.doubts, *self._unfound(node), *away]
+
+    def _unfound(self, node: NodeStatus) -> list[str]:
+        """While there is no leader: which nodes this one cannot find, and where it looks for them."""
+        if node.leader:
+            return []
+        return [
+            f"there is no leader, and {node_id} is not found at {' or '.join(addresses) or 'any address'}"
+            for node_id, addresses in self._missing().items()
+        ]
+
+    def log(self, first: int, limit: int) -> dict[str, Any]:
+        """A page of this node's log; see `service.Service.log`."""
+        node = self._node.status()
+        first = first_of_page(first, limit, node.base_index, node.last_index)
+        return {
+            "node": self.config.node_id,
+            "term": node.term,
+            "first_index": node.base_index + 1,
+            "last_index": node.last_index,
+            "durable_index": node.durable_index,
+            "commit_index": node.commit_index,
+            "applied_index": node.applied_index,
+            "entries": described(self._node.entries(first, PAGE_BYTES, limit)),
+        }
+
+    def overview(self) -> dict[str, Any]:
+        """What GET /cluster/overview says; see `server.overview`."""
+        console = self.config.console
+        return {
+            "cluster": self.config.cluster.name,
+            "version": __version__,
+            "console_writes": console.enabled and console.writes,
+            "health": self.health(),
+            **self._overview(),
+        }
+
+    def metrics(self) -> bytes:
+        """What GET /metrics says."""
+        return self._metrics()
+
+
+def _may_read(caller: Caller, start: bytes, end: bytes) -> bool:
+    return caller.grants is None or caller.grants.covers(Touch.READS, start, end)
+
+
+def _checks(node: NodeStatus) -> dict[str, bool]:
+    """The checks that a node has to pass to serve."""
+    return {
+        "leader": bool(node.leader),
+        "log": node.log_has_room,
+        "checkpoint": node.store_keeps_up,
+        "state": not node.alarm,
+        "membership": not node.refusal,
+    }

@@ -1,0 +1,129 @@
+"""Fetches pages of listings that another node has begun.
+
+All pages of a listing come from one view, which one node keeps. A load balancer may send the request for the next page
+to another node. So a cursor names its node, and any other node fetches the page from there, as a client would.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import ssl
+import struct
+from functools import partial
+
+from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
+from fastkv._core.frontend.frames import encode_frame
+from fastkv.errors import CursorExpired
+from fastkv.net.certificates import NODES_NAME
+from fastkv.net.happy_eyeballs import AllFailed, race
+from fastkv.net.resolver import Names
+from fastkv.net.tls import Encryption
+from fastkv.service.interface import Deliver
+from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, decode_hello_reply, encode_hello_body
+
+TIMEOUT_S = 5.0
+_HEADER = struct.Struct("<IBBHQ")
+
+Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+def sign(node_id: str, cursor: bytes) -> bytes:
+    """A node's cursor as clients get it: `u8 length | node id | cursor`. Empty if the cursor is."""
+    name = node_id.encode()
+    return bytes([len(name)]) + name + cursor if cursor else b""
+
+
+def signed_by(cursor: bytes) -> tuple[str, bytes]:
+    """The node that gave a cursor out, and the node's own cursor. CursorExpired if the bytes are not a cursor."""
+    behind = 1 + int.from_bytes(cursor[:1])
+    try:
+        return cursor[1:behind].decode(), cursor[behind:]
+    except UnicodeDecodeError:
+        raise CursorExpired("that is no cursor of this cluster; start the listing again without it") from None
+
+
+class PageRelay:
+    """Fetches pages from other nodes of a cluster."""
+
+    def __init__(self, cluster: str, encryption: Encryption | None = None) -> None:
+        self._cluster = cluster
+        self._encryption = encryption
+        self._names = Names()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
+        """Pass a SCAN request on to the node that began it, and its answer back."""
+        task = asyncio.get_running_loop().create_task(self._fetch(node_id, address, body, deliver))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                status, payload = await self._ask(node_id, address, body)
+        except asyncio.CancelledError:
+            deliver(Status.SHUTTING_DOWN, 0, 0, b"this node stops")
+            raise
+        except (OSError, EOFError, ValueError) as error:
+            reason = str(error) or type(error).__name__
+            status = Status.CURSOR_EXPIRED
+            payload = f"{node_id}, which keeps the listing's snapshot, cannot be reached: {reason}".encode()
+        deliver(status, 0, 0, payload)
+
+    async def _ask(self, node_id: str, address: str, body: bytes) -> tuple[int, bytes]:
+        host, _, port = address.rpartition(":")
+        found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
+        try:
+            reader, writer = await race([partial(self._reach, node_id, numeric, int(port)) for numeric in found], _drop)
+        except AllFailed as failed:
+            raise OSError(str(failed)) from None
+        try:
+            writer.write(encode_frame(Opcode.SCAN, 0, 0, 1, body))
+            return await self._answer(reader)
+        finally:
+            writer.close()
+
+    async def _reach(self, node_id: str, numeric: str, port: int) -> Stream:
+        """Connect to a node that answers a HELLO."""
+        reader, writer = await self._open(numeric, port)
+        try:
+            writer.write(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", self._cluster)))
+            status, payload = await self._answer(reader)
+            if status != Status.OK:
+                raise ConnectionRefusedError(payload.decode(errors="replace"))
+            if (found := decode_hello_reply(payload).node_id) != node_id:
+                raise ConnectionRefusedError(f"{found} is there")
+        except BaseException:
+            writer.close()
+            raise
+        return reader, writer
+
+    async def _open(self, numeric: str, port: int) -> Stream:
+        """Connect, as the node that this is where connections are encrypted."""
+        if self._encryption is not None:
+            await self._encryption.nodes.look()
+            try:
+                return await asyncio.open_connection(
+                    numeric, port, ssl=self._encryption.nodes.client, server_hostname=NODES_NAME
+                )
+            except ssl.SSLError:
+                if not self._encryption.clear:
+                    raise
+        return await asyncio.open_connection(numeric, port)
+
+    async def _answer(self, reader: asyncio.StreamReader) -> tuple[int, bytes]:
+        length, _, _, status, _ = _HEADER.unpack(await reader.readexactly(FRAME_HEADER_BYTES))
+        if length > ANSWER_LIMIT_BYTES:
+            raise ValueError(f"an answer of {length} bytes")
+        return status, await reader.readexactly(length)
+
+    async def close(self) -> None:
+        """End all requests and connections."""
+        for task in self._tasks:
+            task.cancel()
+        if self._tasks:
+            await asyncio.wait(self._tasks)
+
+
+def _drop(stream: Stream) -> None:
+    stream[1].close()

@@ -1,0 +1,135 @@
+"""What clients say of themselves and ask of the server, answered in the words of a real Redis 7.0."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.api.redis.connection_commands import REDIS_VERSION
+from fastkv.api.redis.replies import Refused, Status, encode
+from tests.api.redis.conftest import Client
+from tests.api.redis.real import RealRedis, installed
+
+SAME = """
+hello 4|hello x|hello 3 foo|hello 2 auth a|hello 2 setname|hello 2 auth foo bar|auth x|auth foo x|auth a b c
+auth default x|select 0|select a|select -1|ping|ping a|ping a b|echo a|echo|reset|reset x|client|client foo
+client id x|client getname|client setname|client list type foo|client list id a|client list foo|client list id
+client kill 1.1.1.1:2|client kill id 999999|client kill id a|client kill id 0|client kill foo bar|client kill
+client kill type foo|client kill skipme maybe id 1|client kill id|client reply foo|client no-evict on
+client no-evict foo|client setname ab|client getname|client setname|reset|client getname|config foo|config get save
+config get foo|config get appendon*|config get APPENDFSYN?|config set foo bar|config set databases 3|config set save
+config set a b c|command foo|command getkeys ping x|command getkeys foo x|command getkeys get x y
+command getkeys get a|command getkeys memory usage a|command docs nosuch|command info nosuch
+command list filterby foo x|command list filterby pattern clien?|time a|flushdb foo|flushdb sync async|flushall async
+flushdb SYNC|function flush|function flush foo|function foo|wait 1 -1|wait a 1|wait 1 a|wait 0 0|debug sleep 0
+cluster info|role|acl whoami|object encoding k|object refcount k|object foo k|object encoding|memory usage k
+memory usage k samples -1|memory usage k foo|memory usage k samples x|info nosuch|dbsize|set k 1|object encoding k
+set k hello|object encoding k|object refcount k|dbsize
+""".replace("\n", "|").strip("|").split("|")
+
+
+@pytest.fixture(scope="module")
+def redis(tmp_path_factory):
+    server = RealRedis(tmp_path_factory.mktemp("redis"))
+    server(b"config", b"set", b"appendonly", b"yes")
+    server(b"config", b"set", b"appendfsync", b"always")
+    yield server
+    server.close()
+
+
+@installed
+def test_the_words_are_those_of_redis(say: Client, redis: RealRedis) -> None:
+    redis(b"flushall")
+    others = []
+    for command in SAME:
+        arguments = command.encode().split()
+        ours, real = encode(say(command), 2), redis(*arguments)
+        if ours != real:
+            others.append((command, ours, real))
+    assert not others, "\n".join(map(str, others))
+
+
+def test_names_may_not_break_the_list_of_clients(say: Client) -> None:
+    for what in ("client setname", "hello 2 setname"):
+        answer = say(*what.split(), "a b")
+        assert str(answer) == "ERR Client names cannot contain spaces, newlines or special characters."
+
+
+def test_hello_changes_the_protocol_and_says_what_this_is(say: Client) -> None:
+    said = say("hello 3 setname me")
+    assert say("client getname") == b"me"
+    assert say.session.protocol == 3
+    assert said == {
+        b"server": b"redis",
+        b"version": REDIS_VERSION.encode(),
+        b"proto": 3,
+        b"id": say.session.id,
+        b"mode": b"standalone",
+        b"role": b"master",
+        b"modules": (),
+    }
+    assert say("reset") == Status("RESET")
+    assert say.session.protocol == 2
+    assert say("client getname") is None
+
+
+def test_a_connection_that_quits_is_answered_first(say: Client) -> None:
+    assert say("quit") == Status("OK")
+    assert say.session.leaving
+
+
+def test_clients_are_listed_and_ended(say: Client) -> None:
+    other = say.another()
+    other("client setname other")
+    other("client setinfo lib-name redis-py")
+    lines = [dict(field.split("=") for field in line.split()) for line in say("client list").decode().splitlines()]
+    assert [line["name"] for line in lines] == ["", "other"]
+    assert lines[1]["lib-name"] == "redis-py"
+    assert say("client list id 2") == other("client info")
+    assert say("client kill type normal") == 1
+    assert other.line.closed
+    assert not say.session.leaving
+    assert say("client kill 127.0.0.1:50000") == Status("OK")
+    assert say.session.leaving
+
+
+def test_a_client_may_want_no_answers(say: Client) -> None:
+    said = [say(what) for what in ("client reply skip", "ping", "ping", "client reply off", "ping", "client reply on")]
+    assert [encode(answer, 2) for answer in said] == [b"", b"", b"+PONG\r\n", b"", b"", b"+OK\r\n"]
+
+
+def test_info_has_what_clients_look_for(say: Client) -> None:
+    say("set k v")
+    text = say("info").decode()
+    fields = dict(line.split(":", 1) for line in text.splitlines() if ":" in line)
+    assert fields["redis_version"] == REDIS_VERSION
+    assert fields["loading"] == fields["cluster_enabled"] == "0"
+    assert fields["db0"] == "keys=1,expires=0,avg_ttl=0"
+    assert int(fields["used_memory"]) > 1 << 20
+    assert fields["tcp_port"] == "9001"
+    shown = b"# Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n# Cluster\r\ncluster_enabled:0\r\n"
+    assert say("info CLUSTER replication") == shown
+
+
+def test_every_command_is_described(say: Client) -> None:
+    described = say("command")
+    assert len(described) == say("command count")
+    get = next(each for each in described if each[0] == b"get")
+    assert get == [b"get", 2, [Status("readonly")], 1, 1, 1, [], [], [], []]
+    client = next(each for each in described if each[0] == b"client")
+    assert b"client|id" in [part[0] for part in client[9]]
+    documented = say("command docs")
+    assert len(documented) == len(described)
+    assert documented[b"echo"][b"summary"] == b"ECHO message"
+    assert documented[b"client"][b"subcommands"][b"client|id"][b"summary"] == b"CLIENT ID"
+
+
+def test_the_time_is_the_clusters(say: Client) -> None:
+    seconds, microseconds = map(int, say("time"))
+    assert seconds * 1000 + microseconds // 1000 == say.service.time_ms
+    say.pass_time(5)
+    assert int(say("time")[0]) in (seconds + 5, seconds + 6)
+
+
+def test_a_database_that_is_not_there(say: Client) -> None:
+    assert isinstance(say("select 1"), Refused)
+    assert str(say("select 1")) == "ERR DB index is out of range"

@@ -1,0 +1,79 @@
+"""What functions on keys do is one transaction, tried again where somebody else was quicker."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from fastkv.api.redis.optimistic_txn import Attempts
+from fastkv.api.redis.txn_buffer import Changed, Keyspace, until
+from fastkv.service.principal import NOBODY
+from tests.api.redis.conftest import Client
+
+
+def add_one(keys: Keyspace) -> int:
+    value = keys.get(b"n")
+    number = int(value.data) + 1 if value else 1
+    keys.put(b"n", b"%d" % number)
+    return number
+
+
+def run(say: Client, *attempts):
+    async def all_of_them():
+        return await asyncio.wait_for(asyncio.gather(*attempts), 30)
+
+    return say._loop.run_until_complete(all_of_them())
+
+
+def test_many_at_once_lose_nothing(say):
+    attempts = [Attempts(say.service, NOBODY) for _ in range(20)]
+    assert sorted(run(say, *(each.carry_out(add_one) for each in attempts))) == list(range(1, 21))
+    assert say("GET n") == b"20"
+
+
+def test_what_is_required_of_a_key_must_still_be_so(say):
+    attempts = Attempts(say.service, NOBODY)
+    run(say, attempts.carry_out(add_one))
+
+    def add_to_none(keys: Keyspace) -> int:
+        keys.require({b"n": 0})
+        return add_one(keys)
+
+    with pytest.raises(Changed):
+        run(say, attempts.carry_out(add_to_none))
+    assert say("GET n") == b"1"
+
+
+def test_a_rewritten_value_keeps_its_deadline_to_the_millisecond(say):
+    def store(keys: Keyspace) -> None:
+        keys.put(b"k", b"old", until(keys.now_ms + 5000))
+
+    def rewrite(keys: Keyspace) -> int | None:
+        was = keys.get(b"k")
+        keys.put(b"k", b"new", was.lease)
+        return keys.deadline_ms(was)
+
+    attempts = Attempts(say.service, NOBODY)
+    run(say, attempts.carry_out(store))
+    first = run(say, attempts.carry_out(rewrite))
+    say.pass_time(3)
+    assert run(say, attempts.carry_out(rewrite)) == first
+    assert say("GET k") == b"new"
+    say.pass_time(2.1)
+    assert say("GET k") is None
+
+
+def test_what_is_too_much_for_one_answer_is_read_as_of_one_moment(say):
+    for number in range(10):
+        assert say("SET", f"k{number}", str(number) * 1_000_000) == "OK"
+        say.pass_time(0.01)
+        if say.bench.store.pending:
+            say.bench.store.complete()
+    names = [f"k{number}" for number in range(12)]
+    assert [value and value[:1] for value in say("MGET", *names)] == [*(b"%d" % n for n in range(10)), None, None]
+    say("MULTI")
+    say("STRLEN k1")
+    say("COPY k1 k2 REPLACE")
+    say("MGET", *names)
+    assert say("EXEC")[2][2] == b"1" * 1_000_000

@@ -1,0 +1,106 @@
+"""Messages and notices reach who listens, in the words of a real Redis 7.0."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.api.redis.replies import encode
+from tests.api.redis.conftest import Client
+from tests.api.redis.real import RealRedis, installed
+
+SAME = """
+publish a|publish a hi|subscribe|pubsub foo|pubsub channels a b|pubsub numsub|pubsub numpat|pubsub channels
+unsubscribe x|punsubscribe x|unsubscribe|punsubscribe|subscribe a|get x|client id|hello 3|ping|ping hi|psubscribe a*
+psubscribe a*|unsubscribe b|unsubscribe|punsubscribe a*|ping|subscribe a|reset|ping|pubsub channels|multi|subscribe b
+get x|exec|unsubscribe b|subscribe c|multi|reset
+""".replace("\n", "|").strip("|").split("|")
+
+
+@installed
+def test_the_words_are_those_of_redis(say: Client, tmp_path) -> None:
+    redis = RealRedis(tmp_path)
+    try:
+        for command in SAME:
+            assert encode(say(command), 2) == redis(*command.encode().split()), command
+    finally:
+        redis.close()
+
+
+def heard(client: Client) -> bytes:
+    client.bench.pass_time(0)
+    client.settle()
+    pushed, client.line.pushed = client.line.pushed, b""
+    return pushed
+
+
+def test_messages_reach_all_who_listen(say: Client) -> None:
+    named, alike, modern = say.another(), say.another(), say.another()
+    named("subscribe news other")
+    alike("psubscribe n?ws")
+    modern("hello 3")
+    modern("subscribe news")
+    assert say("publish news hello") == 3
+    assert heard(named) == b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
+    assert heard(alike) == b"*4\r\n$8\r\npmessage\r\n$4\r\nn?ws\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
+    assert heard(modern) == b">3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
+    assert say("pubsub channels") == [b"news", b"other"]
+    assert say("pubsub numsub news nobody") == [b"news", 2, b"nobody", 0]
+    assert say("pubsub numpat") == 1
+    named("unsubscribe news")
+    say.session.clients.leave(modern.session)
+    assert say("publish news again") == 1
+    assert heard(named) == heard(modern) == b""
+
+
+def test_a_client_may_do_everything_else_in_resp3(say: Client) -> None:
+    say("hello 3")
+    assert encode(say("subscribe a b"), 3) == (
+        b">3\r\n$9\r\nsubscribe\r\n$1\r\na\r\n:1\r\n>3\r\n$9\r\nsubscribe\r\n$1\r\nb\r\n:2\r\n"
+    )
+    assert say("get x") is None
+    assert say("publish a hi") == 1
+
+
+def test_who_does_not_read_is_disconnected(say: Client) -> None:
+    slow = say.another()
+    slow("subscribe a")
+    slow.line.unread = say.service.config.limits.watch_bytes + 1
+    say("publish a hi")
+    assert slow.line.closed
+
+
+def test_what_clients_of_other_nodes_publish_is_heard(say: Client) -> None:
+    say("subscribe a")
+    say.service.on_published(b"a", b"from afar")
+    assert say.line.pushed.endswith(b"$9\r\nfrom afar\r\n")
+
+
+def test_notices_say_what_happens_to_keys(say: Client) -> None:
+    of_key, of_event, of_prefix = say.another(), say.another(), say.another()
+    of_key("subscribe __keyspace@0__:k")
+    of_event("subscribe __keyevent@0__:expired __keyevent@0__:del __keyevent@0__:lpush")
+    of_prefix("psubscribe __keyspace@0__:us*")
+    everything = say.another()
+    everything("psubscribe *")
+    say("set k v px 100")
+    say("set user 1")
+    say("del user")
+    say.pass_time(0.2)
+    assert say("get k") is None
+    assert words(heard(of_key)) == [b"set", b"expired"]
+    assert words(heard(of_event)) == [b"user", b"k"]
+    assert words(heard(of_prefix)) == [b"set", b"del"]
+    assert heard(everything) == b"", "that means what clients publish"
+    of_key("unsubscribe")
+    say("set k v")
+    assert heard(of_key) == b""
+
+
+def words(messages: bytes) -> list[bytes]:
+    """What the messages say behind their channels."""
+    return [line for kind in (b"*3", b"*4") for each in messages.split(kind)[1:] for line in [each.split(b"\r\n")[-2]]]
+
+
+@pytest.mark.parametrize("name", ["__keyevent@0__:nothing", "__keyspace@0__:", "__keyspace@1__:a"])
+def test_channels_on_which_nothing_is_ever_said_can_be_listened_to(say: Client, name: str) -> None:
+    assert encode(say("subscribe", name), 2).startswith(b"*3\r\n$9\r\nsubscribe\r\n")

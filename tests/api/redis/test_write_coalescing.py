@@ -1,0 +1,61 @@
+"""Many who change one key get on together: a transaction serves all who wait for it."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from fastkv.api.redis.dispatch import answer
+from fastkv.api.redis.replies import NO_ARRAY
+from fastkv.api.redis.txn_buffer import Keyspace
+from tests.api.redis.conftest import Client
+
+
+def together(say: Client, *tasks):
+    """Run coroutines at the same time."""
+
+    async def all_of_them():
+        return await asyncio.wait_for(asyncio.gather(*tasks, return_exceptions=True), 30)
+
+    return say._loop.run_until_complete(all_of_them())
+
+
+async def said(client: Client, *commands: str) -> list:
+    return [await answer(client.session, command.encode().split()) for command in commands]
+
+
+def test_64_clients_count_in_transactions(say):
+    clients = [say.another() for _ in range(64)]
+    before = say.bench.machine.revision
+    counted = together(say, *(said(client, *["MULTI", "INCR n", "EXEC"] * 5) for client in clients))
+    assert sorted(answer[0] for answers in counted for answer in answers[2::3]) == list(range(1, 321))
+    assert say.bench.machine.revision - before <= 10
+
+
+def test_each_sees_what_those_before_it_did(say):
+    say("SET k ........")
+    together(say, *(said(say.another(), f"SETRANGE k {place} {place}", "APPEND k x") for place in range(8)))
+    assert say("GET k") == b"01234567xxxxxxxx"
+
+
+def test_of_those_who_watch_a_key_one_is_the_first(say):
+    clients = [say.another() for _ in range(8)]
+    together(say, *(said(client, "WATCH n", "MULTI", "INCR n") for client in clients))
+    results = [answers[0] for answers in together(say, *(said(client, "EXEC") for client in clients))]
+    assert sorted(results, key=lambda result: result is NO_ARRAY) == [[1], *[NO_ARRAY] * 7]
+
+
+def test_who_fails_fails_alone(say):
+    def fail(keys: Keyspace) -> None:
+        keys.put(b"n", b"9")
+        raise ValueError("a mistake in the function")
+
+    session = say.session
+    before, failed, after = together(
+        say, said(say.another(), "INCR n"), session.carry_out(fail, [b"n"], writes=True), said(say.another(), "INCR n")
+    )
+    assert (before, after) == ([1], [2])
+    with pytest.raises(ValueError, match="a mistake"):
+        raise failed
+    assert say("GET n") == b"2"

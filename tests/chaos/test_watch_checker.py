@@ -1,0 +1,67 @@
+"""The check of what watchers were told finds each way in which a watch can break its promise."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv.chaos.operations import FOREVER, Operation
+from fastkv.chaos.watch_checker import Told
+
+HISTORY = [
+    Operation("c", "hot/a", "put", 1, 2, "one", outcome=True, revision=1),
+    Operation("c", "hot/a", "put", 3, 4, "two", outcome=True, revision=2),
+    Operation("c", "hot/b", "put", 3, 4, "two", outcome=True, revision=2),
+    Operation("c", "once/c", "put", 5, 6, "elsewhere", outcome=True, revision=3),
+    Operation("c", "hot/a", "cas", 7, 8, "refused", outcome=False, revision=2),
+    Operation("c", "hot/a", "put", 9, 10, "failed", failed=True),
+    Operation("c", "hot/a", "del", 11, 12, outcome=True, revision=4),
+    Operation("c", "hot/b", "put", 13, FOREVER, "unknown"),
+]
+ONE, TWO_A, TWO_B, DELETED, UNKNOWN, EXPIRED = CHANGES = [
+    (1, "hot/a", "one"), (2, "hot/a", "two"), (2, "hot/b", "two"), (4, "hot/a", None), (5, "hot/b", "unknown"),
+    (6, "hot/b", None),
+]  # fmt: skip
+
+
+def told(*stretches):
+    """Each stretch is the revision behind which it begins, and its changes."""
+    found = Told("hot/")
+    for after, changes in stretches:
+        stretch = found.begin("w", after)
+        for change in changes:
+            found.hear(stretch, *change)
+    return found
+
+
+def test_a_watch_may_begin_anew_further_on():
+    assert told((0, CHANGES), (0, [ONE]), (4, [UNKNOWN, EXPIRED])).violations(HISTORY) == []
+    assert told((0, [ONE]), (4, [UNKNOWN])).violations(HISTORY) == []
+
+
+@pytest.mark.parametrize(
+    ("stretches", "violation"),
+    [
+        ([(0, [ONE, ONE])], "'hot/a' at revision 1 again"),
+        ([(1, [ONE])], "'hot/a' at revision 1 again"),
+        ([(0, [TWO_A, TWO_B, ONE])], "or too late"),
+        ([(0, [ONE, TWO_A, DELETED])], "no watcher was told of the put of 'hot/b' at revision 2"),
+        ([(2, [UNKNOWN])], "no watcher was told of the del of 'hot/a' at revision 4"),
+        ([(0, CHANGES), (4, [EXPIRED])], "w missed 1 of the changes from revision 5 to 6"),
+        ([(0, [ONE]), (0, [(1, "hot/a", "other")])], "were told 'one' and 'other'"),
+        ([(4, [(5, "hot/a", "failed")])], "nobody wrote"),
+        ([(4, [(5, "hot/a", "refused")])], "nobody wrote"),
+        ([(4, [(5, "hot/a", "two")])], "nobody wrote"),
+        ([(4, [UNKNOWN, (6, "hot/b", "unknown")])], "at revision 6, which nobody wrote"),
+    ],
+)
+def test_a_broken_promise_is_named(stretches, violation):
+    assert violation in told(*stretches).violations(HISTORY)[0]
+
+
+def test_a_read_of_the_past_has_to_find_what_was_told():
+    found = told((0, CHANGES))
+    found.read(*ONE)
+    found.read(*DELETED)
+    assert found.violations(HISTORY) == []
+    found.read(1, "hot/a", "two")
+    assert found.violations(HISTORY) == ["'hot/a' as of revision 1 was read as 'two', and told as 'one'"]

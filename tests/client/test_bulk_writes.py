@@ -1,0 +1,277 @@
+"""Many keys in one call: what is done, what is not, and that nobody is told the one for the other."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import asynccontextmanager
+
+import pytest
+
+import fastkv
+from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv.client import AsyncClient, Written
+from fastkv.client.batch_sender import TOGETHER, Room
+from fastkv.client.bulk_writes import Tally, Writes
+from fastkv.client.coalescing import SMALL_BYTES, WORKERS
+from fastkv.codec import writes
+from tests.client.clock import Clock
+from tests.client.fake_node import FRAME_LIMIT_BYTES, VALUE_LIMIT_BYTES, FakeNode, Request
+
+
+async def test_many_values_are_stored_and_read_in_one_call_each() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        await kv.put("b", "old")
+        assert await kv.put_many({"a": "1", b"b": b"2"}) == Written(keys=2, created=1, revision=3)
+        items = await kv.get_many(["b", "none", "a"])
+        assert [(item.key, item.value) for item in items] == [(b"b", b"2"), (b"none", None), (b"a", b"1")]
+        assert await kv.put_many((f"k{n}", str(n)) for n in range(3000)) == Written(3000, 3000, 3003)
+        assert await kv.put_many({}) == Written(0, 0, 0)
+        assert await kv.get_many([]) == []
+
+
+async def test_of_a_key_that_comes_twice_the_last_value_is_stored() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        assert (await kv.put_many([("k", "1"), ("x", "2"), (b"k", "3")])).keys == 2
+        assert (await kv.get("k")).value == b"3"
+
+
+@pytest.mark.parametrize(("nbytes", "batches"), [(SMALL_BYTES, WORKERS + 1), (SMALL_BYTES + 1, WORKERS)])
+async def test_more_of_a_gather_is_under_way_where_values_are_small(nbytes: int, batches: int) -> None:
+    async with FakeNode() as node, AsyncClient(node.address, exactly_once=False, timeout=60) as kv:
+        node.on[Opcode.PUT] = lambda request: None
+        keys = [f"k{number}" for number in range(1 + (WORKERS + 1) * TOGETHER)]     # the first goes by itself
+        puts = asyncio.gather(*(kv.put(key, bytes(nbytes)) for key in keys), return_exceptions=True)
+        await node.until_asked(Opcode.PUT, 1 + batches * TOGETHER)
+        await kv.get("behind them")
+        assert len(node.asked(Opcode.PUT)) == 1 + batches * TOGETHER
+    await puts
+
+
+async def test_whoever_comes_too_late_sends_nothing() -> None:
+    """An empty batch would have the number of the next request."""
+    sent = []
+
+    class Sender:
+        @asynccontextmanager
+        async def room(self, timeout_s, most):
+            await asyncio.sleep(0)
+            yield Room(0, 10 * most, None, 0)       # for one of them to take all
+
+        async def send(self, room, part, told):
+            sent.append(len(part))
+            return writes(Opcode.PUT, part)
+
+    pairs = {b"%d" % number: b"" for number in range(3000)}
+    await Writes(Sender()).carry_out(pairs, lambda: None, Tally())
+    assert sent == [3000]
+
+
+async def test_nothing_is_sent_where_one_of_them_cannot_be_stored() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        with pytest.raises(fastkv.InvalidKey):
+            await kv.put_many({"a": "1", "": "2"})
+        with pytest.raises(TypeError):
+            await kv.put_many({"a": "1", "b": 2})  # type: ignore[arg-type]
+        assert not node.asked(Opcode.PUT)
+
+
+async def test_what_was_not_done_and_what_may_have_been_are_told_apart() -> None:
+    def answer(request: Request) -> None:
+        if request.key == b"large":
+            request.reply(Status.VALUE_TOO_LARGE, b"too large")
+        elif request.key == b"lost":
+            request.reply(Status.OUTCOME_UNKNOWN, b"nobody knows")
+        else:
+            request.serve()
+
+    async with FakeNode() as node, AsyncClient(node.address, exactly_once=False) as kv:
+        node.on[Opcode.PUT] = answer
+        with pytest.raises(fastkv.PartlyDone) as some:
+            await kv.put_many({"a": "1", "large": "2", "lost": "3", "b": "4"})
+        assert (some.value.done, some.value.created) == (2, 2)
+        assert {key: type(error) for key, error in some.value.not_done.items()} == {b"large": fastkv.ValueTooLarge}
+        assert {key: type(error) for key, error in some.value.unknown.items()} == {b"lost": fastkv.OutcomeUnknown}
+        with pytest.raises(fastkv.ValueTooLarge):   # all alike: the error that a single write raises
+            await kv.put_many({"large": "2"})
+        with pytest.raises(fastkv.OutcomeUnknown):
+            await kv.put_many({"lost": "2"})
+
+
+async def test_a_cluster_that_takes_nothing_ends_the_call_once_and_not_for_every_key() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        node.on[Opcode.PUT] = lambda request: request.reply(Status.NO_SPACE)
+        with pytest.raises(fastkv.NotDone):
+            await kv.put_many({f"k{n}": "v" for n in range(5000)})
+        assert len(node.asked(Opcode.PUT)) <= 4096
+
+
+async def test_only_so_many_bytes_are_sent_before_the_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.bulk_writes.BYTES_TOGETHER", 10_000)
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        held: list[Request] = []
+        node.on[Opcode.PUT] = held.append
+        writing = asyncio.create_task(kv.put_many({f"k{n:04}": bytes(995) for n in range(100)}))
+        await node.until_asked(Opcode.PUT, 4 * 10)      # four batches
+        await kv.get("k")                               # whatever was to come has come
+        assert len(held) == 4 * 10
+        del node.on[Opcode.PUT]
+        for request in held:
+            request.serve()
+        assert (await writing).keys == 100
+
+
+async def test_a_batch_that_loses_its_connection_is_finished_and_each_write_is_done_once() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        served = 0
+
+        def serve_some_then_cut(request: Request) -> None:
+            nonlocal served
+            served += 1
+            if served == 100:
+                del node.on[Opcode.PUT]
+                node.serve(request)             # done, and nobody is told
+                request.link.cut()
+            elif served % 2:
+                request.serve()
+
+        node.on[Opcode.PUT] = serve_some_then_cut
+        assert (await kv.put_many({f"k{n}": "v" for n in range(300)})).keys == 300
+        assert node.state.revision == 300
+        assert {record.version for record in node.state.records.values()} == {1}
+
+
+async def test_a_batch_whose_session_is_gone_is_written_in_another_one() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        await kv.put("k0", "old")
+        node.state.sessions.clear()
+        assert (await kv.put_many({f"k{n}": "v" for n in range(5)})).keys == 5
+        assert node.state.revision == 6
+
+
+async def test_writes_without_an_answer_in_time_are_unknown_and_those_behind_them_not_done(clock: Clock) -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        await kv.put("first", "v")
+        node.on[Opcode.PUT] = lambda request: None if request.key == b"k7" else request.serve()
+
+        async def the_others_are_answered() -> None:
+            await node.until_asked(Opcode.PUT, 9)
+            seen = 0
+            while seen < len(node.asked(Opcode.PUT)):
+                seen = len(node.asked(Opcode.PUT))
+                await kv.status()       # a barrier: its response follows all earlier responses
+
+        writing = kv.put_many({f"k{n}": "v" for n in range(500)}, timeout=1)
+        with pytest.raises(fastkv.PartlyDone) as some:
+            await clock.run_out(writing, after=the_others_are_answered())
+        assert some.value.unknown.keys() == {b"k7"}
+        assert some.value.done + len(some.value.not_done) == 499
+
+
+async def test_one_value_that_is_too_large_keeps_no_other_from_being_written() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        with pytest.raises(fastkv.PartlyDone) as some:
+            await kv.put_many({"a": "1", "large": bytes(FRAME_LIMIT_BYTES), "b": "2"})
+        assert (some.value.done, some.value.not_done.keys()) == (2, {b"large"})
+
+
+async def test_many_reads_end_with_the_error_of_one_and_go_on_over_a_lost_connection() -> None:
+    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=7) as kv:
+        await kv.put_many({f"k{n}": str(n) for n in range(20)})
+
+        def cut_once(request: Request) -> None:
+            del node.on[Opcode.GET]
+            request.link.cut()
+
+        node.on[Opcode.GET] = cut_once
+        assert [item.text for item in await kv.get_many(f"k{n}" for n in range(20))] == [str(n) for n in range(20)]
+        node.on[Opcode.GET] = lambda request: request.reply(Status.INVALID_REQUEST, b"no")
+        with pytest.raises(fastkv.RequestError):
+            await kv.get_many(["a", "b"])
+
+
+async def test_a_prefix_is_deleted_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 10)
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        await kv.put_many({f"tmp:{n:02}": "v" for n in range(35)} | {"tmp": "v", "tmq": "v"})
+        assert await kv.delete_prefix("tmp:") == 35
+        assert await kv.delete_prefix("tmp:") == 0
+        assert [item.key async for item in kv.scan()] == [b"tmp", b"tmq"]
+        assert await kv.delete_all() == 2
+
+
+async def test_a_key_that_is_made_while_its_prefix_is_deleted_stays(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 2)
+    async with FakeNode() as node, AsyncClient(node.address) as kv, AsyncClient(node.address) as other:
+        await kv.put_many({f"k{n}": "v" for n in range(6)})
+        made: list[asyncio.Task[int]] = []
+
+        def answer(request: Request) -> None:
+            if not made:
+                made.append(asyncio.ensure_future(other.put("k7", "new")))
+            request.serve()
+
+        node.on[Opcode.DELETE] = answer
+        assert await kv.delete_prefix("k") == 6
+        await made[0]
+        assert [item.key async for item in kv.scan()] == [b"k7"]
+
+
+@pytest.mark.usefixtures("backed_off")       # the first pause would pass the deadline
+async def test_a_prefix_that_is_deleted_in_part_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.bulk_writes.PAGE_ITEMS", 2)
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        await kv.put_many({f"k{n}": "v" for n in range(4)})
+
+        def answer(request: Request) -> None:
+            request.serve()
+            node.on[Opcode.SCAN] = lambda request: request.reply(Status.CORRUPT_STATE, b"not this node")
+
+        node.on[Opcode.DELETE] = answer
+        with pytest.raises(fastkv.PartlyDone) as some:
+            await kv.delete_prefix("k", timeout=60)
+        assert some.value.done == 2
+        assert node.state.records.keys() == {b"k2", b"k3"}
+
+
+async def test_increments_of_many_at_once_are_all_counted() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        assert sorted(await asyncio.gather(*(kv.incr("n") for _ in range(20)))) == list(range(1, 21))
+        assert await kv.incr("n", -30) == -10
+        await kv.put("text", "x")
+        with pytest.raises(fastkv.NotANumber, match="something else"):
+            await kv.incr("text")
+        await kv.put("most", str(2**63 - 1))
+        with pytest.raises(fastkv.NotANumber, match="64 bits"):
+            await kv.incr("most")
+
+
+async def test_appending_makes_a_value_longer_up_to_the_limit() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        assert await kv.append("log", "one\n") == 4
+        length = await kv.append("log", b"two\n")
+        assert (length, length.revision) == (8, 2)
+        assert (await kv.get("log")).value == b"one\ntwo\n"
+        with pytest.raises(fastkv.ValueTooLarge):
+            await kv.append("log", b"x" * VALUE_LIMIT_BYTES)
+        assert (await kv.get("log")).version == 2
+
+
+async def test_the_former_item_is_told() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        none = await kv.get_and_set("k", "1")
+        assert (none.exists, none.replaced_at) == (False, 1)
+        one = await kv.get_and_set("k", "2", if_revision=1)
+        assert (one.value, one.revision, one.version, one.replaced_at) == (b"1", 1, 1, 2)
+        with pytest.raises(fastkv.PreconditionFailed):
+            await kv.get_and_set("k", "3", if_revision=1)
+        two = await kv.get_and_delete("k")
+        assert (two.value, two.replaced_at) == (b"2", 3)
+        assert not await kv.get_and_delete("k")
+
+
+async def test_an_answer_that_is_not_known_any_more_is_no_failure_of_the_write() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        done = (7).to_bytes(8, "little")
+        node.on[Opcode.GET_AND_SET] = lambda request: request.reply(Status.OK, done, FrameFlag.UNTOLD)
+        with pytest.raises(fastkv.AnswerLost, match="done at revision 7"):
+            await kv.get_and_set("k", "1")

@@ -1,0 +1,190 @@
+"""The line behind `max_in_flight`: it may be as long as one likes, as long as it moves."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import fastkv
+from fastkv._core.codes import Opcode, Status
+from fastkv.client import AsyncClient, ClientClosed, Item
+from fastkv.client.concurrency_limit import Turns
+from tests.client.clock import Clock
+from tests.client.fake_node import FakeNode, Request
+
+
+async def test_a_line_that_moves_may_take_longer_than_a_call(clock: Clock) -> None:
+    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.5) as kv:
+        node.on[Opcode.PUT] = lambda request: None
+        puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(20)))
+        for count in range(1, 21):
+            asked = await node.until_asked(Opcode.PUT, count)
+            await clock.advance(0.05)
+            asked[-1].serve()
+        assert len(await puts) == 20
+
+
+async def test_a_line_that_stands_still_ends_for_all_who_wait_and_they_have_done_nothing(clock: Clock) -> None:
+    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1, timeout=0.3) as kv:
+        node.on[Opcode.PUT] = lambda request: None
+        puts = asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(50)), return_exceptions=True)
+        results = await clock.run_out(puts, after=node.until_asked(Opcode.PUT))
+        await kv.status()       # a barrier: the node has received all that was sent
+        unknown = [result for result in results if isinstance(result, fastkv.OutcomeUnknown)]
+        assert len(unknown) == len(node.asked(Opcode.PUT)) < 4
+        assert all(isinstance(result, fastkv.Timeout) for result in results if result not in unknown)
+
+
+async def test_a_request_that_ends_wakes_one_that_waits_and_not_all() -> None:
+    turns = Turns(1, timeout_s=60)
+    assert turns.take()
+    began: list[int] = []
+
+    async def wait(number: int) -> None:
+        turn = turns.wait(None)
+        try:
+            await turn
+            began.append(number)
+        except asyncio.CancelledError:
+            turns.end(turn)
+
+    waiting = [asyncio.create_task(wait(number)) for number in range(5)]
+    await asyncio.sleep(0)
+    assert not turns.take()
+    waiting[1].cancel()
+    for expected in ([0], [0, 2], [0, 2, 3]):
+        turns.end(0.0)
+        await asyncio.sleep(0)
+        await asyncio.sleep(0)
+        assert began == expected
+    waiting[4].cancel()
+    await asyncio.wait(waiting)
+    assert not turns.take(), "who gave up had no turn to give back"
+    turns.end(0.0)
+    assert turns.take()
+
+
+async def test_a_turn_that_comes_as_its_request_is_cancelled_goes_to_the_next() -> None:
+    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
+        before = kv._cluster.begin(None)
+        first, second = (asyncio.create_task(kv.put("k", value)) for value in ("1", "2"))
+        await asyncio.sleep(0)
+        kv._cluster.end(before)
+        first.cancel()
+        assert await second == 1
+        assert first.cancelled()
+        assert len(node.asked(Opcode.PUT)) == 1
+
+
+async def test_a_turn_has_the_deadline_that_its_request_asked_for() -> None:
+    turns = Turns(1, timeout_s=60)
+    assert turns.take()
+    now = asyncio.get_running_loop().time()
+    own, late = turns.wait(now + 5), turns.wait(now)
+    with pytest.raises(fastkv.Timeout):
+        await late
+    turns.end(late)
+    assert not own.done()
+    turns.end(0.0)
+    assert await own == now + 5
+
+
+async def test_the_time_in_which_the_process_itself_stood_still_is_not_the_node_s(clock: Clock) -> None:
+    async with FakeNode() as node, AsyncClient(node.address, timeout=0.2, max_in_flight=2) as kv:
+        await kv.put("k", "v")
+
+        async def put(number: int) -> int:
+            if number == 5:
+                clock.stall(0.5)
+            return await kv.put(f"k{number}", "v")
+
+        assert len(await asyncio.gather(*(put(number) for number in range(10)))) == 10
+
+
+async def test_puts_that_wait_are_cancelled_without_being_sent_and_the_others_go_on() -> None:
+    async with FakeNode() as node, AsyncClient(node.address, max_in_flight=4) as kv:
+        held: list[Request] = []
+        node.on[Opcode.PUT] = held.append
+        puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(600)]
+        await node.until_asked(Opcode.PUT, 4)
+        for put in puts[4:500]:
+            put.cancel()
+        node.on[Opcode.PUT] = Request.serve
+        for request in held:
+            request.serve()
+        assert len(await asyncio.gather(*puts[:4], *puts[500:])) == 104
+        assert len(node.asked(Opcode.PUT)) == 104
+
+
+async def test_each_of_many_puts_gets_its_own_error() -> None:
+    def answer(request: Request) -> None:
+        if request.key in (b"k3", b"k5"):
+            request.reply(Status.VALUE_TOO_LARGE, b"the server's words")
+        else:
+            request.serve()
+
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        node.on[Opcode.PUT] = answer
+        found = await asyncio.gather(*(kv.put(f"k{n}", "v") for n in range(8)), return_exceptions=True)
+        assert [type(one) for one in found].count(int) == 6
+        assert isinstance(found[3], fastkv.ValueTooLarge)
+        assert isinstance(found[5], fastkv.ValueTooLarge)
+        assert found[3] is not found[5]
+
+
+async def test_puts_that_nobody_can_take_end_together_and_a_closed_client_ends_those_that_wait() -> None:
+    async with FakeNode() as node:
+        kv = AsyncClient(node.address, max_in_flight=2)
+        await kv.put("k", "v")
+        node.on[Opcode.PUT] = lambda request: None
+        puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(300)]
+        await node.until_asked(Opcode.PUT, 3)
+        await kv.close()
+        found = await asyncio.gather(*puts, return_exceptions=True)
+        unknown = [one for one in found if isinstance(one, fastkv.OutcomeUnknown)]
+        assert len(unknown) == len(node.asked(Opcode.PUT)) - 1
+        assert all(isinstance(one, ClientClosed) for one in found if one not in unknown)
+
+
+async def test_a_put_that_is_cancelled_after_it_was_sent_is_never_sent_again() -> None:
+    async with FakeNode() as node, AsyncClient(node.address, timeout=3600) as kv:
+        await kv.put("k", "v")
+        node.on[Opcode.PUT] = lambda request: None
+        puts = [asyncio.create_task(kv.put(f"k{n}", "v")) for n in range(10)]
+        await node.until_asked(Opcode.PUT, 11)
+        for put in puts[::2]:
+            put.cancel()
+        await asyncio.wait(puts[::2])
+
+        def answer(request: Request) -> None:
+            if request.key == b"k1":
+                request.reply(Status.OVERLOADED)
+            else:
+                request.serve()
+
+        node.on[Opcode.PUT] = answer
+        node.links[0].cut()
+        assert len(await asyncio.gather(*puts[3::2])) == 4
+        await node.until_asked(Opcode.PUT, 16)      # those four, and the first one
+        puts[1].cancel()                # while it is tried again and again
+        await kv._puts.close()        # nobody goes on with it
+        again = {request.key for request in node.asked(Opcode.PUT)[11:]}
+        assert again == {b"k1", b"k3", b"k5", b"k7", b"k9"}
+
+
+async def test_reads_of_many_tasks_leave_together_and_each_gets_its_own_answer() -> None:
+    async with FakeNode() as node, AsyncClient(node.address) as kv:
+        await kv.put_many({f"k{n}": str(n) for n in range(0, 20, 2)})
+
+        def answer(request: Request) -> None:
+            if request.key == b"k7":
+                request.reply(Status.INVALID_REQUEST, b"no")
+            else:
+                request.serve()
+
+        node.on[Opcode.GET] = answer
+        found = await asyncio.gather(*(kv.get(f"k{n}") for n in range(20)), return_exceptions=True)
+        assert isinstance(found.pop(7), fastkv.RequestError)
+        texts = [item.text for item in found if isinstance(item, Item)]
+        assert texts == [None if n % 2 else str(n) for n in range(20) if n != 7]

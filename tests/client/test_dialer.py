@@ -1,0 +1,161 @@
+"""Names with several addresses, some silent or somebody else's, and name servers that do not answer."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import fastkv
+from fastkv._core.codes import Opcode, Status
+from fastkv.client import AsyncClient
+from fastkv.client.addresses import Address
+from fastkv.client.backup import Download
+from fastkv.client.settings import Settings
+from fastkv.net.resolver import Names
+from tests.client.clock import Clock, fast_forwarding_loop
+from tests.client.fake_node import FakeNode, Request
+from tests.net.silence import silent
+
+NAME = "kv.test"
+MUTE = "the name server has not answered for kv\\.test"
+Lookup = Callable[..., list[tuple[Any, ...]]]
+
+
+@pytest.fixture
+def leads_to(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    """Says where `NAME` leads, whatever a name server would say."""
+    def set_addresses(*addresses: str) -> None:
+        answer = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, 0)) for address in addresses]
+        monkeypatch.setattr(socket, "getaddrinfo", lambda host, *_, **__: answer)
+
+    return set_addresses
+
+
+@pytest.fixture
+def mute_name_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Nobody gets an answer before the test is over."""
+    over = threading.Event()
+
+    def getaddrinfo(*_: object, **__: object) -> list[object]:
+        assert over.wait(60)
+        raise OSError("no answer")
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    yield
+    over.set()
+
+
+async def connect(endpoint: str, **options: Any) -> None:
+    async with AsyncClient(endpoint, **options):
+        pass
+
+
+async def test_a_silent_address_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
+    async with FakeNode() as node:
+        with silent("127.0.0.2", node.port), silent("127.0.0.3", node.port):
+            leads_to("127.0.0.2", "127.0.0.3", "127.0.0.1")
+            async with AsyncClient(f"{NAME}:{node.port}") as kv:
+                assert await kv.put("k", "v") == 1
+
+
+async def test_each_silent_address_is_named(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def addresses(*_: object) -> list[str]:
+        return ["127.0.0.2", "127.0.0.3"]
+
+    monkeypatch.setattr(Names, "addresses", addresses)
+    both = r"127.0.0.2: did not answer within 0.3 s; 127.0.0.3: did not"
+    with silent("127.0.0.2") as port, silent("127.0.0.3", port), pytest.raises(fastkv.Unavailable, match=both):
+        await clock.run_out(connect(f"{NAME}:{port}", connect_timeout=0.3, timeout=2.0))
+
+
+async def test_a_node_has_time_to_check_a_password(clock: Clock) -> None:
+    """It answers once the time for connecting is over. Everybody else has given it up by then."""
+    async with FakeNode() as node:
+        hellos: list[Request] = []
+        node.on[Opcode.HELLO] = hellos.append
+        kv = AsyncClient(node.address, connect_timeout=0.2, user="alice", password="secret")
+        put = asyncio.ensure_future(kv.put("k", "v"))
+        await node.state.until(lambda: hellos)
+        await clock.advance(0.4)
+        hellos.pop().serve()
+        assert await put == 1
+        await kv.close()
+        with pytest.raises(fastkv.Unavailable, match=r"did not answer within 0\.2 s"):
+            await clock.run_out(connect(node.address, connect_timeout=0.2), after=node.state.until(lambda: hellos))
+
+
+async def test_an_address_that_is_somebody_else_s_does_not_hide_the_next_one(leads_to: Callable[..., None]) -> None:
+    async with FakeNode() as node, FakeNode() as stranger:
+        stranger.on[Opcode.HELLO] = lambda request: request.reply(Status.WRONG_CLUSTER, b"this is another cluster")
+        leads_to("127.0.0.2", "127.0.0.1")
+        with socket.create_server(("127.0.0.2", node.port)) as listener:
+            def hang_up() -> None:
+                listener.accept()[0].close()
+
+            other = threading.Thread(target=hang_up)
+            other.start()
+            async with AsyncClient(f"{NAME}:{node.port}") as kv:
+                assert await kv.put("k", "v") == 1
+            other.join()
+        leads_to("127.0.0.4", "127.0.0.1")
+        with pytest.raises(fastkv.WrongCluster, match="this is another cluster"):
+            async with AsyncClient(f"{NAME}:{stranger.port}"):
+                pass
+
+
+async def test_silent_nodes_cost_no_more_than_a_moment_each() -> None:
+    async with FakeNode() as node:
+        with silent("127.0.0.2") as first, silent("127.0.0.2") as second:
+            client = AsyncClient([f"127.0.0.2:{first}", f"127.0.0.2:{second}", node.address], connect_timeout=3600.0)
+            async with client as kv:
+                assert await kv.put("k", "v") == 1
+
+
+async def test_a_backup_finds_the_address_that_answers(leads_to: Callable[..., None]) -> None:
+    async with FakeNode() as node:
+        node.on[Opcode.BACKUP] = lambda request: request.reply(Status.NO_SPACE, b"found, and full")
+        with silent("127.0.0.2", node.port):
+            leads_to("127.0.0.2", "127.0.0.1")
+            with pytest.raises(fastkv.FastKVError, match="found, and full"):
+                await Download.open(Address(NAME, node.port), Settings(), stale=False, timeout_s=60)
+
+
+@pytest.mark.usefixtures("mute_name_server")
+async def test_a_name_server_that_does_not_answer_costs_the_caller_s_timeout(clock: Clock) -> None:
+    with pytest.raises(fastkv.Unavailable, match=MUTE):
+        await clock.run_out(connect(NAME, timeout=0.05))
+    with pytest.raises(fastkv.Unavailable, match=r"kv.test:9001: kv.test cannot be resolved: no answer within 0.05 s"):
+        await clock.run_out(connect(NAME, timeout=1.0, connect_timeout=0.05))
+
+
+@pytest.mark.usefixtures("mute_name_server")
+def test_so_it_does_with_the_synchronous_client(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("fastkv.client.loop_thread.new_event_loop", fast_forwarding_loop)
+    with pytest.raises(fastkv.Unavailable, match=MUTE):
+        fastkv.connect(NAME, timeout=0.05)
+
+
+PROGRAM = """
+import socket, sys, threading
+socket.getaddrinfo = lambda *_, **__: threading.Event().wait()
+from fastkv.cli import cli
+from fastkv.client import loop_thread
+from tests.client.clock import fast_forwarding_loop
+loop_thread.new_event_loop = fast_forwarding_loop
+cli(["get", "key", "--endpoints", "kv.test:9001", "--timeout", "0.2"])
+"""
+
+
+def test_a_process_ends_while_the_name_server_is_silent() -> None:
+    command, root = [sys.executable, "-c", PROGRAM], Path(__file__).parents[2]
+    ended = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=60, check=False)
+    assert "the name server has not answered for kv.test" in ended.stderr
+    assert ended.returncode == 4

@@ -1,0 +1,49 @@
+"""Ranges of keys that are granted, held against the same question asked key by key."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from fastkv._core.frontend.acl import Grants
+from fastkv._core.operations import Touch
+
+KEYS = [b"", b"a", b"a/", b"a/b", b"a/c", b"b", b"b\xff", b"c"]
+
+
+def has(ranges: list[tuple[bytes, bytes]], key: bytes) -> bool:
+    return any(start <= key and (not end or key < end) for start, end in ranges)
+
+
+def covers(ranges: list[tuple[bytes, bytes]], start: bytes, end: bytes) -> bool:
+    """Asked of each key that is tried here, and of one behind them all where there is no end."""
+    tried = [key + more for key in KEYS for more in (b"", b"\0", b"~")]
+    return all(has(ranges, key) for key in [*tried, b"\xff" * 9] if has([(start, end)], key))
+
+
+def some(rng: random.Random) -> list[tuple[bytes, bytes]]:
+    pairs = [(rng.choice(KEYS), rng.choice(KEYS)) for _ in range(rng.randint(0, 4))]
+    return [(start, end) for start, end in pairs if not end or start < end]
+
+
+@pytest.mark.parametrize("seed", range(200))
+def test_a_range_is_covered_if_each_of_its_keys_is(seed: int) -> None:
+    rng = random.Random(seed)
+    reads, writes = some(rng), some(rng)
+    grants = Grants()
+    grants.replace(reads, writes)
+    for start, end in some(rng):
+        allowed = covers(reads, start, end), covers(writes, start, end)
+        assert (grants.covers(Touch.READS, start, end), grants.covers(Touch.WRITES, start, end)) == allowed
+        assert grants.covers(Touch.READS | Touch.WRITES, start, end) is all(allowed)
+
+
+def test_nothing_is_granted_at_first_and_there_is_a_limit() -> None:
+    grants = Grants()
+    assert not grants.covers(Touch.READS, b"k", b"k\0")
+    apart = [(bytes([number]), bytes([number, 1])) for number in range(0, 130, 2)]
+    with pytest.raises(ValueError, match="at most 64"):
+        grants.replace(apart, [])
+    grants.replace(apart[:64], [])
+    assert grants.covers(Touch.READS, b"\x02", b"\x02\x01")

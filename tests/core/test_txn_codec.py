@@ -1,0 +1,121 @@
+"""What can never succeed is refused before the log: `fastkv._core.log.txn_codec`."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from fastkv._core.codes import Compared, Kind, LeaseDeed, Opcode, Relation, Status
+from fastkv._core.log.command import InvalidCommand, encode_command
+from tests.core.test_apply import apply, batch_of
+from tests.core.test_transactions import (
+    KEYS,
+    Whole,
+    delete_range,
+    do,
+    lease,
+    random_compare,
+    random_steps,
+    time,
+    transaction,
+    within,
+)
+from tests.reference.state_machine import OWN_TIME
+from tests.reference.txn_codec import Compare, Step, get
+
+
+def checked(entry: tuple[int, bytes], value_limit: int = 100) -> int:
+    """The status with which a command is refused before the log, or OK."""
+    try:
+        batch_of([entry]).check_commands(value_limit)
+    except InvalidCommand as refused:
+        return int(refused.status)
+    return int(Status.OK)
+
+
+A, B = do(Opcode.PUT, b"a"), do(Opcode.PUT, b"b")
+AB = Step(Opcode.DELETE_RANGE, delete_range(b"a", b"b")[1])
+
+
+@pytest.mark.parametrize(
+    ("steps", "refused"),
+    [
+        ([A, B], False),
+        ([A, A], True),
+        ([A, do(Opcode.DELETE, b"a")], True),
+        ([AB, B], False),
+        ([AB, A], True),
+        ([A, AB], True),
+        ([AB, AB], True),
+        ([AB, Step(Opcode.DELETE_RANGE, delete_range(b"b")[1])], False),
+        ([Step(Opcode.DELETE_RANGE, delete_range(b"b")[1]), do(Opcode.PUT, b"zz")], True),
+        ([within([], [A], [A])], False),
+        ([within([], [A], [B, A])], False),
+        ([within([], [A], [B]), B], True),
+        ([A, within([], [B], [A])], True),
+        ([within([], [A], []), within([], [], [A])], True),
+        ([within([], [within([], [A], [B])], [A, B])], False),
+        ([within([], [within([], [A], [B]), B], [])], True),
+    ],
+)
+def test_no_key_is_written_twice(steps: list[Step], refused: bool) -> None:
+    expected = Status.WRITTEN_TWICE if refused else Status.OK
+    assert checked(transaction([], steps)) == expected
+    assert checked(transaction([], [get(b"a")], steps)) == expected
+
+
+def test_what_can_never_succeed_is_refused_before_the_log() -> None:
+    deep = [get(b"a")]
+    for _ in range(3):
+        deep = [within([], deep)]
+    refused = {
+        "too deep": (transaction([], [within([], deep)]), Status.TRANSACTION_TOO_LARGE),
+        "too many": (transaction([], [get(b"a")] * 25_001), Status.TRANSACTION_TOO_LARGE),
+        "too many within": (transaction([], [within([], [get(b"a")] * 13_000)] * 2), Status.TRANSACTION_TOO_LARGE),
+        "a long value": (transaction([], [do(Opcode.PUT, b"a", bytes(101))]), Status.VALUE_TOO_LARGE),
+        "a lease": (transaction([], [Step(Opcode.LEASE, lease(LeaseDeed.GRANT, 0, 5)[1])]), Status.INVALID_REQUEST),
+        "no such opcode": (transaction([], [Step(Opcode.STATUS, b"")]), Status.INVALID_REQUEST),
+        "a comparison in a step": (
+            transaction([], [Step(Opcode.PUT, encode_command(Kind.ENTRY_PUT, b"a", compare=1))]),
+            Status.INVALID_REQUEST,
+        ),
+        "a number that is none": (
+            transaction([Compare(Compared.VERSION_OF, Relation.EQUAL, b"a", b"1")], []),
+            Status.INVALID_REQUEST,
+        ),
+        "the deletion of a range": (
+            transaction([Compare(Compared.DELETION_OF, Relation.LESS, b"a", 1, b"b")], []),
+            Status.INVALID_REQUEST,
+        ),
+        "a comparison of nothing": (
+            transaction([Compare(Compared.VERSION_OF, Relation.EQUAL, b"", 1)], []),
+            Status.INVALID_KEY,
+        ),
+        "too long a life": (transaction([], [do(Opcode.PUT, b"a", lease=2**64 - 1)]), Status.INVALID_TTL),
+        "no life": (
+            (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=OWN_TIME)),
+            Status.INVALID_TTL,
+        ),
+        "a lease without time": (lease(LeaseDeed.GRANT), Status.INVALID_TTL),
+        "a deed that is none": (lease(4), Status.INVALID_REQUEST),
+        "something behind the end": (
+            (Kind.ENTRY_TXN, transaction([], [])[1] + b"\0"),
+            Status.INVALID_REQUEST,
+        ),
+    }
+    assert {name: checked(entry) for name, (entry, _) in refused.items()} == {
+        name: status for name, (_, status) in refused.items()
+    }
+    assert checked(transaction([], deep)) == Status.OK
+    assert checked(transaction([], [get(b"a")] * 25_000)) == Status.OK
+
+
+def test_damaged_transactions_are_refused_or_whole() -> None:
+    rng = random.Random(7)
+    for _ in range(400):
+        body = bytearray(transaction([random_compare(rng)], random_steps(rng, KEYS, 1), [])[1])
+        body[rng.randrange(len(body))] ^= 1 << rng.randrange(8)
+        del body[rng.choice([len(body), len(body), rng.randrange(len(body))]) :]
+        if checked((Kind.ENTRY_TXN, bytes(body))) == Status.OK:
+            apply(Whole().table, [time(1), (Kind.ENTRY_TXN, bytes(body))])

@@ -1,0 +1,104 @@
+"""Who may do what: the document, its changes, and how the state keeps it."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.codes import Kind
+from fastkv.kv.auth import ADMIN, EVERYTHING, Access, NotPossibleError, Role, User, changed, range_of
+from tests.kv.machine import Harness, keys_of, put
+from tests.reference.state_machine import State
+
+FOUNDED = changed(Access(), {"set": "user", "name": "root", "roles": [ADMIN], "password": "$argon2id$x"})
+
+
+def rules(base: int, document: bytes) -> tuple[int, bytes]:
+    return Kind.ENTRY_RULES, base.to_bytes(8, "little") + document
+
+
+def test_of_two_changes_at_once_the_first_counts_and_a_restart_knows_it() -> None:
+    machine, twin = Harness(), State()
+    entries = [rules(0, b"first"), rules(0, b"too late"), put(b"k"), rules(1, b"second")]
+    assert machine.apply(*entries) == twin.apply(entries)
+    machine.checkpoint()
+    again = Harness(machine.disk)
+    for each in (machine, again):
+        assert (each.machine.table.rules.version, each.machine.table.rules.document) == (2, b"second")
+        assert each.machine.state_hash == twin.state_hash
+    assert again.apply(rules(2, b"third")) == twin.apply([rules(2, b"third")])
+    assert again.machine.state_hash == twin.state_hash
+
+
+def test_what_somebody_may_do_is_what_any_of_their_roles_allows() -> None:
+    access = changed(FOUNDED, {"set": "role", "name": "app", "read": ["app/*", "shared"], "write": ["app/*"]})
+    access = changed(access, {"set": "role", "name": "watch", "rights": ["status"]})
+    access = Access.decode(changed(access, {"set": "user", "name": "bob", "roles": ["app", "watch"]}).encode())
+    assert access.role_of("bob") == Role(
+        ((b"app/", b"app0"), (b"shared", b"shared\0")), ((b"app/", b"app0"),), frozenset({"status"})
+    )
+    assert access.role_of("root").reads == (EVERYTHING,)
+    assert access.role_of("stranger") == Role()
+    assert access.described()["roles"]["app"]["read"] == ["app/*", "shared"]
+    access = changed(access, {"remove": "role", "name": "app"})
+    assert access.role_of("bob").reads == ()
+
+
+def test_a_key_is_any_bytes() -> None:
+    access = changed(FOUNDED, {"set": "role", "name": "odd", "read": ["\udcff*", "ü"]})
+    assert Access.decode(access.encode()).roles["odd"].reads == ((b"\xff", b""), range_of("ü"))
+
+
+def test_tokens_go_with_their_user() -> None:
+    token = {"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}
+    access = changed(changed(FOUNDED, {"set": "user", "name": "bob"}), token)
+    assert access.tokens["t1"].user == "bob"
+    assert changed(access, {"remove": "user", "name": "bob"}).tokens == {}
+
+
+@pytest.mark.parametrize(
+    ("asked", "says"),
+    [
+        ({"set": "user", "name": "root", "roles": []}, "nobody would be left"),
+        ({"remove": "user", "name": "root"}, "nobody would be left"),
+        ({"remove": "user", "name": "bob"}, "there is no user bob"),
+        ({"set": "user", "name": "bob", "roles": ["app"]}, "there is no role app"),
+        ({"set": "user", "name": "b b"}, '"name" is 1 to 64 letters'),
+        ({"set": "role", "name": ADMIN}, "may do everything"),
+        ({"set": "role", "name": "app", "rights": ["everything"]}, '"rights" are some of'),
+        ({"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}, "there is no user bob"),
+        ({"set": "token", "name": "t1", "user": "root", "sha256": "secret"}, "SHA-256"),
+        ({"set": "everything", "name": "x"}, '"set" or "remove" is'),
+        ({"name": "x"}, '"set" or "remove" is'),
+    ],
+)
+def test_what_makes_no_sense_is_refused(asked: dict[str, object], says: str) -> None:
+    with pytest.raises((ValueError, NotPossibleError), match=says):
+        changed(FOUNDED, asked)
+
+
+def test_the_first_user_need_not_be_an_administrator_only_where_there_is_none() -> None:
+    assert changed(Access(), {"set": "user", "name": "bob"}).users == {"bob": User()}
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_cursor_leads_nowhere_outside_the_range_that_was_asked_for(reverse: bool) -> None:
+    """The range is what a caller's rights are held against, and anybody can write a cursor."""
+    machine = Harness()
+    machine.fill(b"a", b"m1", b"m2", b"m3", b"z")
+    whole = machine.scan(max_items=1, reverse=reverse)
+    assert whole.cursor
+    page = machine.scan(start=b"m2", end=b"m3", cursor=whole.cursor, reverse=reverse)
+    assert keys_of(page) == [b"m2"]
+
+
+def test_nobody_gets_more_ranges_than_the_door_has_room_for() -> None:
+    keys = [f"key-{number}" for number in range(65)]
+    access = changed(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
+    access = changed(access, {"set": "role", "name": "one", "read": keys[64:]})
+    access = changed(access, {"set": "user", "name": "bob", "roles": ["many"]})
+    for asked in (
+        {"set": "role", "name": "many", "write": keys},
+        {"set": "user", "name": "bob", "roles": ["many", "one"]},
+    ):
+        with pytest.raises(NotPossibleError, match="roles of bob would name too much: at most 64"):
+            changed(access, asked)

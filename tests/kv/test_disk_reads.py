@@ -1,0 +1,146 @@
+"""Records that are on the disk are fetched first, and that changes no result."""
+
+from __future__ import annotations
+
+import random
+import struct
+from collections.abc import Callable
+
+import pytest
+
+from fastkv._core.buffer import WriteBuffer
+from fastkv._core.codes import Compared, Kind, LeaseDeed, Opcode, Relation
+from fastkv._core.log.command import encode_command
+from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from fastkv._core.state.store_lookup import Span
+from tests.core.test_transactions import delete_range, do, lease, random_entry, time, transaction, within
+from tests.kv.machine import Harness, put, segment
+from tests.reference.state_machine import OWN_TIME, State
+from tests.reference.txn_codec import Compare, get, scan
+
+
+def apply(machine: Harness, *entries: tuple[int, bytes]) -> tuple[bytes, int]:
+    """The entries' results, and how many fetches they needed."""
+    run = segment(machine.machine.applied_index + 1, *entries)
+    results, index, fetches = WriteBuffer(), run.first_index, 0
+    while index <= run.last_index:
+        index = machine.machine.apply(run, index, run.last_index, results) + 1
+        assert machine.machine.waits == bool(machine.store.jobs)
+        while machine.store.jobs:
+            fetches += 1
+            machine.store.step()
+    return results.take(), fetches
+
+
+@pytest.mark.parametrize("is_cold", [lambda key: True, lambda key: key > b"b", lambda key: random.random() < 0.3])
+@pytest.mark.parametrize("seed", range(8))
+def test_cold_keys_change_no_result(seed: int, is_cold: Callable[[bytes], bool]) -> None:
+    rng = random.Random(seed)
+    random.seed(seed)
+    twin, cold = State(), Harness(is_cold=is_cold)
+    assert apply(cold, time(1000))[0] == twin.apply([time(1000)])
+    fetched = 0
+    for _ in range(150):
+        entries = [random_entry(rng, twin) for _ in range(rng.randint(1, 4))]
+        results, fetches = apply(cold, *entries)
+        assert results == twin.apply(entries)
+        assert cold.machine.state_hash == twin.state_hash
+        fetched += fetches
+        if rng.random() < 0.4:
+            cold.checkpoint()
+    assert fetched > 10
+
+
+def test_the_keys_of_a_batch_are_fetched_together() -> None:
+    machine = Harness(is_cold=lambda key: True)
+    machine.fill(b"a", b"b", b"c", b"d")
+    machine.checkpoint()
+    machine.fill(b"z")
+    machine.checkpoint()            # what the checkpoint before has written is in no memtable now
+    _, fetches = apply(machine, put(b"z"), put(b"a"), put(b"b"), transaction([], [get(b"c")], []), put(b"d"))
+    assert fetches == 2, "one for the keys of commands, one for that of the transaction"
+
+
+def test_the_keys_of_a_transaction_are_fetched_together() -> None:
+    machine = Harness(is_cold=lambda key: True)
+    apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d", b"e")))
+    machine.checkpoint()
+    apply(machine, put(b"z"))
+    machine.checkpoint()
+    machine.store._fetched.clear()
+    there = Compare(Compared.VERSION_OF, Relation.GREATER, b"c", 0)
+    steps = [get(b"a"), do(Opcode.PUT, b"b"), within([], [get(b"d")], [do(Opcode.DELETE, b"e")])]
+    run = segment(machine.machine.applied_index + 1, transaction([there], steps))
+    machine.machine.apply(run, run.first_index, run.last_index, WriteBuffer())
+    while machine.store.jobs:
+        machine.store.step()
+    assert all(machine.store.peek(key) for key in (b"a", b"b", b"c", b"d", b"e"))
+
+
+def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
+    """Neither of its session: a start takes the state hash for what the rest does not explain."""
+    entries = [(Kind.ENTRY_SESSION, struct.pack("<II", 1, 9)), put(b"k"), put(b"other")]
+    write = Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"new", session=(1, 1))
+    machine, twin = Harness(is_cold=lambda key: True), State()
+    assert apply(machine, *entries)[0] == twin.apply(entries)
+    for again in put(b"y"), put(b"z"):
+        machine.checkpoint()                # what the checkpoint before has written is in no memtable then
+        assert apply(machine, again)[0] == twin.apply([again])
+    machine.apply(write)
+    assert machine.machine.waits
+    machine.checkpoint()
+    assert machine.machine.state_hash == twin.state_hash
+
+    restarted = Harness(machine.disk)
+    assert restarted.apply(write) == twin.apply([write])
+    assert restarted.machine.state_hash == twin.state_hash
+
+
+def test_a_transaction_that_waits_does_not_see_what_it_had_deleted_before() -> None:
+    not_deleted = Compare(Compared.DELETION_OF, Relation.LESS, b"k", 3)
+    machine, twin = Harness(is_cold=lambda key: key == b"cold"), State()
+    entries = [put(b"k"), put(b"cold"), transaction([not_deleted], [])]
+    assert apply(machine, *entries)[0] == twin.apply(entries)
+    machine.checkpoint()
+    entry = transaction([not_deleted], [do(Opcode.DELETE, b"k"), get(b"cold")])
+    assert apply(machine, entry) == (twin.apply([entry]), 1)
+    assert (machine.machine.key_count, machine.machine.state_hash) == (1, twin.state_hash)
+
+
+def ending(key: bytes, lease_field: int) -> tuple[int, bytes]:
+    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"v", lease=lease_field)
+
+
+def fetched_for(machine: Harness, entry: tuple[int, bytes]) -> set[bytes | Span]:
+    """What the one fetch brings that an entry needs once everything is on the disk."""
+    machine.checkpoint()
+    assert apply(machine, entry)[1] == 1
+    return machine.store._fetched
+
+
+@pytest.mark.parametrize("end", [lease(LeaseDeed.REVOKE, 2), time(9000)])
+def test_the_keys_of_a_lease_are_fetched_before_it_ends(end: tuple[int, bytes]) -> None:
+    machine = Harness(is_cold=lambda key: True)
+    apply(machine, time(1000), lease(LeaseDeed.GRANT, ttl_ms=5000), ending(b"a", 2), ending(b"b", 2), put(b"c"))
+    assert fetched_for(machine, end) == {b"a", b"b"}
+    assert machine.machine.key_count == 1
+
+
+def test_of_the_keys_that_are_due_those_are_fetched_that_one_entry_ends() -> None:
+    machine, rng = Harness(is_cold=lambda key: True), random.Random(1)
+    left = {b"%d" % number for number in range(3 * EXPIRED_AT_ONCE)}
+    apply(machine, time(1000), *(ending(key, OWN_TIME | rng.randint(1, 100)) for key in sorted(left)))
+    for most in (None, 7, None, None):
+        left -= fetched_for(machine, time(1080, most))
+        assert left == set(dict(machine.contents()))
+    assert left
+
+
+def test_ranges_are_fetched() -> None:
+    machine = Harness(is_cold=lambda key: True)
+    apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d")))
+    assert (b"a", b"b") in {span[:2] for span in fetched_for(machine, delete_range(b"a", b"b"))}
+    there = Compare(Compared.VERSION_OF, Relation.GREATER, b"b", 0, b"c")
+    entry = transaction([there], [scan(b"c", b"d"), do(Opcode.DELETE_RANGE, b"d", b"e")])
+    assert {span[:2] for span in fetched_for(machine, entry)} == {(b"b", b"c"), (b"c", b"d"), (b"d", b"e")}
+    assert machine.machine.key_count == 2

@@ -1,0 +1,103 @@
+"""Attempts side by side: the first to succeed counts, and nothing of the others is left."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any
+
+import pytest
+
+from fastkv.net.happy_eyeballs import AllFailed, race
+
+Attempt = Callable[[], Coroutine[Any, Any, str]]
+NEVER_S = 3600.0
+
+
+class Attempts:
+    """What was begun, and what was thrown away."""
+
+    def __init__(self) -> None:
+        self.log: list[str] = []
+
+    def hangs(self, name: str) -> Attempt:
+        async def attempt() -> str:
+            self.log.append(f"{name} begins")
+            try:
+                await asyncio.Event().wait()
+            finally:
+                self.log.append(f"{name} ends")
+            raise AssertionError
+
+        return attempt
+
+    def fails(self, name: str) -> Attempt:
+        async def attempt() -> str:
+            self.log.append(f"{name} begins")
+            raise OSError(f"{name} failed")
+
+        return attempt
+
+    def succeeds(self, name: str) -> Attempt:
+        async def attempt() -> str:
+            self.log.append(f"{name} begins")
+            return name
+
+        return attempt
+
+    async def race(self, *attempts: Attempt, stagger_s: float = NEVER_S) -> str:
+        return await race(attempts, lambda made: self.log.append(f"{made} thrown away"), stagger_s=stagger_s)
+
+
+async def test_where_the_first_succeeds_no_other_begins() -> None:
+    attempts = Attempts()
+    assert await attempts.race(attempts.succeeds("a"), attempts.succeeds("b")) == "a"
+    assert attempts.log == ["a begins"]
+
+
+async def test_the_next_begins_at_once_after_a_failure_and_soon_after_silence() -> None:
+    attempts = Attempts()
+    assert await attempts.race(attempts.fails("a"), attempts.succeeds("b")) == "b"
+    silent = attempts.hangs("c"), attempts.hangs("d"), attempts.succeeds("e")
+    assert await attempts.race(*silent, stagger_s=0.001) == "e"
+    await asyncio.sleep(0)
+    assert attempts.log == ["a begins", "b begins", "c begins", "d begins", "e begins", "c ends", "d ends"]
+
+
+async def test_what_every_attempt_failed_with() -> None:
+    attempts = Attempts()
+    with pytest.raises(AllFailed, match="a failed; b failed") as failed:
+        await attempts.race(attempts.fails("a"), attempts.fails("b"))
+    assert [str(error) for error in failed.value.errors] == ["a failed", "b failed"]
+    with pytest.raises(AllFailed):
+        await attempts.race()
+
+
+async def test_of_two_that_succeed_at_once_the_second_is_thrown_away() -> None:
+    attempts, both = Attempts(), asyncio.Event()
+
+    def waits(name: str) -> Attempt:
+        async def attempt() -> str:
+            if name == "b":
+                both.set()
+            await both.wait()
+            return name
+
+        return attempt
+
+    assert await attempts.race(waits("a"), waits("b"), stagger_s=0.001) in ("a", "b")
+    await asyncio.sleep(0)
+    await asyncio.sleep(0)
+    assert len(attempts.log) <= 1
+
+
+async def test_a_race_that_is_given_up_leaves_nothing_running() -> None:
+    attempts = Attempts()
+    running = asyncio.create_task(attempts.race(attempts.hangs("a")))
+    await asyncio.sleep(0)      # the race begins, and
+    await asyncio.sleep(0)      # its first attempt
+    running.cancel()
+    with pytest.raises(asyncio.CancelledError):
+        await running
+    await asyncio.sleep(0)
+    assert attempts.log == ["a begins", "a ends"]

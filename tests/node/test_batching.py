@@ -1,0 +1,98 @@
+"""A leader that is short of processors lets writes gather, and forgets none of them."""
+
+from __future__ import annotations
+
+import pytest
+
+from fastkv._core.codes import Opcode, Status
+from fastkv.node.batching import ENOUGH_BYTES, FEW, MOST_TICKS
+from fastkv.raft.messages import HEARTBEAT, Message
+from tests.node.conftest import Bench
+from tests.node.test_auth_guard import change_rules, finish_upgrade
+from tests.node.test_versions import acknowledge
+
+
+@pytest.fixture
+def leader():
+    """It has one batch under way."""
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3, value_limit_bytes=ENOUGH_BYTES)
+    bench.lead()
+    finish_upgrade(bench)
+    bench.node.gathering.wanted = True
+    for _ in range(FEW + 1):
+        bench.put(b"first")
+    bench.node.pump()
+    assert under_way(bench) == 1
+    return bench
+
+
+def under_way(bench):
+    """How many batches are in the log, and not committed."""
+    return len(bench.node.entries(bench.node.commit_index + 1, 1 << 20, 100))
+
+
+def test_writes_of_several_turns_become_one_batch(leader):
+    wakes, answers = leader.wakes, []
+    for key in (b"a", b"b", b"c"):
+        answers.append(leader.put(key))
+        leader.node.pump()
+    assert (under_way(leader), leader.wakes) == (1, wakes)
+    acknowledge(leader)
+    assert [run.batch.count for run in leader.node.entries(leader.node.machine.applied_index, 1000, 10)][-1] == 3
+    acknowledge(leader)
+    assert [answer[0] for (answer,) in answers] == [Status.OK] * 3
+
+
+def test_with_processors_to_spare_nothing_waits(leader):
+    leader.node.gathering.wanted = False
+    leader.put(b"a")
+    leader.node.pump()
+    assert under_way(leader) == 2
+
+
+def test_nor_behind_a_few_writes(leader):
+    acknowledge(leader)
+    for key in (b"a", b"b"):
+        leader.put(key)
+        leader.node.pump()
+    assert under_way(leader) == 2
+
+
+def test_a_batch_that_is_large_enough_does_not_wait(leader):
+    wakes = leader.wakes
+    leader.put(b"a", bytes(ENOUGH_BYTES))
+    assert leader.wakes > wakes
+    leader.node.pump()
+    assert under_way(leader) == 2
+
+
+def test_writes_do_not_wait_for_a_slow_majority(leader):
+    leader.put(b"a")
+    leader.ticks(MOST_TICKS - 1)
+    assert under_way(leader) == 1
+    wakes = leader.wakes
+    leader.node.tick()
+    assert leader.wakes > wakes
+    leader.node.pump()
+    assert under_way(leader) == 2
+
+
+def test_a_read_does_not_wait_for_them(leader):
+    leader.put(b"a")
+    wakes = leader.wakes
+    leader.get(b"a")
+    assert leader.wakes > wakes
+
+
+def test_they_go_to_the_next_leader(leader):
+    leader.put(b"a")
+    leader.hear(Message(HEARTBEAT, "node-2", "node-1", 2))
+    assert [to for to, _ in leader.wire.take(Opcode.FORWARD)] == ["node-2"]
+
+
+def test_they_do_not_outlast_the_rules_that_let_them_in(leader):
+    leader.node.guard.asks = True
+    answers = leader.put(b"a")
+    outcome = change_rules(leader)
+    acknowledge(leader)
+    assert (outcome, [answer[0] for answer in answers]) == ([Status.OK], [Status.OVERLOADED])

@@ -1,0 +1,64 @@
+"""When old entries are dropped, when a fetched snapshot takes the place of the log, and when it is of no use."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from fastkv.kv.store import SnapshotInfo
+from fastkv.node.snapshot_install import Installation
+from fastkv.raft.messages import APPEND_REPLY, Message
+from tests.raft.alone import Alone
+from tests.sim.memory_store import MemoryStore, StoredState
+
+
+class Log:
+    """Notes from where it was to begin anew."""
+
+    def __init__(self) -> None:
+        self.restarted: list[tuple[int, int]] = []
+
+    def has_room(self, nbytes: int) -> bool:
+        return True
+
+    def restart(self, index: int, term: int) -> int:
+        self.restarted.append((index, term))
+        return 1
+
+    def notify_at(self, ticket: int) -> bool:
+        return True
+
+
+class Machine:
+    """It writes no checkpoint."""
+
+    checkpointing = False
+
+
+@pytest.mark.parametrize(("index", "begins"), [(2, False), (3, False), (4, True)])
+def test_what_is_committed_here_needs_no_snapshot(index: int, begins: bool) -> None:
+    """Though it is not applied yet: the next turn may do that, while the log is being replaced."""
+    member = Alone(1, 1, 1, commit=3)
+    assert member.raft.applied_index < 2
+    log: Any = Log()
+    machine: Any = Machine()
+    store = MemoryStore(StoredState())
+    installation = Installation(member.raft, machine, store, log, keep_bytes=0, on_installed=lambda: None)
+    installation.fetched(SnapshotInfo(index, 1, 0, 0, ""))
+    installation.go_on()
+    assert log.restarted == ([(index, 1)] if begins else [])
+    assert installation.busy == installation.restarting == begins
+
+
+def test_entries_stay_in_memory_until_every_member_has_them(three):
+    raft = three.node.raft
+    three.lead()
+    three.put(b"k", b"kept for who lags")
+    three.node.pump()
+    three.sync()
+    for follower, kept in (("node-2", True), ("node-3", False)):
+        three.hear(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
+        three.ticks(2 * raft.parameters.heartbeat_ticks)
+        assert (raft.applied_index, raft.log.nbytes_in_memory > 0) == (2, kept)
+    assert [segment.last_index for segment in three.node.entries(2, 1000, 10)] == [2]

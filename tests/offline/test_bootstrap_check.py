@@ -1,0 +1,78 @@
+"""A first start says that it is one, and there is none where the data lies nearby."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from fastkv.config import load_config
+from fastkv.errors import DataElsewhere
+from fastkv.offline.bootstrap_check import look_for_data
+from fastkv.storage.directory import DataDirectory
+from tests.cli.test_check import CLOSED_TO_ROOT
+
+THREE = "cluster: {name: shop, nodes: {node-1: 'localhost:9001', node-2: 'localhost:9002', node-3: 'localhost:9003'}}"
+
+
+def found(path: Path, cluster: str, node_id: str) -> None:
+    DataDirectory.open(path, cluster=cluster, node_id=node_id).close()
+
+
+def look(data_dir: Path, node_id: str, text: str = "", **flags: str) -> str:
+    file = None
+    if text:
+        file = data_dir.parent / "c.yaml"
+        file.write_text(text)
+    return look_for_data(load_config(file, {}, {"data_dir": data_dir, "node_id": node_id, **flags}))
+
+
+def test_a_first_start_says_what_begins_and_a_later_one_nothing(tmp_path: Path) -> None:
+    data = tmp_path / "data"
+    assert look(data, "node-1").endswith(f"in {data}/node-1 yet: node-1 begins cluster 'fastkv' alone")
+    assert look(data, "node-2", THREE).endswith("node-2 begins as a founder of cluster 'shop', with node-1, node-3")
+    assert "waits to be added" in look(data, "node-4", join="true")
+    found(data / "node-1", "fastkv", "node-1")
+    assert look(data, "node-1") == ""
+
+
+def test_the_nodes_own_directory_is_not_the_one_above_it(tmp_path: Path) -> None:
+    found(tmp_path / "data" / "node-1", "fastkv", "node-1")
+    with pytest.raises(DataElsewhere, match=f"has the data of node-1 itself.* give {tmp_path}/data as"):
+        look(tmp_path / "data" / "node-1", "node-1")
+    with pytest.raises(DataElsewhere, match=f"but {tmp_path}/data/node-1 has that of node-1.* give {tmp_path}/data as"):
+        look(tmp_path, "node-1")
+
+
+def test_nobody_founds_a_cluster_beside_the_one_that_is_there(tmp_path: Path) -> None:
+    found(tmp_path / "node-1", "shop", "node-1")
+    with pytest.raises(DataElsewhere, match="beside the data of node-1 of cluster 'shop'"):
+        look(tmp_path, "node-2")
+    renamed = THREE.replace("node-", "kv-")
+    with pytest.raises(DataElsewhere, match="beside the data of node-1"):
+        look(tmp_path, "kv-1", renamed)
+    assert look(tmp_path, "node-2", THREE), "the others of one machine find each other's data"
+    assert look(tmp_path, "kv-1", renamed.replace("shop", "books")), "another cluster's data is none of its business"
+    assert look(tmp_path, "node-4", join="true")
+
+
+def test_a_closed_directory_beside_is_nobodys_data(tmp_path: Path) -> None:
+    (tmp_path / "lost+found").mkdir(mode=0)
+    script = f"""
+import pathlib
+from fastkv.config import load_config
+from fastkv.offline.bootstrap_check import look_for_data
+print(look_for_data(load_config(None, {{}}, {{"data_dir": {str(tmp_path)!r}}})))
+"""
+    command = [*(CLOSED_TO_ROOT if os.geteuid() == 0 else ()), sys.executable, "-c", script]
+    assert "begins cluster" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
+
+
+def test_data_from_before_is_used_wherever_it_is(tmp_path: Path) -> None:
+    for path in (tmp_path / "node-1", tmp_path / "node-1" / "node-1", tmp_path / "other"):
+        found(path, "fastkv", "node-1")
+    assert look(tmp_path, "node-1") == ""
+    assert look(tmp_path / "node-1", "node-1") == ""

@@ -1,0 +1,241 @@
+"""What a store writes into PostgreSQL: data and progress together, all of it where something is missing."""
+
+from __future__ import annotations
+
+import os
+import random
+import struct
+from collections.abc import Iterator
+from contextlib import closing, nullcontext
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from fastkv.config import PostgresSettings
+from fastkv.errors import DataElsewhere
+from fastkv.kv.store import Changes, StoreAway, StoreMeta
+from fastkv.raft import Member, Membership
+from fastkv.storage.postgres import connection as postgres_connection
+from fastkv.storage.postgres import schema
+from fastkv.storage.postgres.mirror import PostgresCopy
+from fastkv.storage.restore_origin import RestoreOrigin
+from tests.e2e.cluster import eventually
+from tests.postgres.server import PASSWORD, Server
+
+NOTHING = Changes(tuple)
+Items = dict[bytes, bytes | None]
+
+
+def record(revision: int, value: bytes = b"v") -> bytes:
+    return struct.pack("<4Q", revision, revision, 1, 0) + value
+
+
+def settings(server: Server, schema: str, **more: object) -> PostgresSettings:
+    return PostgresSettings(host="127.0.0.1", port=server.port, password=PASSWORD, schema=schema, **more)  # type: ignore[arg-type]
+
+
+@pytest.fixture
+def schema_name(request: pytest.FixtureRequest) -> str:
+    return str(request.node.name).partition("[")[0][-40:]
+
+
+@pytest.fixture
+def copy(server: Server, schema_name: str) -> Iterator[PostgresCopy]:
+    made = opened(server, schema_name)
+    yield made
+    made.close()
+
+
+def opened(server: Server, name: str, *, node_id: str = "node-1", disk: int = 7, **more: object) -> PostgresCopy:
+    return PostgresCopy(settings(server, name, **more), cluster="c", node_id=node_id, disk=disk)
+
+
+def write(copy: PostgresCopy, before: int, after: int, changes: Items, whole: Items | None = None) -> None:
+    meta = StoreMeta(after, 1, after, 0, (1 << 64) - after, b"members")
+    had = Changes(lambda: (whole or {}).items())
+    copy.write(replace(meta, applied_index=before), had, Changes(lambda: changes.items()), meta)
+
+
+def rows(server: Server, name: str) -> dict[str, str]:
+    return dict(server.ask(f"SELECT key, value FROM {name}.kv"))  # type: ignore[arg-type]
+
+
+def test_changes_and_progress_are_one_transaction(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    write(copy, 0, 5, {b"a": record(1), b"b": record(2, "größer".encode()), b"c": record(3, b"\xff")})
+    write(copy, 5, 9, {b"a": None, b"missing": None, b"b": record(7, b'{"n": 1}')})
+    assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
+    assert server.ask(f"SELECT applied_index FROM {schema_name}.about") == [(9,)]
+    assert server.ask(f"SELECT (value::jsonb->'n')::int, revision FROM {schema_name}.kv WHERE key = 'b'") == [(1, 7)]
+    with pytest.raises(ValueError, match="a record has at least"):
+        write(copy, 9, 12, {b"c": None, b"half": b"no record"})
+    assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
+
+
+def test_what_is_missing_is_written_whole(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    write(copy, 0, 5, {b"old": record(1)})
+    whole: Items = {b"a": record(6), b"b": record(7)}
+    write(copy, 8, 9, {b"b": record(9, b"new")}, whole)         # 6 to 8 never came here
+    assert rows(server, schema_name) == {"a": "v", "b": "new"}
+
+
+def test_what_is_there_already_is_not_written_again(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    write(copy, 0, 9, {b"a": record(9, b"newer")})
+    write(copy, 0, 5, {b"a": record(5, b"older")})              # a crash came before the node's own file had entry 9
+    assert rows(server, schema_name) == {"a": "newer"}
+
+
+def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    old, brief = (b"old", b"1"), (b"brief", b"2")
+    copy.write(StoreMeta(), NOTHING, Changes(tuple, lambda: [old, brief]), StoreMeta(9))
+    # A crash left the file at entry 5. The node applies the beginning of the lease again, and then its end.
+    copy.write(StoreMeta(5), Changes(tuple, lambda: [old]), NOTHING, StoreMeta(12))
+    assert server.ask(f"SELECT key, record FROM {schema_name}.state") == [old]
+
+
+def test_a_survey_makes_no_tables(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    assert copy.survey() == (None, "")
+    assert not server.ask("SELECT 1 FROM pg_namespace WHERE nspname = %s", schema_name)
+
+
+def test_all_can_be_read_back(copy: PostgresCopy) -> None:
+    records = {b"key-%04d" % number: record(number, bytes([number % 256]) * 50) for number in range(2500)}
+    sessions = {b"\0" * 7 + b"\x01": b"a session"}
+    meta = StoreMeta(40, 3, 30, len(records), (1 << 64) - 1, b"members")
+    copy.write(StoreMeta(), NOTHING, Changes(lambda: records.items(), lambda: sessions.items()), meta)
+    found: list[object] = []
+    copy.read(lambda changes, there: found.extend([dict(changes.data()), dict(changes.sessions()), there]))
+    assert found == [records, sessions, meta]
+
+
+def state(index: int, *disks: int) -> StoreMeta:
+    members = Membership.of(Member(f"node-{disk}", disk=disk) for disk in disks)
+    return StoreMeta(index, 1, index, 1, 0, members.encode())
+
+
+@pytest.mark.parametrize(
+    ("meta", "joins", "origin", "outcome"),
+    [
+        pytest.param(state(0), False, None, "refused", id="empty"),
+        pytest.param(state(500, 8, 9), False, None, "refused", id="new_cluster"),
+        pytest.param(state(500, 8, 9), True, None, "refused", id="joined_a_new_cluster"),
+        pytest.param(state(0), True, None, "kept", id="joining"),
+        pytest.param(state(89, 2, 8), True, None, "kept", id="catching_up"),
+        pytest.param(state(90, 2, 8), True, None, "replaced", id="caught_up"),
+        pytest.param(state(999, 8), False, RestoreOrigin(89, 1, [2, 7], False), "refused", id="older_backup"),
+        pytest.param(state(999, 8), False, RestoreOrigin(95, 1, [3, 4], False), "refused", id="unrelated_backup"),
+        pytest.param(state(999, 8), False, RestoreOrigin(90, 1, [2, 7], False), "replaced", id="current_backup"),
+    ],
+)
+def test_rows_are_replaced_only_by_newer_data(
+    server: Server, copy: PostgresCopy, schema_name: str,
+    meta: StoreMeta, joins: bool, origin: RestoreOrigin | None, outcome: str,
+) -> None:  # fmt: skip
+    server.execute(f"DROP SCHEMA IF EXISTS {schema_name} CASCADE")
+    copy.write(StoreMeta(), NOTHING, Changes(lambda: [(b"old", record(1))]), state(90, 2, 7))
+    copy.close()
+    until_released(server)
+    with closing(opened(server, schema_name, disk=8)) as other:
+        other.read(lambda changes, there: pytest.fail("these are another directory's rows"))
+        with pytest.raises(DataElsewhere, match="--from-postgres") if outcome == "refused" else nullcontext():
+            other.check_at_start(meta, last_index=meta.applied_index, joins=joins, origin=origin)
+        with pytest.raises(StoreAway, match="--from-postgres") if outcome == "refused" else nullcontext():
+            other.write(meta, Changes(lambda: [(b"new", record(2))]), NOTHING, meta)
+    until_released(server)
+    assert list(rows(server, schema_name)) == ["new" if outcome == "replaced" else "old"]
+
+
+def until_released(server: Server) -> None:
+    locks = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"
+    eventually(lambda: not server.ask(locks), within_s=60, what="the end of the nodes' sessions")
+
+
+def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    write(copy, 0, 9, {b"a": record(9)})
+    server.execute(f"DELETE FROM {schema_name}.about")
+    with pytest.raises(DataElsewhere, match="does not identify them"):
+        copy.check_at_start(StoreMeta(), last_index=0, joins=False, origin=None)
+    copy.check_at_start(StoreMeta(), last_index=9, joins=False, origin=None)        # as after `fastkv repair`
+    write(copy, 0, 0, {})
+    assert rows(server, schema_name) == {"a": "v"}
+    write(copy, 0, 12, {b"b": record(12)})
+    assert rows(server, schema_name) == {"b": "v"}
+
+
+def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+    write(copy, 0, 1, {b"a": record(1)})
+    second = opened(server, schema_name, node_id="node-2")
+    with pytest.raises(StoreAway, match="is in use by another node"):
+        write(second, 0, 2, {b"a": None})
+    copy.close()
+    with pytest.raises(StoreAway, match="has the data of node-1 of cluster 'c': set another"):
+        write(second, 0, 2, {b"a": None})
+    second.close()
+    assert rows(server, schema_name) == {"a": "v"}
+
+
+def test_an_older_schema_is_brought_up_to_date(
+    server: Server, copy: PostgresCopy, schema_name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(copy, 0, 1, {b"a": record(1)})
+    copy.close()
+    newer = (*schema.MIGRATIONS, "ALTER TABLE about ADD COLUMN note text")
+    with monkeypatch.context() as patched:
+        patched.setattr(schema, "MIGRATIONS", newer)
+        copy.read(lambda changes, there: None)
+        copy.close()
+    assert server.ask(f"SELECT note FROM {schema_name}.about") == [(None,)]
+    with pytest.raises(StoreAway, match="has format 2, of a newer release; this one knows 1"):
+        write(copy, 1, 2, {})
+
+
+def test_a_table_that_somebody_has_locked_is_no_silence(
+    server: Server, copy: PostgresCopy, schema_name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(postgres_connection, "SERVER_OPTIONS", "-c lock_timeout=50ms")
+    write(copy, 0, 1, {b"a": record(1)})
+    with server.connect() as person:
+        person.execute(f"LOCK TABLE {schema_name}.kv IN SHARE MODE")  # type: ignore[call-overload]
+        with pytest.raises(StoreAway, match="canceling statement due to lock timeout"):
+            write(copy, 1, 2, {b"b": record(2)})
+    write(copy, 1, 2, {b"b": record(2)})
+    assert rows(server, schema_name) == {"a": "v", "b": "v"}
+
+
+def test_a_server_without_room_has_some_later(server: Server, small_disk: Path, schema_name: str) -> None:
+    with server.database_on(small_disk / "tablespace", "crowded"):
+        crowded = opened(server, schema_name, database="crowded")
+        write(crowded, 0, 1, {b"kept": record(1)})
+        free = os.statvfs(small_disk).f_bavail * os.statvfs(small_disk).f_frsize
+        (small_disk / "ballast").write_bytes(bytes(free - 300_000))
+        rng = random.Random(1)
+        changes: Items = {b"%04d" % number: record(number, rng.randbytes(500)) for number in range(1000)}
+        for _ in range(2):
+            with pytest.raises(StoreAway, match="Check free disk space"):
+                write(crowded, 1, 2, changes)
+        (small_disk / "ballast").unlink()
+        write(crowded, 1, 2, changes)
+        found: list[int] = []
+        crowded.read(lambda changes, there: found.append(len(dict(changes.data()))))
+        assert found == [1001]
+        crowded.close()
+
+
+def test_the_cause_is_named(server: Server, tmp_path: Path) -> None:
+    with server.connect(autocommit=True) as connection:
+        connection.execute("CREATE DATABASE latin ENCODING 'LATIN1' LOCALE 'C' TEMPLATE template0")
+    wrong = tmp_path / "password"
+    wrong.write_text("wrong\n")
+    for more, cause in (
+        ({"password_file": str(wrong)}, "password authentication failed"),
+        ({"password_file": str(tmp_path / "none")}, "No such file"),
+        ({"database": "nowhere"}, 'database "nowhere" does not exist'),
+        ({"database": "latin"}, "has the encoding LATIN1: make one with UTF8"),
+        ({"port": 1}, "onnection refused"),
+    ):
+        away = PostgresCopy(replace(settings(server, "s"), **more), cluster="c", node_id="n", disk=1)  # type: ignore[arg-type]
+        with pytest.raises(StoreAway) as raised:
+            write(away, 0, 1, {})
+        assert cause in str(raised.value)
+        assert "127.0.0.1" in str(raised.value)
+        assert PASSWORD not in str(raised.value)

@@ -1,0 +1,44 @@
+"""When keys were last deleted, as one would write it down to explain it: the twin of `fastkv._core.state.delete_revisions`."""
+
+from __future__ import annotations
+
+import struct
+from functools import lru_cache
+
+from tests.reference.digest import digest_bytes, digest_numbers
+
+GROUPS = 4096
+OF_DELETIONS = 8
+
+
+def group_of(key: bytes) -> int:
+    return digest_bytes(key, OF_DELETIONS) % GROUPS
+
+
+@lru_cache(maxsize=2 * GROUPS)
+def digest_of(group: int, revision: int) -> int:
+    return digest_numbers(group, revision, 0, 0, OF_DELETIONS)
+
+
+class Deletions:
+    """For each group of keys, the revision of its last deletion. None are known until an entry has asked."""
+
+    def __init__(self) -> None:
+        self.revisions: list[int] = []
+        self.asked = False
+
+    def last(self, key: bytes, revision: int) -> int:
+        self.asked = True
+        return self.revisions[group_of(key)] if self.revisions else revision
+
+    def settle(self, deleted: list[bytes], revision: int) -> None:
+        if self.asked:
+            self.revisions = self.revisions or [revision] * GROUPS
+            for key in deleted:
+                self.revisions[group_of(key)] = revision
+
+    def digest(self) -> int:
+        return sum(map(digest_of, range(GROUPS), self.revisions))
+
+    def records(self) -> dict[bytes, bytes]:
+        return {b"D": struct.pack(f"<{GROUPS}Q", *self.revisions)} if self.revisions else {}

@@ -1,0 +1,50 @@
+"""Who shares an allowance, and whose is forgotten."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from fastkv._core.frontend.request_metrics import Tally
+from fastkv.net.peer_address import network_of
+from fastkv.service.rate_limits import FIRST_ROOM, Allowances
+
+
+def test_without_limits_nobody_is_counted() -> None:
+    assert Allowances(Tally()).of("10.0.0.1") is None
+
+
+def test_each_has_one_and_those_who_rest_are_forgotten() -> None:
+    allowances = Allowances(Tally(), in_flight=1)
+    busy = allowances.of("busy")
+    assert busy is not None
+    assert (busy.ask(), busy.ask()) == (True, False)
+    resting = allowances.of("resting")
+    assert resting is not None
+    assert (resting.ask(), resting.ask()) == (True, False)
+    resting.answered()
+    resting.answered()
+    for number in range(FIRST_ROOM):
+        allowances.of(str(number))
+    assert allowances.of("busy") is busy
+    assert allowances.of("resting") is not resting
+    assert allowances.refused == 2
+
+
+@pytest.mark.parametrize(
+    ("address", "network"),
+    [
+        ("10.0.0.1", "10.0.0.1"),
+        ("::ffff:10.0.0.1", "10.0.0.1"),
+        ("2001:db8:1:2:3:4:5:6", "2001:db8:1:2::/64"),
+        ("fe80::1%eth0", "fe80::/64"),
+    ],
+)
+def test_whoever_has_one_address_of_a_network_has_them_all(address: str, network: str) -> None:
+    about: dict[str, Any] = {"peername": (address, 1234)}
+    assert network_of(about.get) == network
+
+
+def test_a_closed_connection_comes_from_nowhere() -> None:
+    assert network_of({}.get) == ""
