@@ -16,7 +16,9 @@ KNOWN = {
     ),
     frozenset(
         f"fastkv.raft.{name}"
-        for name in ("election", "follower", "handlers", "leader", "raft", "reconfigure", "snapshots", "transfer")
+        for name in (
+            "conf_change", "election", "follower", "handlers", "leader", "leader_transfer", "raft", "snapshots",
+        )
     ): "each role is a file of functions over the one state of `Raft`, which calls them",
 }
 """Modules that do, and why. One that is open again is struck off here."""

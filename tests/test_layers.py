@@ -12,21 +12,21 @@ import pytest
 ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 
-LEAVES = {"background_stream", "codec", "config", "errors", "log_types", "logs", "redaction", "version"}
+LEAVES = {"codec", "config", "errors", "logging_setup", "nonblocking_stream", "raft_log_types", "redaction", "version"}
 LOWER = {"_core", "kv", "raft", "storage", "wire"}
 MAY_IMPORT: dict[str, set[str]] = {
     "_core": set(),
     "version": set(),
     "compiled": set(),
-    "log_types": {"_core"},
+    "raft_log_types": {"_core"},
     "extensions": set(),
     "codec": {"_core", "extensions"},
     "errors": {"codec"},
     "redaction": set(),
     "config": {"errors", "redaction", "version"},
-    "background_stream": set(),
-    "logs": {"background_stream", "config", "redaction"},
-    "raft": {"_core", "log_types"},
+    "nonblocking_stream": set(),
+    "logging_setup": {"nonblocking_stream", "config", "redaction"},
+    "raft": {"_core", "raft_log_types"},
     "storage": {"_core", *LEAVES},
     "wire": {"_core", *LEAVES},
     "kv": {"_core", "wire", *LEAVES},
@@ -37,8 +37,9 @@ MAY_IMPORT: dict[str, set[str]] = {
     "offline": {"node", *LOWER, *LEAVES},
     "server": {"api", "net", "node", "offline", "service", *LOWER, *LEAVES},
     "client": {"_core", "net", "wire", *LEAVES},
+    "loadgen": {"_core", "client", "net", "wire", *LEAVES},
     "chaos": {"_core", "client", "wire", *LEAVES},
-    "cli": {"_core", "chaos", "client", "extensions", "net", "offline", "server", "wire", *LEAVES},
+    "cli": {"_core", "chaos", "client", "extensions", "loadgen", "net", "offline", "server", "wire", *LEAVES},
     "__init__": {"client", "compiled", "errors", "version"},
     "__main__": {"cli"},
 }
@@ -172,10 +173,10 @@ def test_a_client_s_compiled_code_is_no_node_s() -> None:
 
 
 def test_the_client_uses_compiled_code_only_through_the_codec() -> None:
-    """The load generator is exempt: it is part of `fastkv bench`, which needs the server."""
+    """`fastkv bench` is exempt: it needs the server's installation."""
     sources = [path for path in PYTHON_FILES if layer_of(path) in ("client", "cli", "errors", "net")]
     direct = {short(path) for path in sources for _, name in imported(path) if name.startswith("fastkv._core")}
-    assert direct == {"fastkv/cli/bench.py", "fastkv/loadgen/runner.py", "fastkv/loadgen/tls.py"}
+    assert direct == {"fastkv/cli/bench.py"}
 
 
 def test_the_check_sees_imports_wherever_they_stand() -> None:
