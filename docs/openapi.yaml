@@ -405,7 +405,8 @@ paths:
           in: query
           description: Begin with this revision's changes; without it, now
           schema: {$ref: "#/components/schemas/Revision"}
-        - {name: former, in: query, description: Tell what was there before each change, schema: {type: boolean}}
+        - {name: prev, in: query, description: Include the previous record in each change, schema: {type: boolean}}
+        - {name: former, in: query, description: An alias of prev, schema: {type: boolean}}
         - {name: keys_only, in: query, description: Tell no values, schema: {type: boolean}}
         - name: Last-Event-ID
           in: header

@@ -27,14 +27,14 @@ from fastkv.client import Change, ClientClosed
 @click.option("--prefix", metavar="PREFIX", help="Every key that begins so, in place of KEY; an empty one: all keys.")
 @click.option("--from", "first", type=click.IntRange(min=1, max=(1 << 64) - 1), metavar="REVISION",
               help="Begin with this revision's changes: one of the last minutes. [default: begin now]")  # fmt: skip
-@click.option("--former", is_flag=True, help="Also tell what was there before each change.")
+@click.option("--prev", "--former", "prev", is_flag=True, help="Also print the previous value of each changed key.")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @cluster_options
 def watch(
     key: str | None,
     prefix: str | None,
     first: int | None,
-    former: bool,
+    prev: bool,
     command: tuple[str, ...],
     endpoints: str,
     timeout_s: float,
@@ -43,11 +43,11 @@ def watch(
     """Print each change of KEY as it happens, or run a COMMAND for each.
 
     A line has the revision, a tab, what has happened (put, delete, or expire if the key's time was over), a tab, the
-    key, and after a put another tab and the value; with --former also what was there before. Keys and values are
+    key, and after a put another tab and the value; with --prev also what was there before. Keys and values are
     escaped as `fastkv scan` does it. It goes on until Ctrl-C, SIGTERM, or the end of who reads the output.
 
     COMMAND runs once for each change, in order, one at a time. It finds the change in FASTKV_KIND, FASTKV_KEY,
-    FASTKV_VALUE, FASTKV_REVISION, and FASTKV_FORMER with --former. A key or value that is no text is in
+    FASTKV_VALUE, FASTKV_REVISION, and FASTKV_FORMER with --prev. A key or value that is no text is in
     FASTKV_KEY_BASE64 or FASTKV_VALUE_BASE64 instead. Standard input has the value itself, however long it is. If
     COMMAND fails, an error names the revision, and the next change follows.
 
@@ -66,19 +66,19 @@ def watch(
         until_stopped(),
         reported(as_json=as_json),
         connect(endpoints, timeout=timeout_s) as kv,
-        kv.watch(name, prefix=start, after=after, former=former) as changes,
+        kv.watch(name, prefix=start, after=after, prev=prev) as changes,
     ):
         if command:
             for change in changes:
-                _run(command, change, former=former, as_json=as_json)
+                _run(command, change, prev=prev, as_json=as_json)
             return
         call_when_nobody_reads(changes.close)
         try:
             while page := changes.next_page():
                 if as_json:
-                    click.echo(b"\n".join(_document(change, former=former) for change in page))
+                    click.echo(b"\n".join(_document(change, prev=prev) for change in page))
                 else:
-                    click.echo("\n".join(_line(change, former=former) for change in page))
+                    click.echo("\n".join(_line(change, prev=prev) for change in page))
         except BrokenPipeError:
             abandon_output()
 
@@ -104,29 +104,29 @@ def call_when_nobody_reads(end: Callable[[], None]) -> None:
     threading.Thread(target=wait, name="fastkv-reader", daemon=True).start()
 
 
-def _document(change: Change, *, former: bool) -> bytes:
+def _document(change: Change, *, prev: bool) -> bytes:
     item = item_fields(change.item) if change.item.exists else as_fields("key", change.key)
-    prev = {"prev": item_fields(change.former) if change.former else None} if former else {}
-    return dumps({"kind": change.kind, **item, "revision": change.revision, **prev})
+    previous = {"prev": item_fields(change.prev) if change.prev else None} if prev else {}
+    return dumps({"kind": change.kind, **item, "revision": change.revision, **previous})
 
 
-def _line(change: Change, *, former: bool) -> str:
+def _line(change: Change, *, prev: bool) -> str:
     cells = [str(change.revision), change.kind, shown(change.key)]
-    if change.value is not None or former:
+    if change.value is not None or prev:
         cells.append(shown(change.value or b""))
-    if former:
-        cells.append(shown(change.former.value or b"") if change.former else "")
+    if prev:
+        cells.append(shown(change.prev.value or b"") if change.prev else "")
     return "\t".join(cells)
 
 
-def _run(command: tuple[str, ...], change: Change, *, former: bool, as_json: bool) -> None:
-    value, before = change.value or b"", (change.former and change.former.value) or b""
+def _run(command: tuple[str, ...], change: Change, *, prev: bool, as_json: bool) -> None:
+    value, before = change.value or b"", (change.prev and change.prev.value) or b""
     told = {
         "FASTKV_KIND": change.kind,
         "FASTKV_REVISION": str(change.revision),
         **variables("FASTKV_KEY", change.key),
         **variables("FASTKV_VALUE", value),
-        **(variables("FASTKV_FORMER", before) if former else {}),
+        **(variables("FASTKV_FORMER", before) if prev else {}),
     }
     if status := run(command, told, value):
         what = f"{command[0]} ended with status {status} for revision {change.revision}"

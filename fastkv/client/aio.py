@@ -420,14 +420,15 @@ class AsyncClient(Administration, Leasing, Recipes):
         *,
         prefix: Text | None = None,
         after: int | None = None,
+        prev: bool = False,
         former: bool = False,
     ) -> Watch:
         """The changes of a key, of the keys that begin with `prefix`, or of all: from now on, or behind `after`.
 
-        Each comes once, in order, whatever becomes of connections and nodes. With `former`, each has the item that was
+        Each comes once, in order, whatever becomes of connections and nodes. With `prev`, each has the item that was
         there before. Compacted if no node keeps the changes behind that revision any more.
         """
-        return Watch(Feed(self._cluster, watch_request(key, prefix, after, former)), self._feeds)
+        return Watch(Feed(self._cluster, watch_request(key, prefix, after, prev or former)), self._feeds)
 
     def go_on_with(self, watch: Watch) -> Watch:
         """The same watch for this client, behind what was taken, where it was made by the client of another process."""

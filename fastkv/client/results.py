@@ -96,7 +96,12 @@ class Change:
     item: Item
     """The key as it is behind the change; without a value if it is gone."""
     former: Item | None = None
-    """The key as it was before, if the watch asks for that, and if it existed."""
+    """An alias of `prev`."""
+
+    @property
+    def prev(self) -> Item | None:
+        """The key before the change; None if it did not exist or the watch was created without `prev=True`."""
+        return self.former
 
     @property
     def value(self) -> bytes | None:

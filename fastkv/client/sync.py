@@ -216,10 +216,11 @@ class Client(BlockingRecipes):
         *,
         prefix: Text | None = None,
         after: int | None = None,
+        prev: bool = False,
         former: bool = False,
     ) -> SyncWatch:
         """The changes of a key or of keys with a prefix, as they happen. See `AsyncClient.watch`."""
-        watch = SyncWatch(self._call, self._client.watch(key, prefix=prefix, after=after, former=former))
+        watch = SyncWatch(self._call, self._client.watch(key, prefix=prefix, after=after, prev=prev or former))
         self._watches.add(watch)
         return watch
 

@@ -28,7 +28,7 @@ def changed(endpoints: str, key: str) -> int:
 def test_a_line_a_change_until_ctrl_c(one_node: str, real_fastkv: Fastkv) -> None:
     first = changed(one_node, "lines:a")
     watching = ("watch", "--prefix", "lines:", "--from", str(first), "--endpoints", one_node)
-    watches = [real_fastkv.start(*watching, *options) for options in ((), ("--former",))]
+    watches = [real_fastkv.start(*watching, *options) for options in ((), ("--prev",), ("--former",))]
     for watch in watches:
         watch.wait_for("delete")
     with connect(one_node) as kv:
@@ -39,13 +39,13 @@ def test_a_line_a_change_until_ctrl_c(one_node: str, real_fastkv: Fastkv) -> Non
         assert watch.finish() == 0, watch.text
     plain = [f"{first}\tput\tlines:a\tone\\ttwo", f"{first + 1}\tput\tlines:a\t\\xff", f"{first + 2}\tdelete\tlines:a"]
     assert watches[0].lines == [*plain, f"{last}\tput\tlines:b\tnow"]
-    former = [f"{plain[0]}\t", f"{plain[1]}\tone\\ttwo", f"{plain[2]}\t\t\\xff", f"{last}\tput\tlines:b\tnow\t"]
-    assert watches[1].lines == former
+    previous = [f"{plain[0]}\t", f"{plain[1]}\tone\\ttwo", f"{plain[2]}\t\t\\xff", f"{last}\tput\tlines:b\tnow\t"]
+    assert watches[1].lines == watches[2].lines == previous
 
 
 def test_a_document_a_change_until_sigterm(one_node: str, real_fastkv: Fastkv) -> None:
     first = changed(one_node, "json:a")
-    watch = real_fastkv.start("watch", "json:a", "--former", "--json", f"--from={first}", "--endpoints", one_node)
+    watch = real_fastkv.start("watch", "json:a", "--prev", "--json", f"--from={first}", "--endpoints", one_node)
     watch.wait_for("delete")
     watch.signal(signal.SIGTERM)
     assert watch.finish() == 0, watch.text

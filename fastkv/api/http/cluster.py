@@ -23,7 +23,7 @@ ENDPOINTS = {
     "GET /lease/{id}": "a lease and its keys",
     "PUT /lease/{id}": "keep a lease alive",
     "DELETE /lease/{id}": "end a lease and its keys",
-    "GET /watch": "changes as they happen: prefix, key, from, former",
+    "GET /watch": "changes as they happen: prefix, key, from, prev",
     "POST /txn": "a transaction: JSON {if, then, else}",
     "GET /cluster/status": "every node, its role and its term",
     "GET /cluster/overview": "every member with its lag, round trips and load, and who led when",

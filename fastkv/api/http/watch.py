@@ -32,7 +32,7 @@ from fastkv.node.watches import Wanted
 from fastkv.wire.transaction_json import range_within
 from fastkv.wire.watches import Event, decode_events
 
-WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "former", "keys_only")
+WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "former", "keys_only")
 UNBUFFERED = b"X-Accel-Buffering: no\r\n"
 """Asks a proxy to pass each event on at once."""
 _KINDS = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
@@ -43,7 +43,8 @@ def watch(context: Context, request: Request) -> None:
     params = Params(request.query, WATCH_PARAMS)
     if params.given("key") and any(params.given(name) for name in ("prefix", "start", "end")):
         invalid("a watch has a key or a prefix, not both")
-    key, with_former = params.text("key"), params.truth("former")
+    key = params.text("key")
+    with_former = params.truth("prev") | params.truth("former")     # aliases; `|` validates both
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
     wanted = Wanted(key, None, with_former) if key else Wanted(start, end, with_former)
     after = _begin(params, request)

@@ -107,15 +107,17 @@ def test_all_changes_of_a_revision_belong_together(node: NodeFace) -> None:
         assert [lines.line().get("more") for _ in put] == [True, True, None]
 
 
-def test_former_values_and_one_key(node: NodeFace) -> None:
-    node.request("PUT", "/kv/one", b"a")
-    with watching(node, "key=one&former=true", NDJSON) as listener:
+@pytest.mark.parametrize("parameter", ["prev", "former"])
+def test_previous_values_and_one_key(node: NodeFace, parameter: str) -> None:
+    key = f"one-{parameter}"
+    node.request("PUT", f"/kv/{key}", b"a")
+    with watching(node, f"key={key}&{parameter}=true", NDJSON) as listener:
         before = listener.line()["revision"]
-        node.request("PUT", "/kv/one2", b"v")
-        node.request("DELETE", "/kv/one")
-        node.request("PUT", "/kv/one", b"b")
+        node.request("PUT", f"/kv/{key}2", b"v")
+        node.request("DELETE", f"/kv/{key}")
+        node.request("PUT", f"/kv/{key}", b"b")
         prev = {"value": "a", "revision": before, "version": 1}
-        assert listener.line() == {"kind": "delete", "key": "one", "revision": before + 2, "prev": prev}
+        assert listener.line() == {"kind": "delete", "key": key, "revision": before + 2, "prev": prev}
         assert listener.line()["prev"] is None
 
 
