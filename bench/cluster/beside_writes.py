@@ -77,7 +77,7 @@ class Load:
 
     def _run(self, endpoint: str) -> None:
         self._result = runner.run(
-            endpoint, Workload({"put": 1}, keys=WRITTEN_KEYS), connections=CONNECTIONS, count=runner.WITHOUT_END,
+            endpoint, Workload({"put": 1}, keys=WRITTEN_KEYS), connections=CONNECTIONS, count=runner.UNLIMITED_COUNT,
             max_seconds=MOST_S, on_progress=lambda answers: self._enough,
         )  # fmt: skip
 

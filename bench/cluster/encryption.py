@@ -90,7 +90,7 @@ def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:
 def _speed(nodes: Nodes, operation: str, seconds: float, way: Mapping[str, Any]) -> float:
     result = runner.run(
         nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=64, depth=16,
-        count=runner.WITHOUT_END, max_seconds=seconds, **way,
+        count=runner.UNLIMITED_COUNT, max_seconds=seconds, **way,
     )  # fmt: skip
     return float(result["throughput"])
 

@@ -135,7 +135,7 @@ def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: 
     else:
         workload = Workload({each.operation: 1}, keys=shape.keys, value_bytes=shape.value_bytes)
         result = load.run(
-            leader, workload, connections=each.connections, depth=each.depth, count=load.WITHOUT_END,
+            leader, workload, connections=each.connections, depth=each.depth, count=load.UNLIMITED_COUNT,
             max_seconds=seconds,
         )  # fmt: skip
     if not result["ok"] or (whole and result["missing"]):

@@ -18,7 +18,7 @@ def puts(nodes: Nodes, seconds: float, seed: int) -> float:
     """Puts a second on 64 connections with 16 in flight on each. RuntimeError where one fails."""
     result = runner.run(
         nodes.leader_address(), Workload({"put": 1}, keys=KEYS, seed=seed), connections=64, depth=16,
-        count=runner.WITHOUT_END, max_seconds=seconds, seed=seed,
+        count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed,
     )  # fmt: skip
     if result["errors"] or result["lost"] or result["unanswered"]:
         raise RuntimeError(f"writes failed: {result}")

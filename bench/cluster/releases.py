@@ -98,7 +98,7 @@ def _serve(nodes: Nodes, operation: str, name: str, seconds: float, seed: int) -
     before = sum(nodes.servers.cpu_seconds().values())
     result = runner.run(
         nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=connections,
-        depth=depth, count=runner.WITHOUT_END, max_seconds=seconds, seed=seed + 1,
+        depth=depth, count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed + 1,
     )  # fmt: skip
     cpu_us = 1e6 * (sum(nodes.servers.cpu_seconds().values()) - before)
     return Served(result["throughput"], cpu_us / (result["throughput"] * result["seconds"]))

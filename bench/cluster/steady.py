@@ -104,7 +104,7 @@ def _one_minute(asked: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict
     leader = nodes.leader_address()
     changes, slow = nodes.leaderships(), _slow_syncs(nodes)
     result = runner.run(
-        leader, workload, connections=asked.connections, depth=asked.depth, count=runner.WITHOUT_END,
+        leader, workload, connections=asked.connections, depth=asked.depth, count=runner.UNLIMITED_COUNT,
         max_seconds=seconds, seed=seed,
     )  # fmt: skip
     nodes.wait_for_leader()  # one that is being elected counts
@@ -132,7 +132,7 @@ def checkpoints(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
                 before = _sum(nodes, CHECKPOINTS)
                 result = runner.run(
                     nodes.leader_address(), puts(), connections=64, depth=64, rate=rate,
-                    count=runner.WITHOUT_END, max_seconds=options.seconds,
+                    count=runner.UNLIMITED_COUNT, max_seconds=options.seconds,
                 )  # fmt: skip
                 result["checkpoints"] = _sum(nodes, CHECKPOINTS) - before
             found[name].append(result)
@@ -157,12 +157,12 @@ def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
             nodes.fill(KEYS)
             leader = nodes.leader_address()
             peak = runner.run(
-                leader, puts(), connections=64, depth=16, count=runner.WITHOUT_END, max_seconds=options.seconds
+                leader, puts(), connections=64, depth=16, count=runner.UNLIMITED_COUNT, max_seconds=options.seconds
             )
             before = max(nodes.servers.resident_bytes().values()) / 1e6
             rate = options.factor * peak["throughput"]
             much = runner.run(
-                leader, puts(), connections=64, depth=1024, rate=rate, count=runner.WITHOUT_END,
+                leader, puts(), connections=64, depth=1024, rate=rate, count=runner.UNLIMITED_COUNT,
                 max_seconds=options.seconds,
             )  # fmt: skip
             after = max(nodes.servers.resident_bytes().values()) / 1e6
@@ -184,7 +184,7 @@ def _half_of_peak(directory: Path) -> float:
     with running("steady", directory, settings=NO_CHECKPOINTS) as nodes:
         nodes.fill(KEYS)
         peak = runner.run(
-            nodes.leader_address(), puts(), connections=64, depth=16, count=runner.WITHOUT_END,
+            nodes.leader_address(), puts(), connections=64, depth=16, count=runner.UNLIMITED_COUNT,
             max_seconds=5,
         )  # fmt: skip
     return float(peak["throughput"]) / 2

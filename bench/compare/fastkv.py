@@ -73,7 +73,7 @@ class FastKV:
             workload,
             connections=wanted.connections,
             depth=wanted.depth,
-            count=load.WITHOUT_END,
+            count=load.UNLIMITED_COUNT,
             max_seconds=seconds,
         )
         if result["missing"] or result["forwarded"] or result["lost"] or result["unanswered"] or not result["ok"]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
-from fastkv._core.client.batch import Batch, sorted_out, writes
+from fastkv._core.client.batch import Batch, dispatch_responses, encode_writes
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 
@@ -14,7 +14,7 @@ COUNT = 256
 def bench_writes(measure: Measure) -> None:
     """PUTs of a session; for each."""
     pairs = [(key(number), value(number)) for number in range(COUNT)]
-    batch = measure.repeat(lambda: writes(Opcode.PUT, pairs, (77, 1)), operations=COUNT)
+    batch = measure.repeat(lambda: encode_writes(Opcode.PUT, pairs, (77, 1)), operations=COUNT)
     assert len(batch) == COUNT
 
 
@@ -27,14 +27,14 @@ def bench_answers(measure: Measure) -> None:
     )
 
     def setup() -> tuple[FrameReader, Batch]:
-        reader, batch = FrameReader(1 << 20), writes(Opcode.PUT, pairs, (77, 1))
-        batch.number(1)
+        reader, batch = FrameReader(1 << 20), encode_writes(Opcode.PUT, pairs, (77, 1))
+        batch.assign_ids(1)
         memoryview(reader.get_buffer(len(answers)))[: len(answers)] = answers
         reader.received(len(answers))
         return reader, batch
 
     def take(received: tuple[FrameReader, Batch]) -> int:
-        sorted_out(received[0], [received[1]])
+        dispatch_responses(received[0], [received[1]])
         return received[1].done
 
     assert measure.fresh(take, setup, operations=COUNT) == COUNT

@@ -88,7 +88,7 @@ def bench_receive_puts(measure: Measure, door: Door, shape: tuple[int, int]) -> 
     streams = asking.streams()
 
     def setup() -> list[bytes]:
-        door.ingress.asleep()
+        door.ingress.reset_wake()
         door.ingress.take_writes()
         return streams
 
@@ -106,7 +106,7 @@ def bench_receive_appends_of_a_peer(measure: Measure) -> None:
     """An AppendEntries of 16 entries, handed to the owner as bytes; for each."""
     door = Door(1)
     (connection,) = door.connections
-    connection.become(Role.PEER, "b", LIMIT_BYTES)
+    connection.configure(Role.PEER, "b", LIMIT_BYTES)
     body = encode_append(3, 99, 3, 99, 90, 0, [(3, batch_of(16))])
     stream = encode_frame(Opcode.APPEND, 0, 0, 0, body) * 16
 

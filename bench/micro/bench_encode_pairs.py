@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro.data import key, value
 from bench.micro.measure import Measure
-from fastkv._core.client.encode_pairs import as_bytes
+from fastkv._core.client.encode_pairs import encode_pairs
 
 
 @pytest.mark.parametrize("what", ["text", "bytes"])
@@ -14,4 +14,4 @@ def bench_as_bytes(measure: Measure, what: str) -> None:
     """A thousand pairs; for each."""
     pairs = [(key(number), value(number)) for number in range(1024)]
     given = pairs if what == "bytes" else [(one.decode(), other.hex()) for one, other in pairs]
-    assert len(measure.repeat(lambda: as_bytes(given, bytes, bytes), operations=1024)) == 1024
+    assert len(measure.repeat(lambda: encode_pairs(given, bytes, bytes), operations=1024)) == 1024

@@ -33,9 +33,9 @@ def bench_put(measure: Measure, door: Door, size: int) -> None:
     opcode = int(Opcode.PUT)
 
     def gather() -> tuple[EntryBatch, Waiters] | None:
-        ingress.asleep()
+        ingress.reset_wake()
         for body in islice(bodies, size):
-            ingress.take_frame(sink, 7, opcode, body)
+            ingress.submit_frame(sink, 7, opcode, body)
         return ingress.take_writes()
 
     taken = measure.repeat(gather, operations=size)
@@ -52,9 +52,9 @@ def bench_get(measure: Measure, door: Door, size: int) -> None:
     opcode = int(Opcode.GET)
 
     def gather_and_serve() -> int:
-        ingress.asleep()
+        ingress.reset_wake()
         for body in islice(bodies, size):
-            ingress.take_frame(sink, 7, opcode, body)
+            ingress.submit_frame(sink, 7, opcode, body)
         reads = ingress.take_reads()
         assert reads is not None
         reads.serve(door.state.table)
@@ -72,7 +72,7 @@ def bench_stale_get(measure: Measure, door: Door) -> None:
 
     def serve() -> int:
         for body in islice(bodies, 1024):
-            ingress.take_frame(sink, 7, opcode, body)
+            ingress.submit_frame(sink, 7, opcode, body)
         return ingress.reads_waiting
 
     assert measure.repeat(serve, operations=1024) == 0

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from bench.micro.measure import Measure
-from fastkv._core.frontend.rate_limit import Allowance
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv._core.frontend.request_metrics import RequestStats
 
 
 def bench_ask(measure: Measure) -> None:
     """Leave for a request, and its end."""
-    allowance = Allowance(Tally(), per_s=1_000_000_000, in_flight=1)
+    allowance = RateLimiter(RequestStats(), per_s=1_000_000_000, in_flight=1)
 
     def ask() -> bool:
-        allowed = allowance.ask()
-        allowance.answered()
+        allowed = allowance.acquire()
+        allowance.release()
         return allowed
 
     measure.repeat(ask)

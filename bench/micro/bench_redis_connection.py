@@ -28,10 +28,10 @@ class Owner:
     def command(self, connection: RedisConnection, arguments: object) -> None:
         raise AssertionError(f"{arguments} is not plain")
 
-    def refusal(self, status: int, text: bytes) -> bytes:
+    def encode_error(self, status: int, text: bytes) -> bytes:
         raise AssertionError(text)
 
-    def broken(self, connection: RedisConnection, text: str) -> bytes:
+    def protocol_error(self, connection: RedisConnection, text: str) -> bytes:
         raise AssertionError(text)
 
 
@@ -44,7 +44,7 @@ def ask() -> Iterator[Callable[[bytes], bytes]]:
         door.outbox, door.ingress, Owner(), request_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
     )
     connection.connection_made(SocketTransport(server))
-    connection.become(None, 2, plain=True, stale=False, stranger=False)
+    connection.configure(None, 2, fast_path=True, stale=False, unauthenticated=False)
 
     def answers_to(stream: bytes) -> bytes:
         memoryview(connection.get_buffer(-1))[: len(stream)] = stream

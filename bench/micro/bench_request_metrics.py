@@ -10,7 +10,7 @@ from itertools import repeat
 from bench.micro.data import exhaust
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.node import NodeStatus
 from fastkv.raft import LEADER, Member, Membership
 from fastkv.server.metrics import Figures, NodeMetrics
@@ -22,14 +22,14 @@ ANSWERS = (Status.OK, Status.KEY_NOT_FOUND, Status.NO_LEADER, Status.OVERLOADED,
 ROUTES = ("get", "put", "delete", "scan", "metrics", "health", "readyz", "livez", "cluster_status", "other")
 
 
-def counted() -> Tally:
+def counted() -> RequestStats:
     """Everything has been asked, and answered in many ways."""
-    tally = Tally()
-    tally.look()
+    stats = RequestStats()
+    stats.update_clock()
     for opcode in ASKED:
         for status in ANSWERS:
-            tally.count(opcode, status, tally.now_us)
-    return tally
+            stats.count(opcode, status, stats.now_us)
+    return stats
 
 
 def figures() -> Figures:
@@ -53,20 +53,20 @@ def figures() -> Figures:
 
 def bench_count(measure: Measure) -> None:
     """One answer."""
-    tally = Tally()
-    tally.look()
-    count, opcode, status, now_us = tally.count, int(Opcode.PUT), int(Status.OK), tally.now_us
+    stats = RequestStats()
+    stats.update_clock()
+    count, opcode, status, now_us = stats.count, int(Opcode.PUT), int(Status.OK), stats.now_us
     measure.repeat(
         lambda: exhaust(map(count, repeat(opcode, COUNT), repeat(status), repeat(now_us))), operations=COUNT
     )
-    assert tally.answered()[opcode, status] % COUNT == 0
+    assert stats.totals()[opcode, status] % COUNT == 0
 
 
 def bench_look(measure: Measure) -> None:
     """The clock: once for a turn of the loop, once for a batch of answers."""
-    tally = Tally()
-    measure.repeat(lambda: [tally.look() for _ in range(COUNT)], operations=COUNT)
-    assert tally.now_us
+    stats = RequestStats()
+    measure.repeat(lambda: [stats.update_clock() for _ in range(COUNT)], operations=COUNT)
+    assert stats.now_us
 
 
 def bench_scrape(measure: Measure) -> None:

@@ -11,6 +11,6 @@ COUNT = 1024
 def bench_moments(measure: Measure) -> None:
     """A random number and a logarithm for each."""
     schedule = Schedule(100_000.0, 64, 16, 1, 1_000_000)
-    moments = measure.repeat(lambda: schedule.moments(COUNT), operations=COUNT)
+    moments = measure.repeat(lambda: schedule.due_times(COUNT), operations=COUNT)
     assert moments == sorted(moments)
     assert len(moments) == COUNT

@@ -7,7 +7,7 @@ import pytest
 from bench.micro.data import SIZES, batch_of
 from bench.micro.measure import Measure
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.log.wal_record import ENTRIES, RECORD_HEADER_BYTES, follow_run, parse_record
+from fastkv._core.log.wal_record import ENTRIES, WAL_RECORD_HEADER_BYTES, follow_run, parse_record
 from fastkv.storage.wal.format import encode_record_header, log_position, padding_of
 
 SALT = 0x1234_5678_9ABC_DEF0
@@ -47,7 +47,7 @@ def bench_encode_header(measure: Measure) -> None:
     batch = batch_of(16)
     assert batch.checksum
     header, _ = measure.repeat(lambda: record_of(batch, START, 1, 0))
-    assert len(header) == RECORD_HEADER_BYTES
+    assert len(header) == WAL_RECORD_HEADER_BYTES
 
 
 @pytest.mark.parametrize("size", SIZES)

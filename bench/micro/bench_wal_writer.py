@@ -15,14 +15,14 @@ import pytest
 
 from bench.micro.data import SIZES, batch_of
 from bench.micro.measure import Measure
-from fastkv._core.log.wal_record import RECORD_HEADER_BYTES
+from fastkv._core.log.wal_record import WAL_RECORD_HEADER_BYTES
 from fastkv._core.log.wal_writer import WalWriter
 from fastkv.storage.wal.format import padding_of, record_bytes
 
 DATA_DIR = Path(__file__).parents[2] / "data" / "bench"
 FILE_BYTES = 4 << 20
 PATIENCE_S = 60
-HEADER = bytes(range(RECORD_HEADER_BYTES))
+HEADER = bytes(range(WAL_RECORD_HEADER_BYTES))
 GROUP = 16
 
 

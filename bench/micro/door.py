@@ -14,7 +14,7 @@ from typing import Any
 from bench.micro.data import Applied, key, put
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, Opcode
-from fastkv._core.frontend.binary_connection import Connection, Role
+from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.frontend.ingress import Ingress
 from fastkv._core.frontend.replies import Outbox
@@ -60,7 +60,7 @@ class Door:
         self.ingress = Ingress(
             self.state.table, self._woken, value_limit_bytes=LIMIT_BYTES, open_limit_bytes=LIMIT_BYTES
         )
-        self.connections: list[Connection] = []
+        self.connections: list[BinaryConnection] = []
         self.wakes = 0
         self.peer_frames = 0
         self._sockets: list[socket.socket] = []
@@ -77,14 +77,14 @@ class Door:
             made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connection = self.connection()
         connection.connection_made(SocketTransport(server))
-        connection.become(Role.CLIENT, "", LIMIT_BYTES)
+        connection.configure(Role.CLIENT, "", LIMIT_BYTES)
         self.connections.append(connection)
         self._sockets += [client, server]
         self._clients.append((client, FrameReader(LIMIT_BYTES)))
 
-    def connection(self) -> Connection:
+    def connection(self) -> BinaryConnection:
         """One that nobody is connected to: what it is answered is dropped at once."""
-        return Connection(
+        return BinaryConnection(
             self.outbox, self.ingress, self, hello_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
         )
 
@@ -96,22 +96,22 @@ class Door:
 
     # -- the owner of the connections --------------------------------------------------------------------------------
 
-    def connection_made(self, connection: Connection) -> None:
+    def connection_made(self, connection: BinaryConnection) -> None:
         """It is known already."""
 
-    def connection_lost(self, connection: Connection) -> None:
+    def connection_lost(self, connection: BinaryConnection) -> None:
         """The door is closing."""
 
-    def hello(self, connection: Connection, request_id: int, body: bytes) -> None:
+    def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         raise AssertionError("these clients say no HELLO")
 
-    def request(self, connection: Connection, opcode: int, request_id: int, body: bytes) -> None:
+    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
         raise AssertionError(f"nobody asks for {opcode:#x}")
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
         self.peer_frames += 1
 
-    def broken(self, connection: Connection, status: int, text: str) -> None:
+    def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:
         raise AssertionError(text)
 
     # -- what happens ------------------------------------------------------------------------------------------------
@@ -129,7 +129,7 @@ class Door:
 
     def turn(self) -> None:
         """Do what was asked, and send the answers: what a node does in a turn, but for consensus and the log."""
-        self.ingress.asleep()
+        self.ingress.reset_wake()
         writes, reads = self.ingress.take_writes(), self.ingress.take_reads()
         if writes is not None:
             batch, waiters = writes

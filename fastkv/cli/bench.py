@@ -81,7 +81,7 @@ def bench(
     from fastkv.client.marshalling import consistency_code
     from fastkv.loadgen import runner as load
 
-    total = count if count is not None else (DEFAULT_COUNT if seconds is None else load.WITHOUT_END)
+    total = count if count is not None else (DEFAULT_COUNT if seconds is None else load.UNLIMITED_COUNT)
     mix, distribution = load.MIXES[workload]
     signed_in = load_options()
     try:
@@ -100,7 +100,7 @@ def bench(
                     with progress("fill", quiet=as_json) as report:
                         filled = lambda done: report(done, keys)  # noqa: E731
                         load.fill(leader, keys=keys, value_bytes=value_bytes, on_progress=filled, **signed_in)
-                bound = None if total == load.WITHOUT_END else total
+                bound = None if total == load.UNLIMITED_COUNT else total
                 with progress(workload, quiet=as_json) as report:
                     result = load.run(
                         leader,

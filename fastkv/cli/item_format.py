@@ -9,7 +9,7 @@ import time
 import click
 
 from fastkv.cli.json_codec import dumps
-from fastkv.cli.output import as_fields, on_terminal, shown
+from fastkv.cli.output import as_fields, escape_bytes, on_terminal
 from fastkv.client import Client, Item, SyncScan
 
 
@@ -62,7 +62,7 @@ def say_items(scan: SyncScan, deadlines: Deadlines | None, *, as_json: bool) -> 
 
 
 def _line(item: Item) -> str:
-    return shown(item.key) if item.value is None else f"{shown(item.key)}\t{shown(item.value)}"
+    return escape_bytes(item.key) if item.value is None else f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}"
 
 
 def _write(text: bytes) -> None:

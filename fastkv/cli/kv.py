@@ -14,12 +14,12 @@ from fastkv.cli.output import (
     Exit,
     argument_bytes,
     as_fields,
+    escape_bytes,
     fail,
     on_terminal,
     readable,
     reported,
     say_json,
-    shown,
 )
 from fastkv.cli.prefix import delete_prefix
 from fastkv.cli.raw_args import TextCommand, content_of, value_bytes
@@ -100,9 +100,9 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
         if as_json:
             say_json(item_fields(item) if item.exists else {**as_fields("key", item.key), "value": None})
         elif item.value is not None:
-            click.echo(f"{shown(item.key)}\t{shown(item.value)}")
+            click.echo(f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}")
         else:
-            click.echo(f"key not found: {shown(item.key)}", err=True)
+            click.echo(f"key not found: {escape_bytes(item.key)}", err=True)
     sys.exit(Exit.DONE if all(item.exists for item in items) else Exit.NOT_FOUND)
 
 
@@ -282,4 +282,4 @@ def _say_former(former: Item, as_json: bool) -> None:
 
 def _not_found(key: str, as_json: bool) -> None:
     data = argument_bytes(key)
-    fail(f"key not found: {shown(data)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json, **as_fields("key", data))
+    fail(f"key not found: {escape_bytes(data)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json, **as_fields("key", data))

@@ -9,7 +9,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import LEASE_ID, Duration, cluster_options
-from fastkv.cli.output import as_fields, reported, say_json, shown
+from fastkv.cli.output import as_fields, escape_bytes, reported, say_json
 from fastkv.cli.subprocesses import until_stopped
 from fastkv.cli.tables import table
 from fastkv.client import Client
@@ -122,7 +122,7 @@ def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None
         return
     click.echo(f"{one.left_ms / 1000:g} s left of {one.ttl_ms / 1000:g} s")
     for key in found.keys:
-        click.echo(shown(key))
+        click.echo(escape_bytes(key))
 
 
 @lease.command(name="list")

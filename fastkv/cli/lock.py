@@ -11,7 +11,7 @@ import click
 from fastkv.cli.client_factory import connect
 from fastkv.cli.lock_runner import Held, WatchedKey, run_while_held, wait_while_held
 from fastkv.cli.options import Duration, cluster_options
-from fastkv.cli.output import Exit, argument_bytes, as_fields, fail, reported, say_error, say_json, shown
+from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, fail, reported, say_error, say_json
 from fastkv.cli.raw_args import RunningCommand
 from fastkv.cli.subprocesses import until_stopped, variables
 from fastkv.client import Client, Item
@@ -129,11 +129,11 @@ def elect(
 
 def _say_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
     if leader.value is None:
-        fail(f"nobody leads {shown(name)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json, **as_fields("name", name))
+        fail(f"nobody leads {escape_bytes(name)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json, **as_fields("name", name))
     if as_json:
         say_json({**as_fields("name", name), **as_fields("leader", leader.value), "token": leader.revision})
     else:
-        click.echo(shown(leader.value))
+        click.echo(escape_bytes(leader.value))
     return Exit.DONE
 
 
@@ -141,7 +141,7 @@ def _hold(
     kv: Client, held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool
 ) -> int:
     """Take what can be held, run the command or wait, and give it back. Returns the exit status."""
-    name = shown(who["name"])
+    name = escape_bytes(who["name"])
     if command and not hasattr(os, "killpg"):
         message = (
             f"cannot run {command[0]} under {name}: this system has no process groups, so the command could outlive "

@@ -15,7 +15,7 @@ import click
 from fastkv.cli.hints import advice
 from fastkv.cli.json_codec import dumps
 from fastkv.codec import escape
-from fastkv.codec import shown as shown
+from fastkv.codec import escape_bytes as escape_bytes
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
 from fastkv.redaction import redact
 

@@ -7,7 +7,7 @@ import sys
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.output import as_fields, reported, say_json, shown
+from fastkv.cli.output import as_fields, escape_bytes, reported, say_json
 
 
 def delete_prefix(prefix: bytes, *, sure: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
@@ -18,7 +18,7 @@ def delete_prefix(prefix: bytes, *, sure: bool, endpoints: str, timeout_s: float
     with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         if asks:
             there = sum(1 for _ in kv.scan(prefix, keys_only=True))
-            which = f"that begin with {shown(prefix)!r}" if prefix else "that there are"
+            which = f"that begin with {escape_bytes(prefix)!r}" if prefix else "that there are"
             if there and not click.confirm(f"Delete the {there:,} keys {which}?", err=True):
                 raise click.Abort
         deleted = kv.delete_prefix(prefix) if prefix else kv.delete_all()

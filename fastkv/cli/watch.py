@@ -16,7 +16,7 @@ from fastkv.cli.error_handling import abandon_output
 from fastkv.cli.item_format import item_fields
 from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import argument_bytes, as_fields, reported, say_error, shown
+from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, reported, say_error
 from fastkv.cli.raw_args import RunningCommand
 from fastkv.cli.subprocesses import run, until_stopped, variables
 from fastkv.client import Change, ClientClosed
@@ -111,11 +111,11 @@ def _document(change: Change, *, prev: bool) -> bytes:
 
 
 def _line(change: Change, *, prev: bool) -> str:
-    cells = [str(change.revision), change.kind, shown(change.key)]
+    cells = [str(change.revision), change.kind, escape_bytes(change.key)]
     if change.value is not None or prev:
-        cells.append(shown(change.value or b""))
+        cells.append(escape_bytes(change.value or b""))
     if prev:
-        cells.append(shown(change.prev.value or b"") if change.prev else "")
+        cells.append(escape_bytes(change.prev.value or b"") if change.prev else "")
     return "\t".join(cells)
 
 
@@ -130,4 +130,4 @@ def _run(command: tuple[str, ...], change: Change, *, prev: bool, as_json: bool)
     }
     if status := run(command, told, value):
         what = f"{command[0]} ended with status {status} for revision {change.revision}"
-        say_error(f"{what}, {change.kind} {shown(change.key)}", "FAILED", as_json=as_json, revision=change.revision)
+        say_error(f"{what}, {change.kind} {escape_bytes(change.key)}", "FAILED", as_json=as_json, revision=change.revision)

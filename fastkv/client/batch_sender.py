@@ -18,7 +18,7 @@ from fastkv.client.marshalling import ITEMS, answer_error, item_read
 from fastkv.client.results import Item
 from fastkv.client.retry import Tried, Tries
 from fastkv.client.session import Session, Sessions
-from fastkv.codec import Batch, Opcode, Status, encode_command, reads, writes
+from fastkv.codec import Batch, Opcode, Status, encode_command, encode_reads, encode_writes
 from fastkv.errors import FastKVError
 from fastkv.wire.client import encode_get
 
@@ -79,7 +79,7 @@ class Sender:
         The batch has counted the ordinary answers; their revisions go to the futures in `waiting`, if given. `told`
         hears of the others. Raises where no node could take any of them: nothing was sent.
         """
-        batch = writes(self._opcode, part, room.numbers(), self._lease, waiting)
+        batch = encode_writes(self._opcode, part, room.numbers(), self._lease, waiting)
         tries = Tries(writes=True, repeatable=room.session is not None)
         unusual = await self._cluster.try_all(room.deadline, batch, tries)
         await go_on(unusual, waiting, lambda number, tried: self._finish(room, number, part[number], tried, told))
@@ -130,7 +130,7 @@ class Reader:
         waiting: list[asyncio.Future[Any]] | None = None,
     ) -> Batch:
         """Read some keys, at most `room.most`, and wait until all have ended. Raises where no node could take any."""
-        batch = reads(part, self._consistency, ITEMS, waiting)
+        batch = encode_reads(part, self._consistency, ITEMS, waiting)
         unusual = await self._cluster.try_all(room.deadline, batch, Tries(writes=False))
 
         async def finish(number: int, tried: Tried) -> None:

@@ -14,7 +14,7 @@ from fastkv.client.connection import Reply
 from fastkv.client.marshalling import key_bytes, revision_of, text_bytes
 from fastkv.client.results import Item, Pairs
 from fastkv.client.scan import PAGE_ITEMS
-from fastkv.codec import FrameFlag, Status, as_bytes, prefix_end
+from fastkv.codec import FrameFlag, Status, encode_pairs, prefix_end
 from fastkv.errors import FastKVError, NotDone, OutcomeUnknown, PartlyDone
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ NOTHING = Item(b"", None)
 def as_values(items: Pairs) -> dict[bytes, bytes]:
     """Keys and values as bytes; of a key that comes twice, the last value. Errors as for a single write."""
     pairs = items.items() if isinstance(items, Mapping) else items
-    return as_bytes(pairs, key_bytes, partial(text_bytes, what="a value"))
+    return encode_pairs(pairs, key_bytes, partial(text_bytes, what="a value"))
 
 
 class Tally:
@@ -162,7 +162,7 @@ async def read_all(reader: Reader, keys: list[bytes], part_s: PartS) -> list[Ite
                 batch = await reader.send(room, keys[first : first + len(part)], told)
                 if failed:
                     raise failed[0]
-                for place, answer in zip(part, batch.answers, strict=True):
+                for place, answer in zip(part, batch.results, strict=True):
                     if isinstance(answer, Item):
                         items[place] = answer
 

@@ -221,11 +221,11 @@ class Cluster:
             return [(number, None) for number in range(len(batch))]     # each by itself: which one it is shows then
         except (DeadlinePassedError, ConnectionLostError) as failed:
             failure = failed
-        if batch.due < len(batch):
+        if batch.outstanding < len(batch):
             self._turns.moved()
         return [
             (number, failure if answer is None else Reply(answer[0], answer[1], answer[2], connection))
-            for number, answer in enumerate(batch.answers)
+            for number, answer in enumerate(batch.results)
             if answer is None or type(answer) is tuple
         ]
 

@@ -25,7 +25,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.timer import Alarm
 from fastkv.client.tls import why_not_encrypted
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
-from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, encode_frame, sorted_out
+from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, dispatch_responses, encode_frame
 from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
@@ -202,10 +202,10 @@ class Connection(asyncio.BufferedProtocol):
         The reply stands for all of them, and has their flags. After an error the batch has the answers that came
         before it. TooLarge if one of the requests is: none is sent.
         """
-        self._check(batch.longest)
+        self._check(batch.max_body_bytes)
         request_id = self._last_id + 1
         self._last_id += len(batch)
-        batch.number(request_id)
+        batch.assign_ids(request_id)
         pending = Pending(batch.opcode, batch.frames, self._loop, deadline, repeatable)
         self._batches.append((batch, self._begin(request_id, pending)))
         try:
@@ -403,12 +403,12 @@ class Connection(asyncio.BufferedProtocol):
 
     def _sorted_out(self) -> list[tuple[int, int, int, int, bytes]]:
         """The frames that are no answers to batches, which have taken theirs."""
-        due = sum(batch.due for batch, _ in self._batches)
-        others = sorted_out(self._reader, [batch for batch, _ in self._batches])
-        if sum(batch.due for batch, _ in self._batches) < due:
+        due = sum(batch.outstanding for batch, _ in self._batches)
+        others = dispatch_responses(self._reader, [batch for batch, _ in self._batches])
+        if sum(batch.outstanding for batch, _ in self._batches) < due:
             self._request_watchdog.answered()
         for batch, pending in self._batches:
-            if not batch.due:
+            if not batch.outstanding:
                 pending.settle(Reply(Status.OK, batch.flags, b"", self))
         return others
 

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from fastkv.client.connection import Reply
 from fastkv.client.results import ConsistencyName, Item, Number, Text
-from fastkv.codec import MAX_KEY_BYTES, Consistency, FrameFlag, ItemMaker, Status
+from fastkv.codec import MAX_KEY_BYTES, Consistency, FrameFlag, ItemFactory, Status
 from fastkv.errors import (
     AnswerLost,
     Compacted,
@@ -35,7 +35,7 @@ _CONSISTENCY: dict[str, Consistency] = {
     "stale": Consistency.STALE_READ,
 }
 
-ITEMS = ItemMaker(Item)
+ITEMS = ItemFactory(Item)
 """Makes the items of answers that have many, or that are waited for by many."""
 
 
@@ -129,10 +129,10 @@ def item_answered(key: bytes, reply: Reply) -> Item:
     body = reply.body
     try:
         if not reply.flags & FrameFlag.STALE:
-            return ITEMS.of_record(key, body) if reply.status == Status.OK else Item(key, None)
+            return ITEMS.from_record(key, body) if reply.status == Status.OK else Item(key, None)
         applied_index, age_ms = decode_stale_prefix(body)
         record = body[STALE_PREFIX_BYTES:]
-        item = ITEMS.of_record(key, record) if reply.status == Status.OK else Item(key, None)
+        item = ITEMS.from_record(key, record) if reply.status == Status.OK else Item(key, None)
         return replace(item, applied_index=applied_index, age_ms=age_ms)
     except ValueError as error:
         raise ProtocolError(f"the server's record cannot be read: {error}") from None

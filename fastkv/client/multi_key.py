@@ -41,7 +41,7 @@ async def read_together(cluster: Cluster, keys: Sequence[bytes], timeout_s: floa
     try:
         records = [result.answer for result in decode_outcome(decode_told(reply.body)[1]).results]
         return [
-            ITEMS.of_record(key, record) if record else Item(key, None)
+            ITEMS.from_record(key, record) if record else Item(key, None)
             for key, record in zip(keys, records, strict=True)
         ]
     except ValueError as error:

@@ -19,7 +19,7 @@ from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
 from fastkv.client.marshalling import ITEMS, answer_error, key_bytes
 from fastkv.client.results import Item, Text
-from fastkv.codec import Consistency, Opcode, Status, lines, prefix_end
+from fastkv.codec import Consistency, Opcode, Status, format_page, prefix_end
 from fastkv.errors import ProtocolError, Unavailable
 from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_request
 
@@ -84,7 +84,7 @@ class Scan:
 
     def take_lines(self) -> bytes:
         """The page that was fetched as `fastkv scan` prints it, in UTF-8: no item is made."""
-        return self._hand_out(lines) or b""
+        return self._hand_out(format_page) or b""
 
     def _hand_out(self, read: Callable[[bytes, int, bool], T]) -> T | None:
         if self._come is None:
@@ -128,7 +128,7 @@ class Scan:
 
 
 def _items(page: bytes, count: int, keys_only: bool) -> list[Item]:
-    _, _, items = ITEMS.of_page(page, keys_only)
+    _, _, items = ITEMS.from_page(page, keys_only)
     del items[count:]
     return items
 

@@ -17,10 +17,10 @@ COMPILED = INSTALLED and os.environ.get(DISABLING_VARIABLE) != "1"
 """Whether this process uses the compiled codec."""
 
 if TYPE_CHECKING or COMPILED:
-    from fastkv._core.client.batch import Batch, reads, sorted_out, writes
-    from fastkv._core.client.encode_pairs import as_bytes
-    from fastkv._core.client.escape import escape, lines, shown
-    from fastkv._core.client.items import ItemMaker
+    from fastkv._core.client.batch import Batch, dispatch_responses, encode_reads, encode_writes
+    from fastkv._core.client.encode_pairs import encode_pairs
+    from fastkv._core.client.escape import escape, escape_bytes, format_page
+    from fastkv._core.client.items import ItemFactory
     from fastkv._core.codes import (
         FRAME_HEADER_BYTES,
         KEYS_AT_ONCE,
@@ -46,7 +46,7 @@ if TYPE_CHECKING or COMPILED:
     from fastkv._core.operations import OPERATIONS
     from fastkv._core.state.history import Cause
 else:
-    from fastkv.codec.batch import Batch, reads, sorted_out, writes
+    from fastkv.codec.batch import Batch, dispatch_responses, encode_reads, encode_writes
     from fastkv.codec.codes import (
         FRAME_HEADER_BYTES,
         KEYS_AT_ONCE,
@@ -68,10 +68,10 @@ else:
         ScanFlag,
         Status,
     )  # fmt: skip
-    from fastkv.codec.commands import OPERATIONS, as_bytes, encode_command, prefix_end
-    from fastkv.codec.escape import escape, lines, shown
+    from fastkv.codec.commands import OPERATIONS, encode_command, encode_pairs, prefix_end
+    from fastkv.codec.escape import escape, escape_bytes, format_page
     from fastkv.codec.frames import FrameReader, FrameTooLarge, encode_frame
-    from fastkv.codec.items import ItemMaker
+    from fastkv.codec.items import ItemFactory
 
 __all__ = [
     "COMPILED", "FRAME_HEADER_BYTES", "KEYS_AT_ONCE", "MAX_DEPTH", "MAX_KEY_BYTES", "MAX_STEPS", "OPEN_SESSION",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from fastkv.codec.codes import MAX_KEY_BYTES, FrameFlag, Opcode, Status
 from fastkv.codec.commands import OPERATIONS, encode_command
 from fastkv.codec.frames import Frame, FrameReader, encode_frame
-from fastkv.codec.items import ItemMaker
+from fastkv.codec.items import ItemFactory
 from fastkv.codec.record import RECORD_HEADER
 
 if TYPE_CHECKING:
@@ -27,46 +27,46 @@ class Batch:
         self,
         opcode: int,
         bodies: list[bytes],
-        waiting: list[Future[Any]] | None,
+        futures: list[Future[Any]] | None,
         keys: Sequence[bytes] = (),
-        maker: ItemMaker[Any] | None = None,
+        factory: ItemFactory[Any] | None = None,
     ) -> None:
         self.opcode = opcode
-        self.due = len(bodies)
+        self.outstanding = len(bodies)
         """The number of requests without a response."""
-        self.longest = max(map(len, bodies), default=0)
-        self.done = 0
+        self.max_body_bytes = max(map(len, bodies), default=0)
+        self.succeeded = 0
         """The number of successful writes."""
         self.created = 0
         self.revision = 0
         """The highest revision of these writes."""
         self.flags = 0
         """The union of the flags of all responses."""
-        self.answers: list[Any] = [None] * len(bodies)
+        self.results: list[Any] = [None] * len(bodies)
         """For each request: None until its response, then the item read, True for a write, or (status, flags, body)."""
         self._bodies = bodies
-        self._waiting = waiting
+        self._futures = futures
         self._keys = keys
-        self._maker = maker
+        self._factory = factory
         self._first_id = 0
 
     def __len__(self) -> int:
-        return len(self.answers)
+        return len(self.results)
 
     @property
     def frames(self) -> bytes:
-        """The encoded requests; valid after `number`."""
+        """The encoded requests; valid after `assign_ids`."""
         numbered = enumerate(self._bodies, self._first_id)
         return b"".join([encode_frame(self.opcode, 0, 0, request_id, body) for request_id, body in numbered])
 
-    def number(self, first_id: int) -> None:
+    def assign_ids(self, first_id: int) -> None:
         """Assign consecutive request ids from `first_id`. Call once, before sending."""
         assert not self._first_id, "a batch is sent once"
         self._first_id = first_id
 
     def covers(self, request_id: int) -> bool:
         """Return whether the id belongs to one of the requests."""
-        return 0 <= request_id - self._first_id < len(self.answers)
+        return 0 <= request_id - self._first_id < len(self.results)
 
     def take(self, frame: Frame) -> bool:
         """Record a response. Returns False if the frame is not a response to this batch."""
@@ -74,48 +74,48 @@ class Batch:
         if not self.covers(request_id) or opcode != self.opcode or not flags & FrameFlag.RESPONSE:
             return False
         index = request_id - self._first_id
-        if self.answers[index] is not None:
+        if self.results[index] is not None:
             return True
         self.flags |= flags
-        self.due -= 1
-        if self._maker is None and status == Status.OK and len(body) == _REVISION_BYTES:
+        self.outstanding -= 1
+        if self._factory is None and status == Status.OK and len(body) == _REVISION_BYTES:
             revision = int.from_bytes(body, "little")
-            self.done += 1
+            self.succeeded += 1
             self.created += bool(flags & FrameFlag.CREATED)
             self.revision = max(self.revision, revision)
             self._resolve(index, True, revision)
         elif (item := self._item(index, flags, status, body)) is not None:
             self._resolve(index, item, item)
         else:
-            self.answers[index] = (status, flags, body)
+            self.results[index] = (status, flags, body)
         return True
 
     def _item(self, index: int, flags: int, status: int, body: bytes) -> object:
         """Decode an ordinary response to a read. Returns None for any other response."""
-        if self._maker is None or flags & FrameFlag.STALE:
+        if self._factory is None or flags & FrameFlag.STALE:
             return None
         if status == Status.KEY_NOT_FOUND:
-            return self._maker.make(self._keys[index], None, 0, 0, 0, 0)
+            return self._factory.make(self._keys[index], None, 0, 0, 0, 0)
         if status == Status.OK and len(body) >= RECORD_HEADER.size:
-            return self._maker.of_record(self._keys[index], body)
+            return self._factory.from_record(self._keys[index], body)
         return None
 
     def _resolve(self, index: int, answer: object, result: object) -> None:
-        self.answers[index] = answer
-        if self._waiting is not None and not self._waiting[index].done():
-            self._waiting[index].set_result(result)
+        self.results[index] = answer
+        if self._futures is not None and not self._futures[index].done():
+            self._futures[index].set_result(result)
 
 
-def writes(
+def encode_writes(
     opcode: int,
     pairs: list[tuple[bytes, bytes]],
     session: tuple[int, int] | None = None,
     lease: int | None = None,
-    waiting: list[Future[Any]] | None = None,
+    futures: list[Future[Any]] | None = None,
 ) -> Batch:
     """Build a batch with a write for each (key, argument). Raises ValueError for an invalid key or argument.
 
-    `session` is the client id and the sequence of the first write. Each future in `waiting` receives the revision of
+    `session` is the client id and the sequence of the first write. Each future in `futures` receives the revision of
     its write if the write succeeds.
     """
     kind = _KINDS.get(opcode, -1)
@@ -123,19 +123,19 @@ def writes(
         encode_command(kind, key, argument, lease=lease, session=session and (session[0], session[1] + index))
         for index, (key, argument) in enumerate(pairs)
     ]
-    return Batch(opcode, bodies, waiting)
+    return Batch(opcode, bodies, futures)
 
 
-def reads(
-    keys: list[bytes], consistency: int, maker: ItemMaker[Any], waiting: list[Future[Any]] | None = None
+def encode_reads(
+    keys: list[bytes], consistency: int, factory: ItemFactory[Any], futures: list[Future[Any]] | None = None
 ) -> Batch:
-    """Build a batch of GETs. Each future in `waiting` receives its item. Raises ValueError for an invalid key."""
+    """Build a batch of GETs. Each future in `futures` receives its item. Raises ValueError for an invalid key."""
     for key in keys:
         if not 0 < len(key) <= MAX_KEY_BYTES:
             raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
-    return Batch(Opcode.GET, [_GET.pack(consistency, len(key)) + key for key in keys], waiting, keys, maker)
+    return Batch(Opcode.GET, [_GET.pack(consistency, len(key)) + key for key in keys], futures, keys, factory)
 
 
-def sorted_out(reader: FrameReader, batches: list[Batch]) -> list[Frame]:
+def dispatch_responses(reader: FrameReader, batches: list[Batch]) -> list[Frame]:
     """Pass each batch its responses, and return the other frames. Raises FrameTooLarge."""
     return [frame for frame in reader.each_frame() if not any(batch.take(frame) for batch in batches)]

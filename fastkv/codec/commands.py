@@ -85,8 +85,8 @@ def prefix_end(prefix: bytes) -> bytes:
     return kept[:-1] + bytes((kept[-1] + 1,)) if kept else b""
 
 
-def as_bytes(
-    pairs: Iterable[tuple[Any, Any]], of_key: Callable[[Any], bytes], of_value: Callable[[Any], bytes]
+def encode_pairs(
+    pairs: Iterable[tuple[Any, Any]], encode_key: Callable[[Any], bytes], encode_value: Callable[[Any], bytes]
 ) -> dict[bytes, bytes]:
     """Convert keys and values to bytes with the given functions. The last value of a repeated key wins."""
-    return {of_key(key): of_value(value) for key, value in pairs}
+    return {encode_key(key): encode_value(value) for key, value in pairs}

@@ -15,7 +15,7 @@ def escape(character: str) -> str:
     return ascii(character)[1:-1]
 
 
-def shown(data: bytes) -> str:
+def escape_bytes(data: bytes) -> str:
     """Convert bytes to one unambiguous line of text, escaping backslashes and everything unprintable."""
     text = data.decode(errors="surrogateescape")
     if text.isprintable() and "\\" not in text:
@@ -23,7 +23,7 @@ def shown(data: bytes) -> str:
     return "".join(c if c.isprintable() and c != "\\" else escape(c) for c in text)
 
 
-def lines(page: bytes, count: int, keys_only: bool) -> bytes:
+def format_page(page: bytes, count: int, keys_only: bool) -> bytes:
     """Format the first `count` items of a SCAN response as lines of key, tab and value, in UTF-8.
 
     Raises ValueError if the page has fewer items.
@@ -35,6 +35,6 @@ def lines(page: bytes, count: int, keys_only: bool) -> bytes:
         if offsets is None:
             raise ValueError(f"the page ends in its item {number}")
         key_at, value_at, start = offsets
-        key = shown(page[key_at:value_at])
-        found.append(f"{key}\n" if keys_only else f"{key}\t{shown(page[value_at:start])}\n")
+        key = escape_bytes(page[key_at:value_at])
+        found.append(f"{key}\n" if keys_only else f"{key}\t{escape_bytes(page[value_at:start])}\n")
     return "".join(found).encode()

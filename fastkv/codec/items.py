@@ -35,7 +35,7 @@ def row_offsets(page: bytes, start: int) -> tuple[int, int, int] | None:
     return (key_at, key_at + key_bytes, end) if end <= len(page) else None
 
 
-class ItemMaker(Generic[_Item]):
+class ItemFactory(Generic[_Item]):
     """Creates items of one class, which has the constructor of `Item`."""
 
     def __init__(self, item_class: Callable[..., _Item]) -> None:
@@ -46,12 +46,12 @@ class ItemMaker(Generic[_Item]):
         lease_id, deadline_ms = (0, lease ^ OWN_TIME) if lease & OWN_TIME else (lease, 0)
         return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms)
 
-    def of_record(self, key: bytes, record: bytes) -> _Item:
+    def from_record(self, key: bytes, record: bytes) -> _Item:
         """Decode the record of a key. Raises ValueError if the record is too short."""
         found = decode_record(record)
         return self.make(key, found.value, found.mod_revision, found.create_revision, found.version, found.lease)
 
-    def of_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[_Item]]:
+    def from_page(self, body: bytes, keys_only: bool = False) -> tuple[int, bytes, list[_Item]]:
         """Decode a SCAN response into its revision, cursor and items. Raises ValueError if it is invalid."""
         revision, count, start = page_header(body)
         cursor = body[PAGE.size : start]

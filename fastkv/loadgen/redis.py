@@ -5,12 +5,12 @@ from __future__ import annotations
 import socket
 from base64 import b64decode
 
-from fastkv.loadgen.tls import SecuredSocket
+from fastkv.loadgen.tls import TlsSocket
 
 LINE_LIMIT_BYTES = 1024
 
 
-def greet(client: socket.socket | SecuredSocket, credentials: bytes, *, stale: bool) -> None:
+def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool) -> None:
     """Sign in with the credentials of a HELLO, and say how to read. ConnectionError if the server refuses."""
     scheme, _, secret = credentials.partition(b" ")
     if secret:
@@ -18,7 +18,7 @@ def greet(client: socket.socket | SecuredSocket, credentials: bytes, *, stale: b
     _ask(client, b"READONLY" if stale else b"READWRITE")
 
 
-def _ask(client: socket.socket | SecuredSocket, *words: bytes) -> None:
+def _ask(client: socket.socket | TlsSocket, *words: bytes) -> None:
     client.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
     line = b""
     while not line.endswith(b"\n") and len(line) < LINE_LIMIT_BYTES and (more := client.recv(LINE_LIMIT_BYTES)):

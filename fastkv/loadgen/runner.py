@@ -18,13 +18,13 @@ from fastkv._core.loadgen.generator import drive
 from fastkv._core.loadgen.redis_workload import RedisGenerator, RedisWorkload
 from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address, parse_endpoints
-from fastkv.loadgen.redis import greet
-from fastkv.loadgen.tls import LoadTls, SecuredSocket
+from fastkv.loadgen.redis import redis_handshake
+from fastkv.loadgen.tls import LoadTls, TlsSocket
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 
 HELLO_TIMEOUT_S = 5.0
 ANSWER_LIMIT_BYTES = 1 << 16
-WITHOUT_END = 1 << 40
+UNLIMITED_COUNT = 1 << 40
 """More operations than any bounded time allows: a count for loads that end by time."""
 
 MIXES: dict[str, tuple[dict[str, float], Literal["uniform", "zipfian", "latest"]]] = {
@@ -44,20 +44,20 @@ MIXES: dict[str, tuple[dict[str, float], Literal["uniform", "zipfian", "latest"]
 
 def connect(
     address: Address, tls: LoadTls | None = None, credentials: bytes = b"", workload: Workload | None = None
-) -> socket.socket | SecuredSocket:
+) -> socket.socket | TlsSocket:
     """A connected, non-blocking socket, greeted in the protocol of the workload.
 
     ConnectionError with the server's text if it refuses the HELLO, another OSError if nobody answers.
     """
     connected = socket.create_connection(address, timeout=HELLO_TIMEOUT_S)
-    client: socket.socket | SecuredSocket = connected
+    client: socket.socket | TlsSocket = connected
     try:
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
             connected.settimeout(None)      # OpenSSL waits by itself
-            client = SecuredSocket(connected, tls)
+            client = TlsSocket(connected, tls)
         if isinstance(workload, RedisWorkload):
-            greet(client, credentials, stale=workload.stale)
+            redis_handshake(client, credentials, stale=workload.stale)
         else:
             client.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", "", credentials)))
             opcode, _, status, _, body = _answer(client)
@@ -70,7 +70,7 @@ def connect(
     return client
 
 
-def _answer(client: socket.socket | SecuredSocket) -> tuple[int, int, int, int, bytes]:
+def _answer(client: socket.socket | TlsSocket) -> tuple[int, int, int, int, bytes]:
     reader = FrameReader(ANSWER_LIMIT_BYTES)
     while True:
         received = client.recv(ANSWER_LIMIT_BYTES)
@@ -108,7 +108,7 @@ def run(
     if connections < 1:
         raise ValueError("connections is above 0")
     with ExitStack() as opened:
-        sockets: list[socket.socket | SecuredSocket] = []
+        sockets: list[socket.socket | TlsSocket] = []
         for address in islice(cycle(parse_endpoints(endpoints)), connections):
             sockets.append(connect(address, tls, credentials, workload))
             opened.callback(sockets[-1].close)

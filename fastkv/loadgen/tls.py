@@ -40,7 +40,7 @@ def _functions() -> ctypes.CDLL:
     return found
 
 
-class SecuredSocket:
+class TlsSocket:
     """A socket after its handshake. `secured` is for the generator; `sendall` and `recv` are for the HELLO before."""
 
     def __init__(self, connected: socket.socket, tls: LoadTls) -> None:
@@ -93,7 +93,7 @@ class SecuredSocket:
             self._secured = ctypes.c_void_p()
         self._socket.close()
 
-    def __enter__(self) -> SecuredSocket:
+    def __enter__(self) -> TlsSocket:
         return self
 
     def __exit__(self, *_: object) -> None:

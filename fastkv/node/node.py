@@ -101,7 +101,7 @@ class Node:
         self.ingress = Ingress(
             machine.table, wake, value_limit_bytes=value_limit_bytes, open_limit_bytes=open_limit_bytes
         )
-        self.ingress.clock, self.ingress.draw = clock, raft.rng.getrandbits
+        self.ingress.clock, self.ingress.random_bits = clock, raft.rng.getrandbits
         self.watches = Watches(
             machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
             mark_ticks=parameters.watch_mark_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
@@ -318,7 +318,7 @@ class Node:
 
     def pump(self) -> None:
         """Carry out what was requested and decided since the last turn; if it is much, a part in each turn."""
-        self.ingress.asleep()
+        self.ingress.reset_wake()
         raft = self.raft
         self._staleness.look()
         self._persistence.release()
@@ -385,7 +385,7 @@ class Node:
             batch, waiters = taken
             self._writes.take(batch, waiters, self.now)
             self.gathering.proposed(batch.count, self.now)
-        if (early := self.ingress.take_early_writes()) is not None:
+        if (early := self.ingress.take_deferred_writes()) is not None:
             batch, waiters, version = early
             self._writes.take(batch, waiters, self.now, version)
 

@@ -42,7 +42,7 @@ class Staleness:
     def publish(self) -> None:
         """Tell the ingress, which answers stale reads by itself."""
         ingress, raft = self._ingress, self._raft
-        ingress.applied_index, ingress.age_ms, ingress.aged_ns = raft.applied_index, self.ms(), raft.now_ns
+        ingress.applied_index, ingress.age_ms, ingress.age_measured_ns = raft.applied_index, self.ms(), raft.now_ns
 
     def heard(self) -> None:
         """A message from the leader has arrived."""

@@ -82,7 +82,7 @@ class WritePath:
         raft, behind = self._raft, self._machine.over_limit
         leads = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
-        early = waiting.version > self.version or (leads and waiting.batch.timed and not self._time.may_write)
+        early = waiting.version > self.version or (leads and waiting.batch.needs_time and not self._time.may_write)
         early = early or (leads and waiting.stamp > 0 and not self._guard.is_settled)
         if leads and not behind and not early and not self._guard.accepts(waiting.stamp):
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
@@ -105,7 +105,7 @@ class WritePath:
 
     def _propose(self, batch: EntryBatch, answer: Answer | Waiters, deadline: int) -> None:
         try:
-            if batch.timed or self._time.ends_something:
+            if batch.needs_time or self._time.ends_something:
                 self._time.write_down()
             first, term = self._raft.propose(batch)
         except (NotLeader, Transferring):

@@ -195,7 +195,7 @@ class Runtime:
         self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         self._disk = DiskSpace(config.data_dir)
-        faces: list[Requests] = [self.http.requests, self.redis.requests, RawRequests(self.node.outbox.tally)]
+        faces: list[Requests] = [self.http.requests, self.redis.requests, RawRequests(self.node.outbox.stats)]
         self.metrics = NodeMetrics(self._figures, faces)
         self.overview = Overview(self.node.status, faces, lambda: self.links.round_trips_s)
 

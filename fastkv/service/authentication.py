@@ -20,7 +20,7 @@ from typing import Any, TypeVar
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.auth import ADMIN, Access, Role, Token
 from fastkv.node import Node
@@ -198,7 +198,7 @@ class Callers:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "this node stops; nothing was done"})
             elif not caller.may("users"):       # the rules have changed during the hashing
-                deliver(Status.PERMISSION_DENIED, {"error": text_for(Status.PERMISSION_DENIED).decode()})
+                deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
             else:
                 self._node.admin({**request, "password": done.result()}, deliver)
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from fastkv._core.codes import Consistency, Status
-from fastkv._core.frontend.replies import CallbackSink, text_for
+from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.operations import Touch
 from fastkv._core.state.store_lookup import WouldWait
 from fastkv.config import NodeConfig
@@ -67,7 +67,7 @@ class LocalService:
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
         self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
         self.relay = PageRelay(config.cluster.name, encryption)
-        limits, tally = config.limits, node.outbox.tally
+        limits, tally = config.limits, node.outbox.stats
         self.users = Allowances(tally, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
         self.addresses = Allowances(
             tally, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
@@ -172,19 +172,19 @@ class LocalService:
                 head = encode_head(now_ms, len(listed), 0)
                 in_pieces(listed, encoded, lambda made: deliver(Status.OK, 0, 0, b"".join([head, *made])))
             elif (shown := leases.shown(lease_id)) is None:
-                deliver(Status.LEASE_NOT_FOUND, 0, 0, text_for(Status.LEASE_NOT_FOUND))
+                deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
             elif _may_read(caller, b"", b"") or caller.owns(leases.owner_of(lease_id)):
                 ttl_ms, deadline, keys = shown
                 lease = Lease(lease_id, ttl_ms, max(0, deadline - now_ms), len(keys))
                 readable = [key for key in keys if _may_read(caller, key, key + b"\0")]
                 deliver(Status.OK, 0, 0, encode_leases(now_ms, [lease], readable))
             else:
-                deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
+                deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
 
         if lease_id or _may_read(caller, b"", b""):
             self._read_soon(serve, deliver)
         else:
-            deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
+            deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once all that was acknowledged before is applied here; see `service.Service.confirm`."""
@@ -208,14 +208,14 @@ class LocalService:
         """Call `serve` once the state is confirmed, or deliver why it is not."""
         ingress = self._node.ingress
         if ingress.refuse_reads:
-            deliver(ingress.refuse_reads, 0, 0, text_for(ingress.refuse_reads))
+            deliver(ingress.refuse_reads, 0, 0, status_message(ingress.refuse_reads))
         else:
-            ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, text_for(status)))
+            ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
         """Read one key as it was at a revision; see `service.Service.read_as_of`."""
         sink = self._sink_of(caller)
-        self._node.ingress.ask_as_of(sink, sink.expect(deliver), key, revision)
+        self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision)
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
         """Read keys from what this node has; see `service.Service.read_stale`."""
@@ -234,7 +234,7 @@ class LocalService:
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key; see `service.Service.read`."""
         sink = self._sink_of(caller)
-        self._node.ingress.ask(sink, sink.expect(deliver), key, consistency)
+        self._node.ingress.get(sink, sink.expect(deliver), key, consistency)
 
     def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
         """Read one page; `body` is a SCAN request's, the payload a SCAN response's."""
@@ -245,7 +245,7 @@ class LocalService:
             return
 
         if not _may_read(caller, request.start, request.end):
-            deliver(Status.PERMISSION_DENIED, 0, 0, text_for(Status.PERMISSION_DENIED))
+            deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
             return
         if request.cursor:
             try:
@@ -284,7 +284,7 @@ class LocalService:
             self._node.machine.fetches.put_off(
                 away.args[0],
                 lambda: self._serve_scan(request, deliver, patient=True),
-                lambda status: deliver(status, 0, 0, text_for(status)),
+                lambda status: deliver(status, 0, 0, status_message(status)),
             )
         except CursorExpired as error:
             deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
@@ -311,9 +311,9 @@ class LocalService:
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status != Status.OK:
                 status = Status.NO_LEADER if status == Status.TIMEOUT else status       # nothing was done
-                deliver(status, {"error": text_for(status).decode()})
+                deliver(status, {"error": status_message(status).decode()})
             elif not caller.may("users" if does in ("rules", "access") else "members"):
-                deliver(Status.PERMISSION_DENIED, {"error": text_for(Status.PERMISSION_DENIED).decode()})
+                deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
             elif does == "rules":
                 self.callers.admin(caller, request, deliver)
             elif does == "access":

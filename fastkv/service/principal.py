@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.frontend.rate_limit import Allowance
+from fastkv._core.frontend.rate_limit import RateLimiter
 
 
 @dataclass(eq=False, slots=True)
@@ -18,7 +18,7 @@ class Caller:
     """The keys that they may read and write; None for all."""
     rights: frozenset[str] | None = None
     """What else they may do, of `kv.access.RIGHTS`; None for everything."""
-    allowance: Allowance | None = None
+    allowance: RateLimiter | None = None
     """How much they may ask for; None for as much as they like."""
     dismissed: bool = False
     """Whether the user was removed, or the token was removed or has expired."""

@@ -13,7 +13,7 @@ from itertools import accumulate
 from typing import Protocol
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.request_metrics import BOUNDS_S, Tally
+from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
 from fastkv._core.operations import OPERATIONS
 
 REQUEST_BOUNDS_S = BOUNDS_S
@@ -111,14 +111,14 @@ class RequestMetrics:
 class RawRequests:
     """The requests of the raw port, as its compiled connections have counted them."""
 
-    def __init__(self, counted: Tally) -> None:
-        self._tally = counted
+    def __init__(self, counted: RequestStats) -> None:
+        self._stats = counted
 
     @property
     def totals(self) -> Counter[tuple[str, str]]:
         """Requests by operation and code."""
         totals: Counter[tuple[str, str]] = Counter()
-        for (opcode, status), count in self._tally.answered().items():
+        for (opcode, status), count in self._stats.totals().items():
             if opcode not in _UNASKED:
                 totals[_OPS.get(opcode, OTHER), _CODES.get(status, "UNKNOWN")] += count
         return totals
@@ -127,9 +127,9 @@ class RawRequests:
     def durations(self) -> dict[str, Distribution]:
         """How long they took, by operation."""
         durations: dict[str, Distribution] = {}
-        for opcode in {opcode for opcode, _ in self._tally.answered()} - _UNASKED:
+        for opcode in {opcode for opcode, _ in self._stats.totals()} - _UNASKED:
             op = _OPS.get(opcode, OTHER)
             durations.setdefault(op, Distribution(REQUEST_BOUNDS_S)).add(
-                Distribution(REQUEST_BOUNDS_S, *self._tally.took(opcode))
+                Distribution(REQUEST_BOUNDS_S, *self._stats.latencies(opcode))
             )
         return durations

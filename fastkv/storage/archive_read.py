@@ -14,8 +14,8 @@ from fastkv.errors import BadArchive, DamagedLog, StorageError
 from fastkv.raft_log_types import Segment
 from fastkv.storage.archive import ABOUT_FILE, TIMES_FILE
 from fastkv.storage.wal.format import (
-    RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
+    WAL_RECORD_HEADER_BYTES,
     log_identity,
     log_position,
     parse_record,
@@ -46,7 +46,7 @@ def base_of(path: Path, segment_id: int) -> int:
     record = parse_record(head, SEGMENT_HEADER_BYTES, place, header.salt) if header else None
     if record is None:
         raise BadArchive(f"{path} is damaged: its beginning cannot be read")
-    return parse_state(head[SEGMENT_HEADER_BYTES + RECORD_HEADER_BYTES :][: record.length]).end_index
+    return parse_state(head[SEGMENT_HEADER_BYTES + WAL_RECORD_HEADER_BYTES :][: record.length]).end_index
 
 
 def first_needed(segments: list[tuple[int, Path]], index: int) -> int:

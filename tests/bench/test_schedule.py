@@ -13,7 +13,7 @@ pytestmark = pytest.mark.long
 
 
 def gaps_ns(rate: float, count: int, seed: int = 1) -> list[int]:
-    moments = Schedule(rate, 1, 1, seed, 1_000_000).moments(count)
+    moments = Schedule(rate, 1, 1, seed, 1_000_000).due_times(count)
     assert moments[0] >= 1_000_000
     return [later - earlier for earlier, later in pairwise(moments)]
 

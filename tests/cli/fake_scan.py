@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv._core.client.escape import lines
+from fastkv._core.client.escape import format_page
 from fastkv.client import Item
 from fastkv.wire.client import Record, encode_scan_page
 from tests.core.test_client_items import encoded
@@ -20,4 +20,4 @@ class FakeScan:
     def next_lines(self) -> bytes:
         items = self.next_page()
         rows = b"".join(encoded((item.key, Record(0, 0, 0, 0, item.value or b""))) for item in items)
-        return lines(encode_scan_page(1, len(items), b"", rows), len(items), any(item.value is None for item in items))
+        return format_page(encode_scan_page(1, len(items), b"", rows), len(items), any(item.value is None for item in items))

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fastkv.api.http.txn_json import parse
-from fastkv.cli.output import shown
+from fastkv.cli.output import escape_bytes
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client import connect
@@ -83,7 +83,7 @@ def test_the_command_and_http_accept_the_same_documents(part: str, spelling: obj
 @given(st.binary(min_size=1, max_size=30), st.binary(max_size=30))
 def test_what_scan_prints_can_be_pasted(key: bytes, value: bytes) -> None:
     """In quotes, as it may have blanks and quotation marks in it."""
-    pasted = [shown(text).replace('"', '\\"') for text in (key, value)]
+    pasted = [escape_bytes(text).replace('"', '\\"') for text in (key, value)]
     read = read_lines('put "{}" "{}"'.format(*pasted)).transaction.encode()
     document = {"then": [{"put": {"key_base64": base64(key), "value_base64": base64(value)}}]}
     assert read == read_document(json.dumps(document)).transaction.encode()

@@ -18,7 +18,7 @@ from typing import Self, cast
 
 from fastkv._core.codes import Consistency, FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 from fastkv._core.log.command import DecodedCommand, decode_command
 from fastkv._core.operations import OPERATIONS
 from fastkv.wire.client import (
@@ -255,7 +255,7 @@ class FakeNode:
             created, version = (before.create_revision, before.version + 1) if before else (state.revision, 1)
             state.records[command.key] = Record(state.revision, created, version, 0, value)
         if status > Status.PRECONDITION_FAILED:
-            return status, text_for(status)
+            return status, status_message(status)
         return status, state.revision.to_bytes(8, "little") + answer
 
     def _scan(self, request: Request) -> tuple[int, bytes]:

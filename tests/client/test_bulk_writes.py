@@ -13,7 +13,7 @@ from fastkv.client import AsyncClient, Written
 from fastkv.client.batch_sender import TOGETHER, Room
 from fastkv.client.bulk_writes import Tally, Writes
 from fastkv.client.coalescing import SMALL_BYTES, WORKERS
-from fastkv.codec import writes
+from fastkv.codec import encode_writes
 from tests.client.clock import Clock
 from tests.client.fake_node import FRAME_LIMIT_BYTES, VALUE_LIMIT_BYTES, FakeNode, Request
 
@@ -59,7 +59,7 @@ async def test_whoever_comes_too_late_sends_nothing() -> None:
 
         async def send(self, room, part, told):
             sent.append(len(part))
-            return writes(Opcode.PUT, part)
+            return encode_writes(Opcode.PUT, part)
 
     pairs = {b"%d" % number: b"" for number in range(3000)}
     await Writes(Sender()).carry_out(pairs, lambda: None, Tally())

@@ -103,7 +103,7 @@ def test_prefix_end(prefix) -> None:
 
 @given(st.lists(st.tuples(*[KEYS | st.text(max_size=2) | st.sampled_from([7, "\ud800", bytearray(b"k")])] * 2)))
 def test_pairs(pairs) -> None:
-    assert_same(lambda form: list(form.as_bytes(pairs, key_bytes, lambda v: text_bytes(v, "a value")).items()))
+    assert_same(lambda form: list(form.encode_pairs(pairs, key_bytes, lambda v: text_bytes(v, "a value")).items()))
 
 
 @given(st.integers(-1, 256), st.integers(-1, 256), st.sampled_from([0, 7, 65535, 65536]), NUMBERS, TEXTS)
@@ -137,12 +137,12 @@ def test_reading_frames(sent, limit_bytes, read_sizes) -> None:
 
 @given(TEXTS, st.characters() | st.integers(0xDC7F, 0xDD00).map(chr) | st.integers(0, 0x100).map(chr))
 def test_text(data, character) -> None:
-    assert_same(lambda form: (form.shown(data), form.escape(character)))
+    assert_same(lambda form: (form.escape_bytes(data), form.escape(character)))
 
 
 @given(RECORDS | TEXTS)
 def test_records(record) -> None:
-    assert_same(lambda form: form.ItemMaker(Item).of_record(b"k", record))
+    assert_same(lambda form: form.ItemFactory(Item).from_record(b"k", record))
 
 
 @given(st.lists(st.tuples(TEXTS, RECORDS), max_size=3), TEXTS, st.booleans())
@@ -152,9 +152,9 @@ def test_pages_whole_truncated_and_with_excess_bytes(rows, cursor, keys_only) ->
         page += struct.pack("<HxxI", len(key), len(record) - 32) + record[:32] + key + record[32:]
     for end in range(len(page) + 2):
         body = (page + b"x")[:end]
-        assert_same(lambda form, body=body: form.ItemMaker(Item).of_page(body, keys_only))
-        assert_same(lambda form, body=body: form.lines(body, len(rows), keys_only))
-    assert_same(lambda form: form.lines(page, len(rows) - 1, keys_only))
+        assert_same(lambda form, body=body: form.ItemFactory(Item).from_page(body, keys_only))
+        assert_same(lambda form, body=body: form.format_page(body, len(rows), keys_only))
+    assert_same(lambda form: form.format_page(page, len(rows) - 1, keys_only))
 
 
 def responses(opcode: int) -> st.SearchStrategy[bytes]:
@@ -178,11 +178,11 @@ def exchange(form: Any, build: Callable[[Any], Any], count: int, stream: bytes, 
     if futures:
         futures[-1].cancel()
     made = build(futures if with_futures else None)
-    made.number(10)
+    made.assign_ids(10)
     reader = form.FrameReader(1 << 20)
     reader.get_buffer()[: len(stream)] = stream
     reader.received(len(stream))
-    others = form.sorted_out(reader, [made])
+    others = form.dispatch_responses(reader, [made])
     names = ("opcode", "frames", "due", "longest", "done", "created", "revision", "flags", "answers")
     results = [future.result() if future.done() else None for future in futures[:-1]]
     covered = [number for number in range(20) if made.covers(number)]
@@ -199,7 +199,7 @@ def exchange(form: Any, build: Callable[[Any], Any], count: int, stream: bytes, 
 def test_batches_of_writes(pairs, session, lease, stream, with_futures) -> None:
     def run(form: Any) -> object:
         def build(waiting: Any) -> Any:
-            return form.writes(Opcode.PUT, pairs, session, lease, waiting)
+            return form.encode_writes(Opcode.PUT, pairs, session, lease, waiting)
 
         return exchange(form, build, len(pairs), stream, with_futures)
 
@@ -210,7 +210,7 @@ def test_batches_of_writes(pairs, session, lease, stream, with_futures) -> None:
 def test_batches_of_reads(keys, consistency, stream, with_futures) -> None:
     def run(form: Any) -> object:
         def build(waiting: Any) -> Any:
-            return form.reads(keys, consistency, form.ItemMaker(Item), waiting)
+            return form.encode_reads(keys, consistency, form.ItemFactory(Item), waiting)
 
         return exchange(form, build, len(keys), stream, with_futures)
 

@@ -13,10 +13,10 @@ import uvloop
 
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.binary_connection import Connection, Role
+from fastkv._core.frontend.binary_connection import BinaryConnection, Role
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.frontend.ingress import Ingress
-from fastkv._core.frontend.rate_limit import Allowance
+from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.apply import Table
 
@@ -46,7 +46,7 @@ class Answer(NamedTuple):
     body: bytes
 
 
-class Observed(Connection):
+class Observed(BinaryConnection):
     """A connection that shows its transport."""
 
     transport_seen: asyncio.Transport
@@ -64,7 +64,7 @@ class Server:
         self.outbox = Outbox()
         self.ingress = Ingress(self.table, self._woken, value_limit_bytes=200_000, open_limit_bytes=1 << 24)
         self.connections: list[Observed] = []
-        self.lost: list[Connection] = []
+        self.lost: list[BinaryConnection] = []
         self.breaches: list[tuple[int, str]] = []
         self.requests: list[tuple[int, int, bytes]] = []
         self.texts: list[bytes] = []
@@ -74,38 +74,38 @@ class Server:
         self.applied_index = 0
         self.paused = False
         self.address: tuple[str, int] = ("", 0)
-        self.allowance: Allowance | None = None
+        self.allowance: RateLimiter | None = None
         """What clients may ask for."""
         self._changed = asyncio.Event()
 
     # -- the owner -------------------------------------------------------------------------------------------------
 
-    def connection_made(self, connection: Connection) -> None:
+    def connection_made(self, connection: BinaryConnection) -> None:
         assert isinstance(connection, Observed)
         self.connections.append(connection)
         self._changed.set()
 
-    def connection_lost(self, connection: Connection) -> None:
+    def connection_lost(self, connection: BinaryConnection) -> None:
         self.lost.append(connection)
         self._changed.set()
 
-    def hello(self, connection: Connection, request_id: int, body: bytes) -> None:
+    def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         if body.startswith(b"peer "):
-            connection.become(Role.PEER, body[5:].decode(), FRAME_LIMIT)
+            connection.configure(Role.PEER, body[5:].decode(), FRAME_LIMIT)
         elif body == b"client":
-            connection.become(Role.CLIENT, "", FRAME_LIMIT, address=self.allowance)
+            connection.configure(Role.CLIENT, "", FRAME_LIMIT, address=self.allowance)
         else:
-            connection.break_off(Status.UNAUTHENTICATED, "who are you?")
+            connection.close_with_error(Status.UNAUTHENTICATED, "who are you?")
             return
         connection.reply(request_id, Opcode.HELLO, Status.OK, 0, b"welcome")
         self.ingress.request_wake()
 
-    def request(self, connection: Connection, opcode: int, request_id: int, body: bytes) -> None:
+    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
         self.requests.append((opcode, request_id, body))
         connection.reply(request_id, opcode, Status.UNKNOWN_OPCODE, 0, b"")
         self.ingress.request_wake()
 
-    def other_protocol(self, connection: Connection, received: bytes) -> None:
+    def resp_detected(self, connection: BinaryConnection, received: bytes) -> None:
         self.texts.append(received)
         connection.abort()
 
@@ -113,7 +113,7 @@ class Server:
         self.peer_frames.append((node_id, opcode, code, request_id, body))
         self._changed.set()
 
-    def broken(self, connection: Connection, status: int, text: str) -> None:
+    def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:
         self.breaches.append((status, text))
 
     # -- the node --------------------------------------------------------------------------------------------------
@@ -123,7 +123,7 @@ class Server:
             asyncio.get_running_loop().call_soon(self.pump)
 
     def pump(self) -> None:
-        self.ingress.asleep()
+        self.ingress.reset_wake()
         writes, reads = self.ingress.take_writes(), self.ingress.take_reads()
         self.turns.append((len(writes[1]) if writes else 0, len(reads) if reads else 0))
         if writes is not None:

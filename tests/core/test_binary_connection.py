@@ -8,10 +8,10 @@ import struct
 import pytest
 
 from fastkv._core.codes import Kind, Opcode, Status
-from fastkv._core.frontend.binary_connection import Role, speaks_redis
+from fastkv._core.frontend.binary_connection import Role, is_resp
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.frontend.rate_limit import TOO_MUCH, Allowance
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
+from fastkv._core.frontend.replies import status_message
 from fastkv._core.log.command import encode_command
 from tests.core.tcp import FRAME_LIMIT, HELLO_LIMIT, Answer, run, serving
 
@@ -137,7 +137,7 @@ def test_a_write_of_a_session_is_done_once() -> None:
             for request_id, session, code in [(3, 2, Status.OK), (4, 2, Status.OK), (5, 3, Status.SESSION_EXPIRED)]:
                 body = encode_command(Kind.ENTRY_PUT, b"k", session=(session, 1))
                 await client.send(encode_frame(Opcode.PUT, 0, 0, request_id, body))
-                text = b"\2" + bytes(7) if code == Status.OK else text_for(code)
+                text = b"\2" + bytes(7) if code == Status.OK else status_message(code)
                 assert await client.answer() == Answer(Opcode.PUT, RESPONSE, code, request_id, text)
 
     run(scenario)
@@ -226,7 +226,7 @@ def test_who_speaks_redis_is_told_from_the_first_bytes(said: bytes) -> None:
 def test_no_hello_is_taken_for_redis() -> None:
     """Whatever its length is: before a HELLO, a frame has at most 64 KiB."""
     for nbytes in range((64 << 10) + 1):
-        assert not speaks_redis(struct.pack("<IBB", nbytes, Opcode.HELLO, 0))
+        assert not is_resp(struct.pack("<IBB", nbytes, Opcode.HELLO, 0))
 
 
 def header(nbytes: int, opcode: int = Opcode.PUT) -> bytes:
@@ -286,7 +286,7 @@ def test_peers_speak_to_the_owner() -> None:
             assert server.peer_frames == [vote, put]
             # A ping measures the link, so it is answered on it; and it is no request of anybody's.
             assert (await peer.answers(2))[1] == Answer(Opcode.PING, RESPONSE, Status.OK, 6, b"")
-            assert (Opcode.PING, Status.OK) not in server.outbox.tally.answered()
+            assert (Opcode.PING, Status.OK) not in server.outbox.stats.totals()
             assert (server.connections[0].role, server.connections[0].peer_id) == (Role.PEER, "node-2")
             assert server.ingress.take_writes() is None
 
@@ -299,7 +299,7 @@ def test_peers_speak_to_the_owner() -> None:
 def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
     async def scenario() -> None:
         async with serving() as server:
-            server.allowance = allowance = Allowance(server.outbox.tally, per_s=0, in_flight=3)
+            server.allowance = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=3)
             first, second = await server.client(), await server.client()
             server.paused = True
             await first.send(put(1, b"a") + get(2, b"a"))
@@ -311,7 +311,7 @@ def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
             answers = await second.answers(4)
             refused = [answer for answer in answers if answer.code == Status.OVERLOADED]
             assert [(answer.opcode, answer.request_id, answer.body) for answer in refused] == [
-                (Opcode.PING, 4, TOO_MUCH), (Opcode.PUT, 5, TOO_MUCH), (Opcode.WATCH, 6, TOO_MUCH)
+                (Opcode.PING, 4, RATE_LIMITED_MESSAGE), (Opcode.PUT, 5, RATE_LIMITED_MESSAGE), (Opcode.WATCH, 6, RATE_LIMITED_MESSAGE)
             ]  # fmt: skip
             assert [answer.code for answer in await first.answers(2)] == [Status.OK, Status.OK]
             assert allowance.in_flight == 0
@@ -322,7 +322,7 @@ def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
 def test_whoever_leaves_has_nothing_in_flight() -> None:
     async def scenario() -> None:
         async with serving() as server:
-            server.allowance = allowance = Allowance(server.outbox.tally, per_s=0, in_flight=9)
+            server.allowance = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=9)
             client = await server.client()
             server.paused = True
             await client.send(put(1, b"a") + get(2, b"a"))

@@ -6,15 +6,15 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.client.batch import reads, sorted_out, writes
-from fastkv._core.client.items import ItemMaker
+from fastkv._core.client.batch import dispatch_responses, encode_reads, encode_writes
+from fastkv._core.client.items import ItemFactory
 from fastkv._core.codes import FrameFlag, Kind, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command
 from fastkv.client import Item
 from fastkv.wire.client import Record, encode_get, encode_record
 
-MAKER = ItemMaker(Item)
+FACTORY = ItemFactory(Item)
 keys = st.lists(st.binary(min_size=1, max_size=30), min_size=1, max_size=5)
 ANSWER = FrameFlag.RESPONSE
 
@@ -31,8 +31,8 @@ def received(*frames: bytes) -> FrameReader:
 def test_writes_are_encoded_as_they_are_one_by_one(
     keys: list[bytes], session: tuple[int, int] | None, lease: int | None
 ) -> None:
-    batch = writes(Opcode.PUT, [(key, b"v" + key) for key in keys], session, lease)
-    batch.number(70)
+    batch = encode_writes(Opcode.PUT, [(key, b"v" + key) for key in keys], session, lease)
+    batch.assign_ids(70)
     expected = b""
     for number, key in enumerate(keys):
         numbers = session and (session[0], session[1] + number)
@@ -43,16 +43,16 @@ def test_writes_are_encoded_as_they_are_one_by_one(
 
 @given(keys)
 def test_so_are_reads(keys: list[bytes]) -> None:
-    batch = reads(keys, 1, MAKER)
-    batch.number(1)
+    batch = encode_reads(keys, 1, FACTORY)
+    batch.assign_ids(1)
     expected = [encode_frame(Opcode.GET, 0, 0, 1 + number, encode_get(key, 1)) for number, key in enumerate(keys)]
     assert batch.frames == b"".join(expected)
 
 
 def test_each_answer_finds_its_write_and_what_is_unusual_is_kept() -> None:
-    batch, other = (writes(Opcode.PUT, [(b"k", b"v")] * 4) for _ in range(2))
-    batch.number(10)
-    other.number(14)
+    batch, other = (encode_writes(Opcode.PUT, [(b"k", b"v")] * 4) for _ in range(2))
+    batch.assign_ids(10)
+    other.assign_ids(14)
     reader = received(
         encode_frame(Opcode.PUT, ANSWER, Status.OK, 12, (8).to_bytes(8, "little")),
         encode_frame(Opcode.PUT, ANSWER | FrameFlag.CREATED, Status.OK, 10, (7).to_bytes(8, "little")),
@@ -61,22 +61,22 @@ def test_each_answer_finds_its_write_and_what_is_unusual_is_kept() -> None:
         encode_frame(Opcode.GET, ANSWER, Status.OK, 11, b"of another kind"),
         encode_frame(Opcode.PUT, ANSWER, Status.OK, 9, b"to nobody here"),
     )
-    left = sorted_out(reader, [other, batch])
+    left = dispatch_responses(reader, [other, batch])
     assert [(frame[0], frame[3]) for frame in left] == [(Opcode.GET, 11), (Opcode.PUT, 9)]
-    assert batch.answers == [True, None, True, (Status.NO_SPACE, ANSWER, b"full")]
-    assert (batch.due, batch.done, batch.created, batch.revision, other.due) == (1, 2, 1, 8, 4)
+    assert batch.results == [True, None, True, (Status.NO_SPACE, ANSWER, b"full")]
+    assert (batch.outstanding, batch.succeeded, batch.created, batch.revision, other.outstanding) == (1, 2, 1, 8, 4)
 
 
 def test_what_was_read_is_an_item() -> None:
-    batch = reads([b"a", b"b", b"c"], 0, MAKER)
-    batch.number(1)
+    batch = encode_reads([b"a", b"b", b"c"], 0, FACTORY)
+    batch.assign_ids(1)
     record = encode_record(Record(5, 4, 2, 0, b"v"))
-    sorted_out(received(
+    dispatch_responses(received(
         encode_frame(Opcode.GET, ANSWER, Status.OK, 2, record),
         encode_frame(Opcode.GET, ANSWER, Status.OK, 1, record[:31]),
         encode_frame(Opcode.GET, ANSWER, Status.KEY_NOT_FOUND, 3),
     ), [batch])  # fmt: skip
-    assert batch.answers == [
+    assert batch.results == [
         (Status.OK, ANSWER, record[:31]), Item(b"b", b"v", 5, 2, 4), Item(b"c", None),
     ]  # fmt: skip
 
@@ -84,6 +84,6 @@ def test_what_was_read_is_an_item() -> None:
 def test_what_is_no_key_is_refused() -> None:
     for key in (b"", b"k" * 512):
         with pytest.raises(ValueError, match="a key has 1 to 511 bytes"):
-            writes(Opcode.PUT, [(key, b"v")])
+            encode_writes(Opcode.PUT, [(key, b"v")])
         with pytest.raises(ValueError, match="a key has 1 to 511 bytes"):
-            reads([key], 0, MAKER)
+            encode_reads([key], 0, FACTORY)

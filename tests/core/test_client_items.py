@@ -12,14 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.client.escape import escape, lines, shown
-from fastkv._core.client.items import ItemMaker
+from fastkv._core.client.escape import escape, escape_bytes, format_page
+from fastkv._core.client.items import ItemFactory
 from fastkv.client import Item
 from fastkv.client.marshalling import item_of
 from fastkv.wire.client import Record, decode_scan_page, encode_record, encode_scan_page
 from tests.core.strategies import damaged, u64
 
-MAKER = ItemMaker(Item)
+FACTORY = ItemFactory(Item)
 
 records = st.builds(Record, u64, u64, u64, u64, st.binary(max_size=20))
 rows = st.lists(st.tuples(st.binary(min_size=1, max_size=20), records), max_size=6)
@@ -43,19 +43,19 @@ def test_a_page_is_read_as_its_twin_reads_it(body: bytes, keys_only: bool) -> No
         page = decode_scan_page(body)
     except ValueError:
         with pytest.raises(ValueError, match=r"page|record|too many"):
-            MAKER.of_page(body, keys_only)
+            FACTORY.from_page(body, keys_only)
         return
     items = [item_of(key, record, with_value=not keys_only) for key, record in page.items]
-    assert MAKER.of_page(body, keys_only) == (page.revision, page.cursor, items)
+    assert FACTORY.from_page(body, keys_only) == (page.revision, page.cursor, items)
 
 
 @given(st.binary(min_size=1), records)
 def test_a_record_becomes_an_item(key: bytes, record: Record) -> None:
-    assert MAKER.of_record(key, encode_record(record)) == item_of(key, record)
+    assert FACTORY.from_record(key, encode_record(record)) == item_of(key, record)
 
 
 def test_such_an_item_is_like_any_other() -> None:
-    item = MAKER.of_record(b"k", encode_record(Record(3, 1, 2, 0, b"v")))
+    item = FACTORY.from_record(b"k", encode_record(Record(3, 1, 2, 0, b"v")))
     assert repr(item) == repr(Item(b"k", b"v", 3, 2, 1))
     assert pickle.loads(pickle.dumps(item)) == item == replace(item)
     assert hash(item) == hash(Item(b"k", b"v", 3, 2, 1))
@@ -67,7 +67,7 @@ def test_such_an_item_is_like_any_other() -> None:
 @given(st.binary() | st.text().map(lambda text: text.encode(errors="replace")))
 def test_text_stands_for_its_bytes_alone(data: bytes) -> None:
     text = data.decode(errors="surrogateescape")
-    line = shown(data)
+    line = escape_bytes(data)
     assert line == "".join(escape(c) if c == "\\" or not c.isprintable() else c for c in text)
     assert line.isprintable()
 
@@ -77,18 +77,18 @@ def test_every_edge_of_utf_8_is_where_python_has_it() -> None:
     for sequence in itertools.product(range(0x7E, 0x100), edges, b"\x41\x80\xbf", b"\x80\xbf\xe1"):
         data = b"plain for more than a stride" + bytes(sequence)
         text = data.decode(errors="surrogateescape")
-        assert shown(data) == "".join(c if c.isprintable() else escape(c) for c in text)
+        assert escape_bytes(data) == "".join(c if c.isprintable() else escape(c) for c in text)
 
 
 def test_no_byte_is_overlooked_among_plain_ones() -> None:
     for byte, before in itertools.product(range(256), range(10)):
-        assert shown(b"~" * before + bytes([byte]) + b" " * 9) == "~" * before + shown(bytes([byte])) + " " * 9
+        assert escape_bytes(b"~" * before + bytes([byte]) + b" " * 9) == "~" * before + escape_bytes(bytes([byte])) + " " * 9
 
 
 @given(rows, st.integers(0, 6), st.booleans())
 def test_an_item_is_a_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
     page = encode_scan_page(1, len(found), b"cursor", b"".join(map(encoded, found)))
-    wanted = [shown(key) + ("" if keys_only else f"\t{shown(record.value)}") + "\n" for key, record in found[:count]]
-    assert lines(page, len(wanted), keys_only).decode() == "".join(wanted)
+    wanted = [escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n" for key, record in found[:count]]
+    assert format_page(page, len(wanted), keys_only).decode() == "".join(wanted)
     with pytest.raises(ValueError, match="ends"):
-        lines(page[:-1], len(found), keys_only)
+        format_page(page[:-1], len(found), keys_only)

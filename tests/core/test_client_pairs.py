@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv._core.client.encode_pairs import as_bytes
+from fastkv._core.client.encode_pairs import encode_pairs
 from fastkv.client.marshalling import key_bytes, text_bytes
 from fastkv.errors import FastKVError
 
@@ -34,13 +34,13 @@ def outcome(call: Any) -> Any:
 @given(st.lists(st.tuples(texts, texts), max_size=6))
 def test_it_is_what_each_pair_is_by_itself(pairs: list[tuple[Any, Any]]) -> None:
     expected = outcome(lambda: {key_bytes(key): of_value(value) for key, value in pairs})
-    assert outcome(lambda: as_bytes(pairs, key_bytes, of_value)) == expected
+    assert outcome(lambda: encode_pairs(pairs, key_bytes, of_value)) == expected
 
 
 def test_of_a_key_that_comes_twice_the_last_value_counts() -> None:
-    assert as_bytes([("k", "1"), ("l", "2"), (b"k", b"3")], key_bytes, of_value) == {b"k": b"3", b"l": b"2"}
+    assert encode_pairs([("k", "1"), ("l", "2"), (b"k", b"3")], key_bytes, of_value) == {b"k": b"3", b"l": b"2"}
 
 
 def test_what_is_no_pair_is_refused() -> None:
     with pytest.raises(ValueError, match="unpack"):
-        as_bytes([("k",)], key_bytes, of_value)
+        encode_pairs([("k",)], key_bytes, of_value)

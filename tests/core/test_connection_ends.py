@@ -12,7 +12,7 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.frontend import base_connection
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.frontend.rate_limit import Allowance
+from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.log.command import encode_command
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.transactions import encode_reads
@@ -113,7 +113,7 @@ def test_a_client_that_is_gone_before_its_answer() -> None:
 
     async def scenario() -> None:
         async with serving() as server:
-            server.allowance = Allowance(server.outbox.tally, per_s=0, in_flight=0)
+            server.allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=0)
             gone, other = await server.client(), await server.client()
             server.paused = True
             await gone.send(put(1, b"k", b"v"))
@@ -136,13 +136,13 @@ def test_breaking_off_sends_what_is_answered_first() -> None:
             client = await server.client()
             connection = server.connections[0]
             connection.reply(5, Opcode.SCAN, Status.OK, 0, b"page")
-            connection.break_off(Status.SHUTTING_DOWN, "good bye")
+            connection.close_with_error(Status.SHUTTING_DOWN, "good bye")
             assert await client.answer() == Answer(Opcode.SCAN, RESPONSE, Status.OK, 5, b"page")
             assert await client.answer() == Answer(Opcode.ERROR, RESPONSE, Status.SHUTTING_DOWN, 0, b"good bye")
             assert await client.closed()
             await server.until(lambda: server.lost == [connection])
             connection.reply(6, Opcode.SCAN, Status.OK, 0, b"too late")  # harmless
-            connection.break_off(Status.SHUTTING_DOWN, "again")
+            connection.close_with_error(Status.SHUTTING_DOWN, "again")
             connection.close()
             connection.abort()
             server.outbox.flush()

@@ -9,7 +9,7 @@ import pytest
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, FrameFlag, Kind, Opcode, Status
 from fastkv._core.frontend.ingress import Ingress
-from fastkv._core.frontend.replies import CallbackSink, Outbox, text_for
+from fastkv._core.frontend.replies import CallbackSink, Outbox, status_message
 from fastkv._core.log.command import decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, Entry
 from fastkv._core.state.apply import Table
@@ -49,7 +49,7 @@ class Door:
     def ask(self, opcode: int, body: bytes) -> list[Answer]:
         """Submit a request; the list gets its answer."""
         answers: list[Answer] = []
-        self.ingress.take_frame(self.sink, self.sink.expect(lambda *answer: answers.append(answer)), opcode, body)
+        self.ingress.submit_frame(self.sink, self.sink.expect(lambda *answer: answers.append(answer)), opcode, body)
         return answers
 
     def ask_now(self, opcode: int, body: bytes) -> Answer:
@@ -136,7 +136,7 @@ def test_the_node_is_woken_once_a_turn(door: Door) -> None:
         door.ask(Opcode.GET, get_body(b"a"))
         door.ingress.request_wake()
     assert door.wakes == 1
-    door.ingress.asleep()
+    door.ingress.reset_wake()
     door.ask(Opcode.GET, get_body(b"a"))
     assert door.wakes == 2
 
@@ -166,7 +166,7 @@ WRONG_WRITES = [
 
 @pytest.mark.parametrize(("opcode", "body", "status"), WRONG_WRITES)
 def test_a_wrong_write_is_refused_on_the_spot(door: Door, opcode: int, body: bytes, status: Status) -> None:
-    assert door.ask_now(opcode, body) == (status, 0, 0, text_for(status))
+    assert door.ask_now(opcode, body) == (status, 0, 0, status_message(status))
     assert door.nothing_taken()
 
 
@@ -182,7 +182,7 @@ def test_a_session_is_opened_with_the_limit_of_this_node(door: Door) -> None:
 def test_nobody_can_guess_the_number_of_a_session(door: Door) -> None:
     drawn = iter([2**62, 0])
     door.ingress.protocol_version = 3
-    door.ingress.draw = lambda bits: next(drawn)
+    door.ingress.random_bits = lambda bits: next(drawn)
     for _ in range(2):
         assert door.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
     taken = door.ingress.take_writes()
@@ -218,7 +218,7 @@ def test_a_full_batch_refuses_and_the_next_one_takes_again(door: Door) -> None:
     assert taken is not None
     assert len(taken[1]) == taken[0].count == 9
     assert taken[0].nbytes <= OPEN_LIMIT
-    refused = (Status.OVERLOADED, 0, 0, text_for(Status.OVERLOADED))
+    refused = (Status.OVERLOADED, 0, 0, status_message(Status.OVERLOADED))
     assert answers == [[]] * 9 + [[refused]] * 3
     assert door.ask(Opcode.PUT, body) == []
 
@@ -232,7 +232,7 @@ def test_one_write_is_always_taken_however_small_the_limit() -> None:
 
 def test_writes_are_refused_while_the_node_says_so(door: Door) -> None:
     door.ingress.refuse_writes = Status.NO_SPACE
-    assert door.ask_now(Opcode.PUT, put_body(b"k")) == (Status.NO_SPACE, 0, 0, text_for(Status.NO_SPACE))
+    assert door.ask_now(Opcode.PUT, put_body(b"k")) == (Status.NO_SPACE, 0, 0, status_message(Status.NO_SPACE))
     assert door.ask_now(Opcode.PUT, b"")[0] == Status.INVALID_REQUEST  # wrong whatever the disk
     assert door.ask(Opcode.GET, get_body(b"k")) == []  # reads go on
     door.ingress.refuse_writes = Status.OK
@@ -257,7 +257,7 @@ def test_an_answer_on_the_spot_wakes_the_node_to_send_it(door: Door, opcode: int
 @pytest.mark.parametrize("opcode", [Opcode.SCAN, Opcode.PING, 0])
 def test_other_requests_do_not_come_this_way(door: Door, opcode: int) -> None:
     with pytest.raises(ValueError, match="neither GET, SESSION nor an operation's"):
-        door.ingress.take_frame(door.sink, 1, opcode, b"")
+        door.ingress.submit_frame(door.sink, 1, opcode, b"")
 
 
 # -- reads -----------------------------------------------------------------------------------------------------------
@@ -311,7 +311,7 @@ def test_reads_that_cannot_be_confirmed_fail_together(door: Door) -> None:
     assert len(batch) == 4
     batch.fail(Status.TIMEOUT)
     door.outbox.flush()
-    assert answers == [[(Status.TIMEOUT, 0, 0, text_for(Status.TIMEOUT))]] * 3
+    assert answers == [[(Status.TIMEOUT, 0, 0, status_message(Status.TIMEOUT))]] * 3
     assert statuses == [Status.TIMEOUT]
 
 
@@ -342,7 +342,7 @@ def test_a_task_alone_makes_a_batch(door: Door) -> None:
     ],
 )
 def test_a_wrong_read_is_refused_on_the_spot(door: Door, body: bytes, status: Status) -> None:
-    assert door.ask_now(Opcode.GET, body) == (status, 0, 0, text_for(status))
+    assert door.ask_now(Opcode.GET, body) == (status, 0, 0, status_message(status))
     assert door.nothing_taken()
 
 
@@ -362,7 +362,7 @@ def test_too_many_open_reads_are_refused(door: Door) -> None:
 @pytest.mark.parametrize("consistency", list(Consistency))
 def test_reads_of_any_consistency_are_refused_while_the_node_says_so(door: Door, consistency: int) -> None:
     door.ingress.refuse_reads = Status.SHUTTING_DOWN
-    refused = (Status.SHUTTING_DOWN, 0, 0, text_for(Status.SHUTTING_DOWN))
+    refused = (Status.SHUTTING_DOWN, 0, 0, status_message(Status.SHUTTING_DOWN))
     assert door.ask_now(Opcode.GET, get_body(b"k", consistency)) == refused
     assert door.ask_now(Opcode.GET, b"")[0] == Status.INVALID_REQUEST
     assert door.nothing_taken()
@@ -387,7 +387,7 @@ def test_the_age_goes_on_while_the_node_does_not_run(door: Door) -> None:
 
     now_ns = 5_000_000
     door.ingress.clock = lambda: now_ns
-    door.ingress.age_ms, door.ingress.aged_ns = 7, now_ns
+    door.ingress.age_ms, door.ingress.age_measured_ns = 7, now_ns
     assert said() == 7
     now_ns += 60_000_000_000
     assert said() == 60_007

@@ -11,7 +11,7 @@ from fastkv._core.frontend.resp import RequestReader
 from fastkv._core.loadgen.generator import drive
 from fastkv._core.loadgen.redis_workload import RedisGenerator, RedisWorkload
 from fastkv.client.tls import credentials_of
-from fastkv.loadgen.redis import greet
+from fastkv.loadgen.redis import redis_handshake
 
 ANSWERS = [
     b"+OK\r\n", b"$0\r\n\r\n", b"$5\r\n\r\n-E\n\r\n", b"$-1\r\n", b"-LOADING there is no leader just now\r\n",
@@ -50,7 +50,7 @@ def test_it_signs_in_and_tells_of_a_refusal(who: tuple[str, str, str], words: li
     with client, server, ThreadPoolExecutor() as pool:
         asked = pool.submit(serve, server, [b"+OK\r\n", b"-ERR no\r\n"])
         with pytest.raises(ConnectionError, match="refused READONLY: ERR no"):
-            greet(client, credentials_of(*who), stale=True)
+            redis_handshake(client, credentials_of(*who), stale=True)
     assert asked.result() == [[b"AUTH", *words], [b"READONLY"]]
 
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.frontend.replies import CallbackSink, Outbox, Sink, Waiters, count_results, text_for
+from fastkv._core.frontend.replies import CallbackSink, Outbox, Sink, Waiters, count_results, status_message
 
 Answer = tuple[int, int, int, bytes]
 
@@ -73,7 +73,7 @@ def test_results_may_come_in_parts(callers: Callers) -> None:
         ("a", (Status.OK, 0, 1, b"")),
         ("b", (Status.OK, FrameFlag.FORWARDED, 2, b"")),
         ("c", (Status.OK, FrameFlag.CREATED | FrameFlag.FORWARDED, 3, b"")),
-        ("d", (Status.OUTCOME_UNKNOWN, 0, 0, text_for(Status.OUTCOME_UNKNOWN))),
+        ("d", (Status.OUTCOME_UNKNOWN, 0, 0, status_message(Status.OUTCOME_UNKNOWN))),
     ]
 
 
@@ -86,7 +86,7 @@ def test_a_result_that_says_no_is_answered_with_a_text(callers: Callers) -> None
     )
     callers.outbox.flush()
     (_, expired), (_, reused), (_, done) = callers.answers
-    assert expired == (Status.SESSION_EXPIRED, 0, 0, text_for(Status.SESSION_EXPIRED))
+    assert expired == (Status.SESSION_EXPIRED, 0, 0, status_message(Status.SESSION_EXPIRED))
     assert reused[:3] == (Status.INVALID_REQUEST, 0, 0)
     assert b"came with another command" in reused[3]
     assert done == (Status.OK, FrameFlag.FORWARDED, 4, b"")
@@ -129,7 +129,7 @@ def test_failing_answers_everybody(callers: Callers) -> None:
     waiters.fail(Status.NO_LEADER)
     callers.outbox.flush()
     assert [name for name, _ in callers.answers] == list("abcdefghijklmnopqrstuvwxyz")
-    assert {answer for _, answer in callers.answers} == {(Status.NO_LEADER, 0, 0, text_for(Status.NO_LEADER))}
+    assert {answer for _, answer in callers.answers} == {(Status.NO_LEADER, 0, 0, status_message(Status.NO_LEADER))}
 
 
 def test_several_sinks_in_one_batch() -> None:
@@ -226,12 +226,12 @@ SAID_IN_THEIR_PLACE = {Status.UNSUPPORTED_VERSION, Status.FRAME_TOO_LARGE, Statu
 
 @pytest.mark.parametrize("status", sorted(set(Status) - CARRY_MORE_THAN_A_TEXT - SAID_IN_THEIR_PLACE))
 def test_every_error_has_a_text(status: Status) -> None:
-    assert text_for(status).decode().strip()
+    assert status_message(status).decode().strip()
 
 
 def test_the_texts_tell_what_was_done() -> None:
     """Correctness 28: "not done" and "unknown" are different answers."""
     for status in (Status.NO_LEADER, Status.NOT_LEADER, Status.OVERLOADED, Status.SHUTTING_DOWN):
-        assert b"nothing was done" in text_for(status)
-    assert b"may or may not" in text_for(Status.OUTCOME_UNKNOWN)
-    assert text_for(12345) == b""
+        assert b"nothing was done" in status_message(status)
+    assert b"may or may not" in status_message(Status.OUTCOME_UNKNOWN)
+    assert status_message(12345) == b""

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from fastkv._core.frontend.resp import ProtocolBroken, RequestReader
+from fastkv._core.frontend.resp import RequestReader, RespProtocolError
 from tests.reference import resp as twin
 
 LIMIT_BYTES = 1 << 20
@@ -34,15 +34,15 @@ def by_buffer(reader: RequestReader, data: bytes) -> list[list[bytes]]:
     return cut
 
 
-def read(parts: list[bytes], limit_bytes: int, *, stranger: bool = False) -> tuple[list[list[bytes]], str]:
+def read(parts: list[bytes], limit_bytes: int, *, unauthenticated: bool = False) -> tuple[list[list[bytes]], str]:
     """What the reader makes of a stream, and what is wrong with it: requests that came before are cut one by one."""
     reader = RequestReader(limit_bytes)
-    reader.stranger = stranger
+    reader.unauthenticated = unauthenticated
     requests = []
     try:
         for part in parts:
             requests += by_buffer(reader, part)
-    except ProtocolBroken as error:
+    except RespProtocolError as error:
         return requests, str(error)
     return requests, ""
 
@@ -78,15 +78,15 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 @example(b"*11\r\n", True, None)
 @example(b"'a'b\r\n", False, None)
 @example(b"*1\r\n:1\r\n", False, None)
-def test_any_bytes_are_cut_as_by_the_twin(stream: bytes, stranger: bool, data: st.DataObject | None) -> None:
-    expected, wrong = twin.cut(stream, 60, stranger=stranger)
+def test_any_bytes_are_cut_as_by_the_twin(stream: bytes, unauthenticated: bool, data: st.DataObject | None) -> None:
+    expected, wrong = twin.cut(stream, 60, unauthenticated=unauthenticated)
     parts = []
     rest = stream
     while rest:
         nbytes = data.draw(st.integers(1, 30)) if data else 1
         parts.append(rest[:nbytes])
         rest = rest[nbytes:]
-    requests, said = read(parts, 60, stranger=stranger)
+    requests, said = read(parts, 60, unauthenticated=unauthenticated)
     assert said == wrong
     assert requests == expected[: len(requests)]
     assert wrong or len(requests) == len(expected)
@@ -113,9 +113,9 @@ def test_what_is_no_request_is_told_in_redis_words(sent: bytes, text: str) -> No
 
 def test_who_has_not_signed_in_says_little() -> None:
     reader = RequestReader(LIMIT_BYTES)
-    reader.stranger = True
+    reader.unauthenticated = True
     assert reader.feed(twin.encode([b"x" * 16384] * 10)) == [[b"x" * 16384] * 10]
-    with pytest.raises(ProtocolBroken, match="unauthenticated bulk length"):
+    with pytest.raises(RespProtocolError, match="unauthenticated bulk length"):
         reader.feed(b"*1\r\n$16385\r\n")
 
 

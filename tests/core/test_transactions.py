@@ -346,7 +346,7 @@ def test_a_batch_knows_whether_it_needs_the_time() -> None:
             builder.append(kind, body)
         batch = builder.take()
         batch.check_commands(100)
-        return batch.timed
+        return batch.needs_time
 
     assert not timed(put(b"a"), transaction([], [do(Opcode.PUT, b"a"), get(b"b")]), delete(b"a"))
     assert not timed((Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=3)))

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.log.wal_record import MAX_PAYLOAD_BYTES, RECORD_HEADER_BYTES, follow_run, parse_record
+from fastkv._core.log.wal_record import MAX_PAYLOAD_BYTES, WAL_RECORD_HEADER_BYTES, follow_run, parse_record
 from tests.core.strategies import u64
 from tests.reference.wal import record_at
 
@@ -72,7 +72,7 @@ def test_a_good_record() -> None:
     fields = parse_record(data, 0, START, SALT)
     assert fields is not None
     assert fields[:8] == (13, 1, START, 3, 1, 9, START, 5)
-    assert len(data) == RECORD_HEADER_BYTES + 16
+    assert len(data) == WAL_RECORD_HEADER_BYTES + 16
 
 
 @pytest.mark.parametrize("reserved", [(1, 0, 0), (0, 1, 0), (0, 0, 1)])

@@ -21,8 +21,8 @@ from fastkv.raft.messages import APPEND_REPLY, VOTE, VOTE_REPLY
 from fastkv.storage.wal.format import (
     ENTRIES,
     MAGIC,
-    RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
+    WAL_RECORD_HEADER_BYTES,
     parse_state,
     record_bytes,
 )
@@ -138,7 +138,7 @@ def records(data: bytes) -> Iterator[tuple[bool, int, str, int]]:
         if kind == ENTRIES:
             yield False, term, "", first_index + count - 1
         else:
-            state = parse_state(data[offset + RECORD_HEADER_BYTES :][:length])
+            state = parse_state(data[offset + WAL_RECORD_HEADER_BYTES :][:length])
             yield True, state.hard_state.term, state.hard_state.vote, state.end_index
         offset += record_bytes(length)
 

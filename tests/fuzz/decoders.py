@@ -20,14 +20,14 @@ import lmdb
 from xxhash import xxh3_64_intdigest
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.client.batch import reads, sorted_out, writes
-from fastkv._core.client.escape import lines
-from fastkv._core.client.items import ItemMaker
+from fastkv._core.client.batch import dispatch_responses, encode_reads, encode_writes
+from fastkv._core.client.escape import format_page
+from fastkv._core.client.items import ItemFactory
 from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Relation
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv._core.frontend.replies import count_results
-from fastkv._core.frontend.resp import ProtocolBroken
 from fastkv._core.frontend.resp import RequestReader as RedisReader
+from fastkv._core.frontend.resp import RespProtocolError
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
@@ -282,26 +282,26 @@ def body_of(frame: bytes) -> bytes:
     return frame[16:]
 
 
-MAKER = ItemMaker(Item)
+FACTORY = ItemFactory(Item)
 
 
 def page(data: bytes) -> None:
     """The Python reader and the compiled one take the same."""
-    assert client.decode_scan_head(data)[0] == MAKER.of_page(data)[0] == client.decode_scan_page(data).revision
+    assert client.decode_scan_head(data)[0] == FACTORY.from_page(data)[0] == client.decode_scan_page(data).revision
 
 
 def batch_answers(data: bytes) -> None:
     """The answers to two puts and two gets that a client has sent as batches."""
-    puts, gets = writes(Opcode.PUT, [(b"a", b"1"), (b"b", b"2")]), reads([b"a", b"b"], 0, MAKER)
-    puts.number(1)
-    gets.number(3)
+    puts, gets = encode_writes(Opcode.PUT, [(b"a", b"1"), (b"b", b"2")]), encode_reads([b"a", b"b"], 0, FACTORY)
+    puts.assign_ids(1)
+    gets.assign_ids(3)
     reader = FrameReader(4096)
     room = reader.get_buffer(-1)
     nbytes = min(len(data), len(room))
     room[:nbytes] = data[:nbytes]
     reader.received(nbytes)
-    sorted_out(reader, [puts, gets])
-    assert (puts.due, gets.due) == (puts.answers.count(None), gets.answers.count(None))
+    dispatch_responses(reader, [puts, gets])
+    assert (puts.outstanding, gets.outstanding) == (puts.results.count(None), gets.results.count(None))
 
 
 ANSWERS = b"".join(
@@ -316,7 +316,7 @@ DECODERS: dict[str, Decoder] = {
     ),
     "hello": Decoder(client.decode_hello, [client.encode_hello_body(2, "node-1", "demo", disk=7, address="a:1")]),
     "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
-    "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (ProtocolBroken,)),
+    "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
     "credentials": Decoder(lambda data: name_and_password(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # what clients may ask
     "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (Refused,)),
@@ -363,7 +363,7 @@ DECODERS: dict[str, Decoder] = {
     "page": Decoder(page, [client.encode_scan_page(9, 1, b"cursor", PAGE)]),
     "batch answers": Decoder(batch_answers, [ANSWERS], (FrameTooLarge,)),
     "page as lines": Decoder(
-        lambda data: lines(data, 2, False).decode(),
+        lambda data: format_page(data, 2, False).decode(),
         [client.encode_scan_page(9, 2, b"cursor", PAGE + PAGE.replace(b"blue", "\t€".encode()))],
     ),
     "events": Decoder(lambda data: list(watches.decode_events(data)), [EVENTS]),

@@ -182,7 +182,7 @@ class Bench:
         """Submit a request; the list gets its answer when there is one."""
         answers: list[Answer] = []
         deliver: Callable[[int, int, int, bytes], None] = lambda *answer: answers.append(answer)  # noqa: E731
-        self.node.ingress.take_frame(self.sink, self.sink.expect(deliver), opcode, body)
+        self.node.ingress.submit_frame(self.sink, self.sink.expect(deliver), opcode, body)
         return answers
 
     def put(self, key: bytes, value: bytes = b"v") -> list[Answer]:

@@ -24,12 +24,12 @@ def encode(arguments: list[bytes]) -> bytes:
     return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(one), one) for one in arguments)
 
 
-def cut(stream: bytes, limit_bytes: int, *, stranger: bool = False) -> tuple[list[list[bytes]], str]:
+def cut(stream: bytes, limit_bytes: int, *, unauthenticated: bool = False) -> tuple[list[list[bytes]], str]:
     """The whole requests, and what is wrong behind them; empty if nothing is."""
     requests: list[list[bytes]] = []
     try:
         while stream:
-            taken = array(stream, limit_bytes, stranger) if stream[:1] == b"*" else typed(stream)
+            taken = array(stream, limit_bytes, unauthenticated) if stream[:1] == b"*" else typed(stream)
             if taken is None:
                 break
             request, stream = taken
@@ -51,7 +51,7 @@ def number(stream: bytes, what: str) -> tuple[int | None, int] | None:
     return int(said) if NUMBER.fullmatch(said) else None, end + 2
 
 
-def array(stream: bytes, limit_bytes: int, stranger: bool) -> tuple[list[bytes], bytes] | None:
+def array(stream: bytes, limit_bytes: int, unauthenticated: bool) -> tuple[list[bytes], bytes] | None:
     """The first request and what follows it; None while it is not whole."""
     head = number(stream, "mbulk")
     if head is None:
@@ -59,7 +59,7 @@ def array(stream: bytes, limit_bytes: int, stranger: bool) -> tuple[list[bytes],
     count, at = head
     if count is None or count > MOST_ARGUMENTS:
         raise Broken("invalid multibulk length")
-    if stranger and count > 10:
+    if unauthenticated and count > 10:
         raise Broken("unauthenticated multibulk length")
     arguments = []
     for _ in range(count):
@@ -73,7 +73,7 @@ def array(stream: bytes, limit_bytes: int, stranger: bool) -> tuple[list[bytes],
         nbytes, line = head
         if nbytes is None or nbytes < 0 or at + line + nbytes > limit_bytes:
             raise Broken("invalid bulk length")
-        if stranger and nbytes > 16384:
+        if unauthenticated and nbytes > 16384:
             raise Broken("unauthenticated bulk length")
         at += line
         if at + nbytes + 2 > len(stream):

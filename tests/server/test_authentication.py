@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.kv.auth import Access, changed
 from fastkv.service import authentication
 from fastkv.service.authentication import BUSY, WRONG, WRONG_TOKEN, Callers, hash_of, sha256_of
@@ -40,7 +40,7 @@ def known_users(*changes: dict[str, Any]) -> Access:
 
 def made(access: Access, now_ms: int = 0) -> Callers:
     node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
-    return Callers(node, Allowances(Tally()), enabled=True)
+    return Callers(node, Allowances(RequestStats()), enabled=True)
 
 
 async def ask(of: Callers, credentials: str = "", certified: str = "", **more: bool) -> tuple[Caller | None, str]:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.api.http.routes import KEY, MEMBER, ROUTES
 from fastkv.raft import FOLLOWER
 from fastkv.server.metrics import Figures, NodeMetrics
@@ -190,9 +190,9 @@ def test_requests_of_all_faces_are_added_up() -> None:
 
 
 def test_what_the_raw_port_has_counted_is_read_by_name() -> None:
-    tally = Tally()
-    tally.look()
-    now = tally.now_us
+    stats = RequestStats()
+    stats.update_clock()
+    now = stats.now_us
     for opcode, code, took_us in [
         (Opcode.PUT, Status.OK, 1500),
         (Opcode.PUT, Status.NO_SPACE, 100),
@@ -202,10 +202,10 @@ def test_what_the_raw_port_has_counted_is_read_by_name() -> None:
         (Opcode.GET, 999, 0),
         (Opcode.GOODBYE, Status.OK, 0),     # nobody asked
     ]:
-        tally.count(opcode, code, (now - took_us) % 2**32)
+        stats.count(opcode, code, (now - took_us) % 2**32)
     http = RequestMetrics()
     http.observe("put", "OK", 0.5)
-    text = NodeMetrics(figures, [http, RawRequests(tally)]).render()
+    text = NodeMetrics(figures, [http, RawRequests(stats)]).render()
     assert value(text, "requests_total", op="put", code="OK") == 2
     assert value(text, "requests_total", op="put", code="NO_SPACE") == 1
     assert value(text, "requests_total", op="scan", code="OK") == 1

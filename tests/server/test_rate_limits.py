@@ -6,25 +6,25 @@ from typing import Any
 
 import pytest
 
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.net.peer_address import network_of
 from fastkv.service.rate_limits import FIRST_ROOM, Allowances
 
 
 def test_without_limits_nobody_is_counted() -> None:
-    assert Allowances(Tally()).of("10.0.0.1") is None
+    assert Allowances(RequestStats()).of("10.0.0.1") is None
 
 
 def test_each_has_one_and_those_who_rest_are_forgotten() -> None:
-    allowances = Allowances(Tally(), in_flight=1)
+    allowances = Allowances(RequestStats(), in_flight=1)
     busy = allowances.of("busy")
     assert busy is not None
-    assert (busy.ask(), busy.ask()) == (True, False)
+    assert (busy.acquire(), busy.acquire()) == (True, False)
     resting = allowances.of("resting")
     assert resting is not None
-    assert (resting.ask(), resting.ask()) == (True, False)
-    resting.answered()
-    resting.answered()
+    assert (resting.acquire(), resting.acquire()) == (True, False)
+    resting.release()
+    resting.release()
     for number in range(FIRST_ROOM):
         allowances.of(str(number))
     assert allowances.of("busy") is busy

@@ -118,7 +118,7 @@ class Process:
     def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object) -> None:
         ingress = self.node.ingress
         sink = self._sink if caller is None else CallbackSink(self.node.outbox, _raise, caller)
-        ingress.take_frame(sink, sink.expect(deliver), opcode, body)
+        ingress.submit_frame(sink, sink.expect(deliver), opcode, body)
         ingress.request_wake()
 
     def watch(

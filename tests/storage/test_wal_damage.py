@@ -9,7 +9,7 @@ import pytest
 from xxhash import xxh3_64_intdigest
 
 from fastkv.errors import DamagedLog, StorageError
-from fastkv.storage.wal.format import RECORD_HEADER_BYTES, encode_record_header, log_position, parse_segment_header
+from fastkv.storage.wal.format import WAL_RECORD_HEADER_BYTES, encode_record_header, log_position, parse_segment_header
 from tests.storage.logs import (
     SMALL_BYTES,
     copied,
@@ -265,7 +265,7 @@ def forged(path: Path, *, payload: bytes = b"", kind: int = 1, **fields: int) ->
         salt=header.salt,
         **{**defaults, **fields},
     )
-    assert len(encoded) == RECORD_HEADER_BYTES
+    assert len(encoded) == WAL_RECORD_HEADER_BYTES
     return encoded + payload
 
 

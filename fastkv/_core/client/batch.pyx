@@ -9,7 +9,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.client.items cimport ItemMaker
+from fastkv._core.client.items cimport ItemFactory
 from fastkv._core.codes cimport CommandFlag, FRAME_HEADER_BYTES, FrameFlag, MAX_KEY_BYTES, Opcode, Status
 from fastkv._core.cursor cimport load_u32, load_u64, store_u16, store_u32, store_u64
 from fastkv._core.frontend.frames cimport Frame, FrameReader
@@ -25,23 +25,23 @@ cdef class Batch:
     """Requests of one opcode, in order, and what came of each."""
 
     cdef readonly int opcode
-    cdef readonly Py_ssize_t due        # requests without an answer
-    cdef readonly Py_ssize_t longest    # bytes of the longest body
-    cdef readonly Py_ssize_t done       # writes with the status OK
+    cdef readonly Py_ssize_t outstanding        # requests without an answer
+    cdef readonly Py_ssize_t max_body_bytes    # bytes of the longest body
+    cdef readonly Py_ssize_t succeeded       # writes with the status OK
     cdef readonly Py_ssize_t created    # keys that were not there before
     cdef readonly uint64_t revision     # of the last of these writes
     cdef readonly int flags             # of all answers together
     cdef readonly bytes frames
     # For each request: None while its answer is due; the Item that was read, or True for a write that was done; and
     # (status, flags, body) where it is anything else.
-    cdef readonly list answers
+    cdef readonly list results
     cdef uint64_t first_id
     cdef list keys
-    cdef ItemMaker maker
-    cdef list waiting                   # for each request: a future of what comes of it; or None
+    cdef ItemFactory factory
+    cdef list futures                   # for each request: a future of what comes of it; or None
 
     def __len__(self):
-        return len(self.answers)
+        return len(self.results)
 
     cdef uint8_t* frame(self, WriteBuffer out, Py_ssize_t body_bytes) except NULL:
         """Room for a body, behind its header. The request's id is yet to come."""
@@ -53,33 +53,33 @@ cdef class Batch:
         at[4] = <uint8_t>self.opcode
         at[5] = 0
         store_u16(at + 6, 0)
-        self.longest = max(self.longest, body_bytes)
+        self.max_body_bytes = max(self.max_body_bytes, body_bytes)
         return at + FRAME_HEADER_BYTES
 
     cdef object encoded(self, WriteBuffer out, Py_ssize_t count):
         self.frames = out.take()
-        self.answers = [None] * count
-        self.due = count
+        self.results = [None] * count
+        self.outstanding = count
         return self
 
-    def number(self, uint64_t first_id):
+    def assign_ids(self, uint64_t first_id):
         """Give the requests their ids, which follow each other from `first_id` on. Once, before sending."""
         cdef uint8_t* at = <uint8_t*>PyBytes_AS_STRING(self.frames)     # nobody else has seen these bytes yet
         cdef Py_ssize_t number
         assert not self.first_id, "a batch is sent once"
         self.first_id = first_id
-        for number in range(len(self.answers)):
+        for number in range(len(self.results)):
             store_u64(at + 8, first_id + <uint64_t>number)
             at += FRAME_HEADER_BYTES + load_u32(at)
 
     def covers(self, uint64_t request_id):
         """Whether this is the id of one of the requests."""
-        return self.first_id <= request_id < self.first_id + <uint64_t>len(self.answers)
+        return self.first_id <= request_id < self.first_id + <uint64_t>len(self.results)
 
     cdef int tell(self, uint64_t number, object outcome) except -1:
         """Give an outcome to whoever waits for this request alone."""
-        if self.waiting is not None:
-            future = self.waiting[number]
+        if self.futures is not None:
+            future = self.futures[number]
             if not future.done():
                 future.set_result(outcome)
         return 0
@@ -88,38 +88,38 @@ cdef class Batch:
         """Read an answer. False if it is none to this batch."""
         cdef uint64_t number = frame.request_id - self.first_id         # below the first one it is huge
         cdef object answer = None
-        if number >= <uint64_t>len(self.answers) or frame.opcode != self.opcode \
+        if number >= <uint64_t>len(self.results) or frame.opcode != self.opcode \
                 or not frame.flags & FrameFlag.RESPONSE:
             return False
-        if self.answers[number] is not None:
+        if self.results[number] is not None:
             return True
         self.flags |= frame.flags
-        if self.maker is not None and not frame.flags & FrameFlag.STALE:
+        if self.factory is not None and not frame.flags & FrameFlag.STALE:
             if frame.code == Status.OK:
-                answer = self.maker.read(self.keys[number], frame.body, frame.length)
+                answer = self.factory.read(self.keys[number], frame.body, frame.length)
             elif frame.code == Status.KEY_NOT_FOUND:
-                answer = self.maker.make(self.keys[number], None, 0, 0, 0, 0)
+                answer = self.factory.make(self.keys[number], None, 0, 0, 0, 0)
             if answer is not None:
                 self.tell(number, answer)
-        elif frame.code == Status.OK and self.maker is None and frame.length == REVISION_BYTES:
-            self.done += 1
+        elif frame.code == Status.OK and self.factory is None and frame.length == REVISION_BYTES:
+            self.succeeded += 1
             self.created += frame.flags & FrameFlag.CREATED != 0
             self.revision = max(self.revision, load_u64(frame.body))
             answer = True
-            if self.waiting is not None:
+            if self.futures is not None:
                 self.tell(number, load_u64(frame.body))
         if answer is None:
             answer = (frame.code, frame.flags, PyBytes_FromStringAndSize(<const char*>frame.body, frame.length))
-        self.answers[number] = answer
-        self.due -= 1
+        self.results[number] = answer
+        self.outstanding -= 1
         return True
 
 
-def writes(int opcode, list pairs not None, session=None, lease=None, list waiting=None):
+def encode_writes(int opcode, list pairs not None, session=None, lease=None, list futures=None):
     """A batch of writes, each of a pair (key, argument). ValueError where a key or an argument is none.
 
     All have the same `lease`. `session` is a pair (client id, sequence of the first one); the others have the sequences
-    that follow. If there is a future `waiting` for each write, an ordinary answer gives it the write's revision.
+    that follow. If there is a future `futures` for each write, an ordinary answer gives it the write's revision.
     """
     cdef Batch batch = Batch()
     cdef WriteBuffer out = WriteBuffer()
@@ -128,7 +128,7 @@ def writes(int opcode, list pairs not None, session=None, lease=None, list waiti
     cdef uint64_t client_id = 0, sequence = 0
     cdef bytes key, argument
     batch.opcode = opcode
-    batch.waiting = waiting
+    batch.futures = futures
     if session is not None:
         client_id, sequence = session
     for key, argument in pairs:
@@ -142,10 +142,10 @@ def writes(int opcode, list pairs not None, session=None, lease=None, list waiti
     return batch.encoded(out, len(pairs))
 
 
-def reads(list keys not None, uint8_t consistency, ItemMaker maker not None, list waiting=None):
+def encode_reads(list keys not None, uint8_t consistency, ItemFactory factory not None, list futures=None):
     """A batch of GETs. ValueError for a key that is empty or too long.
 
-    If there is a future `waiting` for each of them, an ordinary answer gives it the item.
+    If there is a future `futures` for each of them, an ordinary answer gives it the item.
     """
     cdef Batch batch = Batch()
     cdef WriteBuffer out = WriteBuffer()
@@ -153,8 +153,8 @@ def reads(list keys not None, uint8_t consistency, ItemMaker maker not None, lis
     cdef bytes key
     batch.opcode = Opcode.GET
     batch.keys = keys
-    batch.maker = maker
-    batch.waiting = waiting
+    batch.factory = factory
+    batch.futures = futures
     for key in keys:
         if not 0 < PyBytes_GET_SIZE(key) <= MAX_KEY_BYTES:
             raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {PyBytes_GET_SIZE(key)}")
@@ -166,7 +166,7 @@ def reads(list keys not None, uint8_t consistency, ItemMaker maker not None, lis
     return batch.encoded(out, len(keys))
 
 
-def sorted_out(FrameReader reader not None, list batches not None):
+def dispatch_responses(FrameReader reader not None, list batches not None):
     """Let each batch take its answers. Returns the other frames, and raises, as `FrameReader.frames` does."""
     cdef Frame frame
     cdef Batch batch

@@ -16,19 +16,19 @@ cdef inline bytes encoded(object text):
     return PyUnicode_AsUTF8String(text) if PyUnicode_CheckExact(text) else None
 
 
-def as_bytes(pairs, of_key, of_value):
+def encode_pairs(pairs, encode_key, encode_value):
     """A dictionary of the pairs: of a key that comes twice, it has the last value.
 
-    `of_key` and `of_value` say what becomes of anything unusual, or raise the error for it.
+    `encode_key` and `encode_value` say what becomes of anything unusual, or raise the error for it.
     """
     cdef dict found = {}
     cdef bytes key_bytes, value_bytes
     for key, value in pairs:
         key_bytes = encoded(key)
         if key_bytes is None or not 0 < PyBytes_GET_SIZE(key_bytes) <= MAX_KEY_BYTES:
-            key_bytes = of_key(key)
+            key_bytes = encode_key(key)
         value_bytes = encoded(value)
         if value_bytes is None:
-            value_bytes = of_value(value)
+            value_bytes = encode_value(value)
         found[key_bytes] = value_bytes
     return found

@@ -51,7 +51,7 @@ cdef Py_ssize_t read_character(const uint8_t* text, Py_ssize_t left, uint32_t* c
 
 
 cdef int put_shown(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except -1:
-    """`shown`, in UTF-8."""
+    """`escape_bytes`, in UTF-8."""
     cdef Py_ssize_t nbytes, at = 0, written = 0
     cdef uint32_t character = 0
     cdef bytes escaped
@@ -76,7 +76,7 @@ cdef int put_shown(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except 
     return 0
 
 
-def shown(bytes data not None):
+def escape_bytes(bytes data not None):
     """Bytes as one line of text that stands for them and for no others.
 
     What is not printable is escaped: `\\n`, `\\xff` for a byte that is not UTF-8, `\\u200b` for a character; so is the
@@ -87,7 +87,7 @@ def shown(bytes data not None):
     return out.take().decode()
 
 
-def lines(bytes page not None, Py_ssize_t count, bint keys_only):
+def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
     """A line in UTF-8 for each of the first `count` items of an answer to SCAN: key, tab and value.
 
     ValueError if there are fewer.

@@ -3,7 +3,7 @@
 from libc.stdint cimport uint8_t, uint64_t
 
 
-cdef class ItemMaker:
+cdef class ItemFactory:
     cdef type item_class
     cdef tuple slots
 

@@ -46,7 +46,7 @@ cdef inline int read_record(
     return read_u64(cursor, lease)
 
 
-cdef class ItemMaker:
+cdef class ItemFactory:
     """Makes the items of one class, whose slots are `FIELDS`."""
 
     def __init__(self, type item_class not None):
@@ -78,14 +78,14 @@ cdef class ItemMaker:
         value = PyBytes_FromStringAndSize(<const char*>cursor.at, cursor_left(&cursor))
         return self.make(key, value, mod, version, create, lease)
 
-    def of_record(self, bytes key not None, bytes record not None):
+    def from_record(self, bytes key not None, bytes record not None):
         """The item of a key with this record. ValueError if the record is too short."""
         item = self.read(key, <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record))
         if item is None:
             raise ValueError(f"a record has at least {RECORD_BYTES} bytes, not {PyBytes_GET_SIZE(record)}")
         return item
 
-    def of_page(self, bytes body not None, bint keys_only=False):
+    def from_page(self, bytes body not None, bint keys_only=False):
         """(revision, cursor, items) of an answer to SCAN. ValueError if the body is none."""
         cdef Cursor cursor
         cdef const uint8_t* at = NULL

@@ -12,7 +12,7 @@ from fastkv._core.codes cimport Opcode
 from fastkv._core.cursor cimport Cursor, cursor_init
 from fastkv._core.log.command cimport parse_command
 from fastkv._core.log.txn_codec cimport (
-    Compare, Outline, ScanStep, Step, read_compare, read_get_step, read_outline, read_scan_step, read_step,
+    Compare, TxnHeader, ScanStep, Step, read_compare, read_get_step, read_txn_header, read_scan_step, read_step,
 )
 from fastkv._core.operations cimport Argument, Command, Operation, Touch, asked_by
 from fastkv._core.state.memtable cimport compare_keys
@@ -129,7 +129,7 @@ cdef class Grants:
         cdef const uint8_t* key = NULL
         cdef uint16_t key_len = 0
         cdef Cursor cursor
-        cdef Outline outline
+        cdef TxnHeader txn_header
         cdef Compare compare
         cdef ScanStep scan
         cdef Step step
@@ -137,8 +137,8 @@ cdef class Grants:
         cdef int _
         cdef bint allowed = True
         cursor_init(&cursor, at, nbytes)
-        read_outline(&cursor, &outline)
-        for _ in range(outline.compares):
+        read_txn_header(&cursor, &txn_header)
+        for _ in range(txn_header.compares):
             read_compare(&cursor, &compare)
             if compare.is_range:
                 allowed = self.allow_keys(Touch.READS, compare.key, compare.key_len, compare.end, compare.end_len)
@@ -146,7 +146,7 @@ cdef class Grants:
                 allowed = self.allow_key(Touch.READS, compare.key, compare.key_len)
             if not allowed:
                 return False
-        for _ in range(outline.then + <int>outline.otherwise):
+        for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
             operation = asked_by(step.opcode)
             if step.opcode == Opcode.GET:

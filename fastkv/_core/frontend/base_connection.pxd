@@ -3,11 +3,11 @@
 from libc.stdint cimport uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.frontend.rate_limit cimport Allowance
+from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.replies cimport Sink
 
 
-cdef class Stream(Sink):
+cdef class BaseConnection(Sink):
     cdef WriteBuffer out
     cdef object transport
     cdef int fd
@@ -20,12 +20,12 @@ cdef class Stream(Sink):
     cdef uint64_t queued_bytes      # all that was ever passed to the transport
     cdef uint64_t drained_bytes     # how much of that it had sent at the last check
     cdef int stalled_checks         # consecutive checks at which it had sent nothing more
-    cdef Allowance user             # what the caller may ask for; None for all they like
-    cdef Allowance address          # likewise for the address that the connection comes from
+    cdef RateLimiter user             # what the caller may ask for; None for all they like
+    cdef RateLimiter address          # likewise for the address that the connection comes from
     cdef bint limited               # whether there is one of them
     cdef uint32_t in_flight         # requests that they count and that are not answered
 
-    cdef int limit(self, caller, Allowance address) except -1
+    cdef int limit(self, caller, RateLimiter address) except -1
     # One more request, where the connection is `limited`. False if it is too much: it has to be answered nevertheless.
     cdef bint count_asked(self) except -1
     cdef int count_answered(self) except -1

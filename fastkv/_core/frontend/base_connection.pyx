@@ -13,7 +13,7 @@ from libc.errno cimport EAGAIN, EINTR, errno
 from libc.stdint cimport uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.frontend.rate_limit cimport Allowance
+from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.replies cimport Outbox, Sink
 
 cdef extern from "<sys/socket.h>" nogil:
@@ -29,7 +29,7 @@ STALL_CHECK_S = 1.0
 cdef Py_ssize_t UNREAD_FACTOR = 4
 
 
-cdef class Stream(Sink):
+cdef class BaseConnection(Sink):
     """What the protocols of the raw port have in common. A subclass reads, and writes its answers into `out`."""
 
     def __init__(self, Outbox outbox not None, Py_ssize_t output_limit_bytes):
@@ -64,7 +64,7 @@ cdef class Stream(Sink):
             self.count_answered()
         return 0
 
-    cdef int limit(self, caller, Allowance address) except -1:
+    cdef int limit(self, caller, RateLimiter address) except -1:
         """Count requests for the caller and the address from now on."""
         while self.in_flight:
             self.count_answered()
@@ -91,11 +91,11 @@ cdef class Stream(Sink):
         return 0
 
     @property
-    def secured(self):
+    def ssl_object(self):
         """What encrypts the connection, an `ssl.SSLObject`; None in clear text."""
-        return self.about("ssl_object")
+        return self.get_extra_info("ssl_object")
 
-    def about(self, name):
+    def get_extra_info(self, name):
         """What the transport's `get_extra_info` knows; None once the connection is closed."""
         return None if self.transport is None else self.transport.get_extra_info(name)
 

@@ -15,16 +15,16 @@ from libc.string cimport memcpy
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES, FrameFlag, Opcode, Status
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
-from fastkv._core.frontend.rate_limit cimport Allowance
+from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Outbox
-from fastkv._core.frontend.base_connection cimport Stream
+from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport count_answer, look_at_clock
 
-from fastkv._core.frontend.rate_limit import TOO_MUCH as _TOO_MUCH
+from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.frames import FrameTooLarge
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 
 # A write cannot be refused once it is applied. If this much more is unread than makes reads fail, a result longer than
 # SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
@@ -38,7 +38,7 @@ cpdef enum Role:
     CLIENT = 1
     PEER = 2
     CLOSING = 3     # nothing more is read
-    LEAVING = 4     # a client's: what was asked is still answered, but nothing more is taken
+    DRAINING = 4     # a client's: what was asked is still answered, but nothing more is taken
 
 
 cdef inline bint is_text(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
@@ -50,20 +50,20 @@ cdef inline bint is_text(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
     return nbytes >= 3 and data[2] != 0 and (data[0] == b"*" or b"a" <= data[0] | 0x20 <= b"z")
 
 
-def speaks_redis(const uint8_t[::1] said not None):
+def is_resp(const uint8_t[::1] said not None):
     """Whether whoever begins like this is a Redis client."""
     return bool(said.shape[0]) and is_text(&said[0], said.shape[0])
 
 
-cdef class Connection(Stream):
+cdef class BinaryConnection(BaseConnection):
     """A connection of the raw-TCP port. `owner` is told of what is not hot:
 
     * `connection_made(connection)`, `connection_lost(connection)`;
-    * `hello(connection, request_id, body)`: the owner answers and calls `become`;
+    * `hello(connection, request_id, body)`: the owner answers and calls `configure`;
     * `request(connection, opcode, request_id, body)`: a client's other requests;
-    * `other_protocol(connection, received)`: no frame came, but a text; the owner calls `leave` and goes on with that;
+    * `resp_detected(connection, received)`: no frame came, but a text; the owner calls `release_transport` and goes on with that;
     * `peer_frame(node_id, opcode, code, request_id, body)`: everything a peer says;
-    * `broken(connection, status, text)`: the other side broke the protocol; the connection is closing.
+    * `protocol_error(connection, status, text)`: the other side broke the protocol; the connection is closing.
     """
 
     cdef FrameReader reader
@@ -76,7 +76,7 @@ cdef class Connection(Stream):
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
         Py_ssize_t hello_limit_bytes, Py_ssize_t output_limit_bytes,
     ):
-        Stream.__init__(self, outbox, output_limit_bytes)
+        BaseConnection.__init__(self, outbox, output_limit_bytes)
         self.reader = FrameReader(hello_limit_bytes)
         self.ingress = ingress
         self.owner = owner
@@ -99,18 +99,18 @@ cdef class Connection(Stream):
 
     def buffer_updated(self, Py_ssize_t nbytes):
         cdef Frame frame
-        if not self.ingress.timed:      # once a turn: all that is asked in it counts from then
-            self.ingress.timed = True
-            look_at_clock(&self.tally.counts)
+        if not self.ingress.clock_read:      # once a turn: all that is asked in it counts from then
+            self.ingress.clock_read = True
+            look_at_clock(&self.stats.counts)
         self.reader.received(nbytes)
         if self.role == UNKNOWN and is_text(self.reader.data, self.reader.end):
-            self.owner.other_protocol(self, (<char*>self.reader.data)[:self.reader.end])
+            self.owner.resp_detected(self, (<char*>self.reader.data)[:self.reader.end])
             return
         try:
             while self.role < CLOSING and self.reader.next(&frame):
                 self.take(&frame)
         except FrameTooLarge as error:
-            self.break_off(Status.FRAME_TOO_LARGE, str(error))
+            self.close_with_error(Status.FRAME_TOO_LARGE, str(error))
         self.reader.compact()
         if self.role == CLOSING:
             self.close()
@@ -143,7 +143,7 @@ cdef class Connection(Stream):
         cdef bytes body = (<char*>frame.body)[:frame.length]
         if frame.opcode == Opcode.PING:
             self.answer(
-                frame.request_id, Opcode.PING, Status.OK, 0, self.tally.counts.now_us,
+                frame.request_id, Opcode.PING, Status.OK, 0, self.stats.counts.now_us,
                 NULL, 0, frame.body, frame.length)
             self.ingress.request_wake()
         elif self.role == PEER:
@@ -155,7 +155,7 @@ cdef class Connection(Stream):
         elif frame.opcode == Opcode.HELLO:
             self.owner.hello(self, frame.request_id, body)
         else:
-            self.break_off(Status.UNAUTHENTICATED, "the first frame of a connection is HELLO")
+            self.close_with_error(Status.UNAUTHENTICATED, "the first frame of a connection is HELLO")
         return 0
 
     cdef bint admit(self, Frame* frame) except -1:
@@ -164,11 +164,11 @@ cdef class Connection(Stream):
         if frame.opcode == Opcode.WATCH:        # has any number of answers, and a limit of its own
             self.count_answered()
         if not within:
-            self.reply(frame.request_id, frame.opcode, Status.OVERLOADED, 0, _TOO_MUCH)
+            self.reply(frame.request_id, frame.opcode, Status.OVERLOADED, 0, _RATE_LIMITED_MESSAGE)
             self.ingress.request_wake()
         return within
 
-    def become(self, int role, str peer_id, Py_ssize_t frame_limit_bytes, caller=None, Allowance address=None):
+    def configure(self, int role, str peer_id, Py_ssize_t frame_limit_bytes, caller=None, RateLimiter address=None):
         """Give the connection its role and its caller, once HELLO is accepted."""
         self.role = role
         self.speak_for(caller)
@@ -176,19 +176,19 @@ cdef class Connection(Stream):
         self.peer_id = peer_id
         self.reader.limit_bytes = frame_limit_bytes
 
-    def break_off(self, uint16_t status, str text):
+    def close_with_error(self, uint16_t status, str text):
         """Answer with an ERROR frame and close once it has been sent."""
         cdef bytes body = text.encode()
         self.answer(
-            0, Opcode.ERROR, status, 0, self.tally.counts.now_us, NULL, 0, <const uint8_t*><char*>body, len(body))
+            0, Opcode.ERROR, status, 0, self.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>body, len(body))
         self.role = CLOSING
-        self.owner.broken(self, status, text)
+        self.owner.protocol_error(self, status, text)
         self.close()
 
     # -- answers -----------------------------------------------------------------------------------------------------
 
     cdef int answer(
-        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t asked_us,
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
         cdef uint8_t* at
@@ -201,11 +201,11 @@ cdef class Connection(Stream):
             if self.is_congested(-<Py_ssize_t>UNREAD_RESULTS_BYTES):
                 refusal = Status.OUTCOME_UNKNOWN
         if refusal != Status.OK:
-            text = text_for(refusal)
+            text = status_message(refusal)
             return self.answer(
-                request_id, opcode, refusal, 0, asked_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+                request_id, opcode, refusal, 0, received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         if self.role != PEER:
-            count_answer(&self.tally.counts, opcode, status, asked_us)
+            count_answer(&self.stats.counts, opcode, status, received_us)
         if self.in_flight and opcode != Opcode.WATCH:       # its first answer has been counted
             self.count_answered()
         if self.transport is None:
@@ -222,16 +222,16 @@ cdef class Connection(Stream):
             memcpy(at + FRAME_HEADER_BYTES + head_bytes, body, body_bytes)
         return self.touch()
 
-    def stop_taking(self):
+    def begin_drain(self):
         """Take no more requests from a client. What was taken is still answered."""
         if self.role == CLIENT:
             self.set_reading(False)
-            self.role = LEAVING
+            self.role = DRAINING
 
-    def say_goodbye(self):
+    def send_goodbye(self):
         """Tell the client that nothing else was done, and close. Everything that was taken is answered."""
-        if self.role == LEAVING:
-            self.answer(0, Opcode.GOODBYE, Status.OK, 0, self.tally.counts.now_us, NULL, 0, NULL, 0)
+        if self.role == DRAINING:
+            self.answer(0, Opcode.GOODBYE, Status.OK, 0, self.stats.counts.now_us, NULL, 0, NULL, 0)
         self.close()
 
     def close(self):
@@ -255,7 +255,7 @@ cdef class Connection(Stream):
         self.abort()
         return taken
 
-    def leave(self):
+    def release_transport(self):
         """Hand the transport over, with all answers; None where it is closed. For its owner the connection is lost."""
         cdef object transport = self.transport
         if transport is None or transport.is_closing():

@@ -24,7 +24,7 @@ cdef class Ingress:
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint awake
-    cdef bint timed                      # a connection has looked at the clock since the node last ran
+    cdef bint clock_read                      # a connection has looked at the clock since the node last ran
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch is so long
@@ -34,10 +34,10 @@ cdef class Ingress:
     cdef public uint16_t refuse_writes   # Status that every write is answered with at once; OK to take them
     cdef public uint16_t refuse_reads    # likewise for reads of any consistency
     cdef public uint64_t applied_index   # what a stale read answers with
-    cdef public uint32_t age_ms          # how old that state was at aged_ns; AGE_UNKNOWN where nobody knows
-    cdef public int64_t aged_ns
-    cdef public object clock             # answers nanoseconds, of which aged_ns are some
-    cdef public object draw              # answers a random number of so many bits, which nobody can guess
+    cdef public uint32_t age_ms          # how old that state was at age_measured_ns; AGE_UNKNOWN where nobody knows
+    cdef public int64_t age_measured_ns
+    cdef public object clock             # answers nanoseconds, of which age_measured_ns are some
+    cdef public object random_bits              # answers a random number of so many bits, which nobody can guess
 
     cdef int wake(self) except -1
     cdef int wake_for(self, WriteBatch batch) except -1

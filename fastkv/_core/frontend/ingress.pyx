@@ -26,7 +26,7 @@ from fastkv._core.frontend.unbatched_reads cimport LoneRead
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
 
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 from fastkv._core.state.store_lookup import WouldWait
 
 cdef enum:
@@ -72,7 +72,7 @@ cdef class Ingress:
         self.early = WriteBatch()
         self.reads = ReadBatch()
         self.lease_reads = ReadBatch()
-        self.awake = self.timed = False
+        self.awake = self.clock_read = False
         self.value_limit_bytes = value_limit_bytes
         self.open_limit_bytes = open_limit_bytes
         self.protocol_version = self.newest_version = 1
@@ -81,8 +81,8 @@ cdef class Ingress:
         self.refuse_reads = Status.OK
         self.applied_index = 0
         self.age_ms = 0
-        self.aged_ns = 0
-        self.clock = self.draw = None
+        self.age_measured_ns = 0
+        self.clock = self.random_bits = None
 
     cdef int wake(self) except -1:
         if not self.awake:
@@ -92,14 +92,14 @@ cdef class Ingress:
 
     cdef int wake_for(self, WriteBatch batch) except -1:
         if batch is self.writes and batch.entries.buffer.length < self.wake_from_bytes:
-            self.timed = False          # no turn follows, after which the clock would be looked at anew
+            self.clock_read = False          # no turn follows, after which the clock would be looked at anew
             return 0
         return self.wake()
 
     cdef int refuse(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1:
-        cdef bytes text = text_for(status)
+        cdef bytes text = status_message(status)
         sink.answer(
-            request_id, opcode, status, 0, sink.tally.counts.now_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+            request_id, opcode, status, 0, sink.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         return self.wake()      # so that the node flushes the answer at the end of this turn
 
     cdef int write(
@@ -140,7 +140,7 @@ cdef class Ingress:
             return 0
         memcpy(entry, body, nbytes)
         complete_command(operation, &command, entry + nbytes, self.value_limit_bytes)
-        batch.entries.timed = batch.entries.timed or needs.time
+        batch.entries.needs_time = batch.entries.needs_time or needs.time
         return self.wake_for(batch)
 
     def submit(
@@ -181,11 +181,11 @@ cdef class Ingress:
         complete_command(operation, command, entry + nbytes, self.value_limit_bytes)
         return self.wake_for(batch)
 
-    def ask(self, Sink sink not None, uint64_t request_id, const uint8_t[::1] key not None, uint8_t consistency):
+    def get(self, Sink sink not None, uint64_t request_id, const uint8_t[::1] key not None, uint8_t consistency):
         """Read one key for somebody inside the process."""
         self.read_key(sink, request_id, consistency, &key[0] if key.shape[0] else NULL, key.shape[0])
 
-    def ask_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision):
+    def get_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision):
         """Read one key as it was at a revision, for somebody inside the process."""
         if sink.grants is not None and not sink.grants.may_read(<const uint8_t*><char*>key, len(key)):
             self.refuse(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
@@ -206,7 +206,7 @@ cdef class Ingress:
         store_u32(entry + 4, self.session_limit)
         if self.protocol_version >= SESSION_NUMBERS_SINCE:
             entry_bytes = NUMBERED_SESSION_BYTES
-            store_u64(entry + SESSION_ENTRY_BYTES, self.draw(SESSION_NUMBER_BITS) or 1)
+            store_u64(entry + SESSION_ENTRY_BYTES, self.random_bits(SESSION_NUMBER_BITS) or 1)
         proposed = self.propose(self.writes, sink, request_id, Opcode.SESSION, Kind.ENTRY_SESSION, entry_bytes)
         if proposed == NULL:
             return 0
@@ -246,7 +246,7 @@ cdef class Ingress:
             self.refuse(sink, request_id, opcode, status)
             return NULL
         entry = batch.entries.add_room(kind, nbytes)
-        batch.waiters.add(sink, request_id, opcode, sink.tally.counts.now_us)
+        batch.waiters.add(sink, request_id, opcode, sink.stats.counts.now_us)
         return entry
 
     cdef int read(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1:
@@ -284,7 +284,7 @@ cdef class Ingress:
             return self.refuse(sink, request_id, Opcode.GET, Status.OVERLOADED)
         batch.keys.put_u16(<uint16_t>key_bytes)
         batch.keys.put(key, key_bytes)
-        batch.waiters.add(sink, request_id, Opcode.GET, sink.tally.counts.now_us)
+        batch.waiters.add(sink, request_id, Opcode.GET, sink.stats.counts.now_us)
         return self.wake()
 
     cdef int64_t age_now(self) except -1:
@@ -292,7 +292,7 @@ cdef class Ingress:
         cdef int64_t passed_ns
         if self.age_ms == AGE_UNKNOWN or self.clock is None:
             return self.age_ms
-        passed_ns = max(0, <int64_t>self.clock() - self.aged_ns)
+        passed_ns = max(0, <int64_t>self.clock() - self.age_measured_ns)
         return min(<int64_t>self.age_ms + passed_ns // 1_000_000, <int64_t>AGE_UNKNOWN - 1)
 
     cdef int answer_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1:
@@ -307,7 +307,7 @@ cdef class Ingress:
             status = Status.KEY_NOT_FOUND
             record_bytes = 0
         sink.answer(
-            request_id, Opcode.GET, status, FrameFlag.STALE, sink.tally.counts.now_us,
+            request_id, Opcode.GET, status, FrameFlag.STALE, sink.stats.counts.now_us,
             prefix, STALE_PREFIX_BYTES, record, record_bytes)
         return self.wake()      # so that the node flushes the answer at the end of this turn
 
@@ -327,7 +327,7 @@ cdef class Ingress:
             return False
         return True
 
-    def take_frame(self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None):
+    def submit_frame(self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None):
         """Take one request from the body of its frame, as a connection does. ValueError for those it cannot take."""
         if not self.take(sink, request_id, opcode, &body[0] if body.shape[0] else NULL, body.shape[0]):
             raise ValueError(f"opcode {opcode:#x} is neither GET, SESSION nor an operation's")
@@ -361,7 +361,7 @@ cdef class Ingress:
         writes.waiters.fail(status)
         early.waiters.fail(status)
 
-    def take_early_writes(self):
+    def take_deferred_writes(self):
         """As `take_writes`, for writes that wait until the cluster speaks a newer version, and that version."""
         cdef WriteBatch batch = self.early
         if not batch.entries.count:
@@ -397,9 +397,9 @@ cdef class Ingress:
         self.lease_reads = ReadBatch()
         return batch
 
-    def asleep(self):
+    def reset_wake(self):
         """Note that the node begins to run, so that the next request wakes it again."""
-        self.awake = self.timed = False
+        self.awake = self.clock_read = False
 
 
 cdef uint8_t* propose_as_user(

@@ -2,11 +2,11 @@
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from fastkv._core.frontend.request_metrics cimport Tally
+from fastkv._core.frontend.request_metrics cimport RequestStats
 
 
-cdef class Allowance:
-    cdef Tally tally                    # whose clock counts
+cdef class RateLimiter:
+    cdef RequestStats stats                    # whose clock counts
     cdef uint64_t per_s                 # 0: as many as they like
     cdef uint64_t credit                # what may be asked now, in millionths of a request
     cdef uint32_t credited_us           # up to when it has grown, by the tally's clock

@@ -1,28 +1,28 @@
 """How much one user, or one address, may ask of this node: so many requests in a second, and so many at a time.
 
-All connections of a user share one `Allowance`, and so do those of an address. Credit for requests grows with the time,
+All connections of a user share one `RateLimiter`, and so do those of an address. Credit for requests grows with the time,
 up to that of a second, and each request takes one. So a request costs a few additions, and no timer runs.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from fastkv._core.frontend.request_metrics cimport Tally, look_at_clock
+from fastkv._core.frontend.request_metrics cimport RequestStats, look_at_clock
 
 cdef uint64_t ONE = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
 
-TOO_MUCH = (
+RATE_LIMITED_MESSAGE = (
     b"this user or address asks for more than limits.user_* or limits.address_* allow; nothing was done, try again"
     b" a little later")
 
 
-cdef class Allowance:
+cdef class RateLimiter:
     """`per_s` requests in a second, and `in_flight` that have no answer yet; 0 stands for no limit."""
 
-    def __init__(self, Tally tally not None, *, uint32_t per_s, uint32_t in_flight):
-        self.tally = tally
+    def __init__(self, RequestStats stats not None, *, uint32_t per_s, uint32_t in_flight):
+        self.stats = stats
         self.per_s = per_s
         self.credit = self.per_s * ONE
-        self.credited_us = tally.counts.now_us
+        self.credited_us = stats.counts.now_us
         self.most_in_flight = in_flight
         self.in_flight = 0
         self.refused = 0
@@ -43,24 +43,24 @@ cdef class Allowance:
         self.in_flight -= 1
 
     cdef void grow(self) noexcept:
-        cdef uint32_t now_us = self.tally.counts.now_us
+        cdef uint32_t now_us = self.stats.counts.now_us
         cdef uint32_t passed_us = now_us - self.credited_us         # the clock goes round in an hour
         self.credit = min(self.per_s * ONE, self.credit + passed_us * self.per_s)
         self.credited_us = now_us
 
-    def ask(self):
-        """One more request, from Python. False if it has to be refused. Either way, `answered` has to follow."""
-        look_at_clock(&self.tally.counts)
+    def acquire(self):
+        """One more request, from Python. False if it has to be refused. Either way, `release` has to follow."""
+        look_at_clock(&self.stats.counts)
         return self.begin()
 
-    def answered(self):
+    def release(self):
         """A request has its answer."""
         self.end()
 
     @property
-    def rests(self):
+    def is_idle(self):
         """Whether nothing of what was asked matters any more."""
         if self.per_s:
-            look_at_clock(&self.tally.counts)
+            look_at_clock(&self.stats.counts)
             self.grow()
         return not self.in_flight and self.credit == self.per_s * ONE

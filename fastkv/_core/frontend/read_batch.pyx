@@ -37,7 +37,7 @@ cdef class ReadBatch:
         self.keys.put(other.keys.data, other.keys.length)
         for i in range(other.waiters.count):
             waiter = &other.waiters.items[i]
-            self.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.asked_us)
+            self.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.received_us)
         self.tasks += other.tasks
         return 0
 
@@ -67,11 +67,11 @@ cdef class ReadBatch:
                         at = self.put_off(waiter, at - self.keys.data)
                     else:
                         (<Sink>waiter.sink).answer(
-                            waiter.request_id, waiter.opcode, Status.OK, 0, waiter.asked_us, NULL, 0,
+                            waiter.request_id, waiter.opcode, Status.OK, 0, waiter.received_us, NULL, 0,
                             record, record_bytes)
                 else:
                     (<Sink>waiter.sink).answer(
-                        waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.asked_us, NULL, 0, NULL, 0)
+                        waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)
                 at += 2 + key_bytes
                 table.patient = False
         except WouldWait:
@@ -93,7 +93,7 @@ cdef class ReadBatch:
         cdef Py_ssize_t nbytes = 2 + load_u16(self.keys.data + key_at)
         cdef uint8_t* room = self.keys.extend(nbytes)
         memcpy(room, self.keys.data + key_at, nbytes)
-        self.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.asked_us)
+        self.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.received_us)
         return self.keys.data + key_at
 
     def fail(self, uint16_t status):

@@ -23,18 +23,18 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Consistency, Opcode, Status
-from fastkv._core.frontend.rate_limit cimport Allowance
+from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.redis_fast_path cimport Plain, puts_of, read_plain, write_plain
 from fastkv._core.frontend.recv_buffer cimport READ_BYTES
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.resp cimport RequestReader
-from fastkv._core.frontend.base_connection cimport Stream
+from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport count_answer, look_at_clock
 from fastkv._core.operations cimport asked_by
 
-from fastkv._core.frontend.rate_limit import TOO_MUCH as _TOO_MUCH
-from fastkv._core.frontend.resp import ProtocolBroken
+from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
+from fastkv._core.frontend.resp import RespProtocolError
 
 cdef enum:
     BYTES_AT_ONCE = 1 << 18         # of writes of a connection under way: a pipeline waits, and is not refused
@@ -52,15 +52,15 @@ cdef bytes PIPELINE_TOO_LONG = b"-NOTDONE pipeline exceeds limits.pipeline_bytes
 cdef bytes SHUTTING_DOWN = b"-NOTDONE the node is shutting down; try another node\r\n"
 
 
-cdef class RedisConnection(Stream):
+cdef class RedisConnection(BaseConnection):
     """A connection of a Redis client. `owner` is told of what is not plain:
 
     * `connection_made(connection)`, `connection_lost(connection)`;
-    * `command(connection, arguments)`: the owner does it and calls `done`;
+    * `command(connection, arguments)`: the owner does it and calls `finish_command`;
     * `command(connection, arguments, status)`: the same for a command that exceeds a limit, which the owner refuses;
     * `rejected(connection, name)`: commands were rejected; `name` is the last of TRANSACTION_COMMANDS among them;
-    * `refusal(status, text)`: the owner answers the bytes that say so;
-    * `broken(connection, text)`: what came is no request. The owner answers the last bytes that the client gets.
+    * `encode_error(status, text)`: the owner answers the bytes that say so;
+    * `protocol_error(connection, text)`: what came is no request. The owner answers the last bytes that the client gets.
     """
 
     cdef RequestReader reader
@@ -97,7 +97,7 @@ cdef class RedisConnection(Stream):
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
         Py_ssize_t request_limit_bytes, Py_ssize_t output_limit_bytes, Py_ssize_t pipeline_limit_bytes=64 << 20,
     ):
-        Stream.__init__(self, outbox, output_limit_bytes)
+        BaseConnection.__init__(self, outbox, output_limit_bytes)
         self.reader = RequestReader(request_limit_bytes)
         self.ingress = ingress
         self.owner = owner
@@ -153,14 +153,14 @@ cdef class RedisConnection(Stream):
         self.stall_bytes = backlog_bytes
         if self.rejection is not None:
             return True
-        if self.is_backlog_full() and not self.reader.stranger:
+        if self.is_backlog_full() and not self.reader.unauthenticated:
             self.rejection = PIPELINE_TOO_LONG
             self.go_on()
         return not sending          # a client that is still sending its pipeline reads afterwards
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
-    def hear(self, const uint8_t[::1] data not None):
+    def feed(self, const uint8_t[::1] data not None):
         """Take what was received before the connection was known to be a Redis client's."""
         cdef Py_ssize_t at = 0, part
         while at < data.shape[0] and not self.leaving:
@@ -172,17 +172,17 @@ cdef class RedisConnection(Stream):
 
     cdef int go_on(self) except -1:
         """Take the commands that may be done now."""
-        if not self.ingress.timed:      # once a turn: all that is asked in it counts from then
-            self.ingress.timed = True
-            look_at_clock(&self.tally.counts)
+        if not self.ingress.clock_read:      # once a turn: all that is asked in it counts from then
+            self.ingress.clock_read = True
+            look_at_clock(&self.stats.counts)
         try:
             if self.rejection is not None and not self.leaving:
                 self.reject_backlog()
             if self.rejection is None:
                 self.take_backlog()
-        except ProtocolBroken as error:
+        except RespProtocolError as error:
             self.taken += 1
-            self.tell(self.taken - 1, self.owner.broken(self, str(error)))
+            self.tell(self.taken - 1, self.owner.protocol_error(self, str(error)))
             self.leaving = True
         if self.reader.end - self.reader.start <= READ_BYTES:
             self.reader.compact()
@@ -245,8 +245,8 @@ cdef class RedisConnection(Stream):
     cdef bint has_next(self) except -1:
         """Whether a whole command is there. How long it may be is not known while the client may be signing in."""
         # Closing the connection after an oversized request would make the client resend the commands before it.
-        self.reader.skips = self.taken > 0 and not self.reader.stranger
-        return not (self.busy and self.reader.stranger) and self.reader.next()
+        self.reader.skips = self.taken > 0 and not self.reader.unauthenticated
+        return not (self.busy and self.reader.unauthenticated) and self.reader.next()
 
     cdef bint has_backlog(self) noexcept:
         """Return whether a command has been received that is neither taken nor answered."""
@@ -254,7 +254,7 @@ cdef class RedisConnection(Stream):
 
     cdef bint is_backlog_full(self) noexcept:
         """Return whether to stop receiving. A client that has not authenticated gets no backlog."""
-        if self.reader.stranger:
+        if self.reader.unauthenticated:
             return self.reader.whole or self.busy and self.reader.end > 0
         return self.reader.whole and self.reader.end - self.reader.start > self.pipeline_limit_bytes
 
@@ -295,7 +295,7 @@ cdef class RedisConnection(Stream):
             return False
         if plain.opcode == Opcode.PING:
             self.taken += 1
-            count_answer(&self.tally.counts, Opcode.PING, Status.OK, self.tally.counts.now_us)
+            count_answer(&self.stats.counts, Opcode.PING, Status.OK, self.stats.counts.now_us)
             self.tell(number, b"+PONG\r\n")
             self.reader.done()
             return True
@@ -329,21 +329,21 @@ cdef class RedisConnection(Stream):
 
     cdef int refuse(self, uint64_t number, uint8_t opcode) except -1:
         """Answer that the user or the address asks for too much."""
-        count_answer(&self.tally.counts, opcode, Status.OVERLOADED, self.tally.counts.now_us)
+        count_answer(&self.stats.counts, opcode, Status.OVERLOADED, self.stats.counts.now_us)
         self.count_answered()
-        return self.tell(number, self.owner.refusal(Status.OVERLOADED, _TOO_MUCH))
+        return self.tell(number, self.owner.encode_error(Status.OVERLOADED, _RATE_LIMITED_MESSAGE))
 
     # -- answers -----------------------------------------------------------------------------------------------------
 
     cdef int answer(
-        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t asked_us,
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
         """Answer a plain command; its number is the request id."""
         cdef WriteBuffer early
         if status == Status.OK and opcode == Opcode.GET and self.is_congested(self.early_bytes):
             status, body_bytes = Status.OVERLOADED, 0       # the values are far longer than `answer_bytes` predicted
-        count_answer(&self.tally.counts, opcode, status, asked_us)
+        count_answer(&self.stats.counts, opcode, status, received_us)
         if self.in_flight:
             self.count_answered()
         if self.transport is None or request_id < self.answered:
@@ -352,7 +352,7 @@ cdef class RedisConnection(Stream):
             self.tell(request_id, b"-ERR increment or decrement would overflow\r\n")
             return self.touch()
         if status > Status.KEY_NOT_FOUND:
-            self.tell(request_id, self.owner.refusal(status, (<char*>body)[:body_bytes]))
+            self.tell(request_id, self.owner.encode_error(status, (<char*>body)[:body_bytes]))
             return self.touch()
         if opcode == Opcode.GET:
             self.wrote = False
@@ -427,16 +427,16 @@ cdef class RedisConnection(Stream):
 
     # -- the owner's side --------------------------------------------------------------------------------------------
 
-    def become(self, caller, uint8_t protocol, Allowance address=None, *, bint plain, bint stale, bint stranger):
+    def configure(self, caller, uint8_t protocol, RateLimiter address=None, *, bint plain, bint stale, bint unauthenticated):
         """Whose commands they are, and how they are answered; whether plain ones are done without the owner."""
         self.speak_for(caller)
         self.limit(caller, address)
         self.protocol = protocol
         self.plain = plain
         self.stale = stale
-        self.reader.stranger = stranger
+        self.reader.unauthenticated = unauthenticated
 
-    def done(self, bytes answer not None, bint last=False):
+    def finish_command(self, bytes answer not None, bint last=False):
         """Reply to the command that the owner was given. Continue with the next, or close if this was the `last`."""
         self.busy = False
         self.leaving = self.leaving or last
@@ -451,7 +451,7 @@ cdef class RedisConnection(Stream):
             return
         self.batch_ticks += 1
         if self.batch_ticks >= patience_ticks:
-            answer = self.owner.refusal(Status.TIMEOUT if self.batch_reads else Status.OUTCOME_UNKNOWN, b"")
+            answer = self.owner.encode_error(Status.TIMEOUT if self.batch_reads else Status.OUTCOME_UNKNOWN, b"")
             while self.answered != self.taken and not self.holding:
                 self.tell(self.answered, answer)
             self.flush()

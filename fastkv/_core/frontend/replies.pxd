@@ -4,27 +4,27 @@ from cpython.object cimport PyObject
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.frontend.acl cimport Grants
-from fastkv._core.frontend.request_metrics cimport Tally
+from fastkv._core.frontend.request_metrics cimport RequestStats
 
 
 cdef class Outbox:
     cdef list dirty
-    cdef readonly Tally tally           # of what the raw port answers; HTTP counts by itself
+    cdef readonly RequestStats stats           # of what the raw port answers; HTTP counts by itself
 
     cdef int mark(self, Sink sink) except -1
 
 
 cdef class Sink:
     cdef Outbox outbox
-    cdef Tally tally                    # the outbox's
+    cdef RequestStats stats                    # the outbox's
     cdef bint marked
     cdef readonly object caller         # who asks, as the service names callers
     cdef Grants grants                  # the keys that they may touch; None where everybody may touch all
 
-    # Takes one answer, to what was asked at `asked_us`: the body is head followed by body, either of which may be empty
+    # Takes one answer, to what was asked at `received_us`: the body is head followed by body, either of which may be empty
     # (NULL, 0).
     cdef int answer(
-        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t asked_us,
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1
     # Sends what has been answered since the last flush.
@@ -45,7 +45,7 @@ cdef class CallbackSink(Sink):
 cdef struct Waiter:
     PyObject* sink
     uint64_t request_id
-    uint32_t asked_us
+    uint32_t received_us
     uint8_t opcode
 
 
@@ -54,6 +54,6 @@ cdef class Waiters:
     cdef Py_ssize_t count
     cdef Py_ssize_t capacity
 
-    cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t asked_us) except -1
+    cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t received_us) except -1
     # The clock is looked at: whoever is answered next is answered now.
     cdef void begin(self) noexcept

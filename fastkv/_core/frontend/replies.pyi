@@ -1,10 +1,10 @@
 from collections.abc import Callable
 from typing import Any
 
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.request_metrics import RequestStats
 
 class Outbox:
-    tally: Tally
+    stats: RequestStats
     def flush(self) -> bool: ...
     def __len__(self) -> int: ...
 
@@ -12,7 +12,7 @@ class Sink:
     caller: Any
     def __init__(self, outbox: Outbox, caller: Any = None) -> None: ...
     def reply(
-        self, request_id: int, opcode: int, status: int, flags: int, body: bytes, asked_us: int | None = None
+        self, request_id: int, opcode: int, status: int, flags: int, body: bytes, received_us: int | None = None
     ) -> None: ...
 
 class CallbackSink(Sink):
@@ -26,4 +26,4 @@ class Waiters:
     def __len__(self) -> int: ...
 
 def count_results(results: bytes) -> int: ...
-def text_for(status: int) -> bytes: ...
+def status_message(status: int) -> bytes: ...

@@ -14,7 +14,7 @@ from fastkv._core.codes cimport (
     BYTES_AT_ONCE, KEYS_AT_ONCE, LONGEST_ANSWER, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
-from fastkv._core.frontend.request_metrics cimport Tally, look_at_clock
+from fastkv._core.frontend.request_metrics cimport RequestStats, look_at_clock
 
 
 cdef enum:
@@ -26,7 +26,7 @@ cdef class Outbox:
 
     def __cinit__(self):
         self.dirty = []
-        self.tally = Tally()
+        self.stats = RequestStats()
 
     cdef int mark(self, Sink sink) except -1:
         self.dirty.append(sink)
@@ -59,7 +59,7 @@ cdef class Sink:
     def __init__(self, Outbox outbox not None, caller=None):
         self.speak_for(caller)
         self.outbox = outbox
-        self.tally = outbox.tally
+        self.stats = outbox.stats
         self.marked = False
 
     cdef int speak_for(self, caller) except -1:
@@ -68,7 +68,7 @@ cdef class Sink:
         return 0
 
     cdef int answer(
-        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t asked_us,
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
         raise NotImplementedError(type(self).__name__)
@@ -84,16 +84,16 @@ cdef class Sink:
 
     def reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, const uint8_t[::1] body not None,
-        asked_us=None,
+        received_us=None,
     ):
         """Answer one request from Python, off the hot path.
 
-        `asked_us` is what the tally's clock said when the request came; left out where it is answered on the spot.
+        `received_us` is what the tally's clock said when the request came; left out where it is answered on the spot.
         """
         cdef const uint8_t* at = &body[0] if body.shape[0] else NULL
         cdef uint32_t asked
-        look_at_clock(&self.tally.counts)
-        asked = self.tally.counts.now_us if asked_us is None else asked_us
+        look_at_clock(&self.stats.counts)
+        asked = self.stats.counts.now_us if received_us is None else received_us
         self.answer(request_id, opcode, status, flags, asked, NULL, 0, at, body.shape[0])
 
 
@@ -119,7 +119,7 @@ cdef class CallbackSink(Sink):
         return self.last_id
 
     cdef int answer(
-        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t asked_us,
+        self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
         cdef uint64_t revision = 0
@@ -158,7 +158,7 @@ cdef class Waiters:
             Py_DECREF(<object>self.items[i].sink)
         free(self.items)
 
-    cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t asked_us) except -1:
+    cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t received_us) except -1:
         cdef Py_ssize_t capacity
         cdef Waiter* grown
         if self.count == self.capacity:
@@ -169,7 +169,7 @@ cdef class Waiters:
             self.items = grown
             self.capacity = capacity
         Py_INCREF(sink)
-        self.items[self.count] = Waiter(<PyObject*>sink, request_id, asked_us, opcode)
+        self.items[self.count] = Waiter(<PyObject*>sink, request_id, received_us, opcode)
         self.count += 1
         return 0
 
@@ -178,11 +178,11 @@ cdef class Waiters:
 
     def append(self, Sink sink not None, uint64_t request_id, uint8_t opcode):
         """Add a waiter from Python."""
-        self.add(sink, request_id, opcode, sink.tally.counts.now_us)
+        self.add(sink, request_id, opcode, sink.stats.counts.now_us)
 
     cdef void begin(self) noexcept:
         if self.count:
-            look_at_clock(&(<Sink>self.items[0].sink).tally.counts)
+            look_at_clock(&(<Sink>self.items[0].sink).stats.counts)
 
     def deliver(self, const uint8_t[::1] results not None, Py_ssize_t start, uint8_t extra_flags=0):
         """Answer waiters `start`, `start + 1`, … with the results of their commands."""
@@ -204,12 +204,12 @@ cdef class Waiters:
             if status > Status.PRECONDITION_FAILED:
                 text = KEY_REUSED if status == Status.INVALID_REQUEST else TEXTS.get(status, b"")
                 (<Sink>waiter.sink).answer(
-                    waiter.request_id, waiter.opcode, status, 0, waiter.asked_us,
+                    waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                     NULL, 0, <const uint8_t*><char*>text, len(text))
                 continue
             # Each of OK, KEY_NOT_FOUND and PRECONDITION_FAILED carries the revision that explains it.
             (<Sink>waiter.sink).answer(
-                waiter.request_id, waiter.opcode, status, result[2] | extra_flags, waiter.asked_us,
+                waiter.request_id, waiter.opcode, status, result[2] | extra_flags, waiter.received_us,
                 result + 8, 8, result + RESULT_BYTES, load_u32(result + 4))
 
     def fail(self, uint16_t status, Py_ssize_t start=0):
@@ -221,7 +221,7 @@ cdef class Waiters:
         for i in range(start, self.count):
             waiter = &self.items[i]
             (<Sink>waiter.sink).answer(
-                waiter.request_id, waiter.opcode, status, 0, waiter.asked_us,
+                waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                 NULL, 0, <const uint8_t*><char*>text, len(text))
 
 
@@ -286,6 +286,6 @@ cdef dict TEXTS = {
 cdef bytes KEY_REUSED = b"that idempotency key came with another command before; nothing was changed"
 
 
-def text_for(uint16_t status):
+def status_message(uint16_t status):
     """The standing text of an error status, UTF-8."""
     return TEXTS.get(status, b"")

@@ -37,9 +37,9 @@ cdef inline void look_at_clock(Counts* counts) noexcept nogil:
     counts.now_us = <uint32_t>(<uint64_t>now.tv_sec * 1000000 + <uint64_t>now.tv_nsec // 1000)
 
 
-cdef inline void count_answer(Counts* counts, uint8_t opcode, uint16_t status, uint32_t asked_us) noexcept nogil:
-    """One answer, to what was asked when the clock said `asked_us`."""
-    cdef uint32_t took_us = counts.now_us - asked_us
+cdef inline void count_answer(Counts* counts, uint8_t opcode, uint16_t status, uint32_t received_us) noexcept nogil:
+    """One answer, to what was asked when the clock said `received_us`."""
+    cdef uint32_t took_us = counts.now_us - received_us
     cdef uint32_t bucket = 0
     if <int32_t>took_us < 0:
         took_us = 0                     # asked after the clock was looked at last
@@ -59,5 +59,5 @@ cdef inline void count_answer(Counts* counts, uint8_t opcode, uint16_t status, u
     counts.took_us[opcode] += took_us
 
 
-cdef class Tally:
+cdef class RequestStats:
     cdef Counts counts

@@ -10,7 +10,7 @@ from libc.string cimport memset
 BOUNDS_S = tuple([LIMITS_US[i] / 1e6 for i in range(BOUNDS)])
 
 
-cdef class Tally:
+cdef class RequestStats:
     """The answers of one node's raw port."""
 
     def __cinit__(self):
@@ -21,15 +21,15 @@ cdef class Tally:
         """When the requests of this turn came: what the clock showed when it was last looked at."""
         return self.counts.now_us
 
-    def look(self):
+    def update_clock(self):
         """Look at the clock: what is counted from here on is answered now."""
         look_at_clock(&self.counts)
 
-    def count(self, uint8_t opcode, uint16_t status, uint32_t asked_us):
-        """Count one answer, to what was asked when `now_us` was `asked_us`."""
-        count_answer(&self.counts, opcode, status, asked_us)
+    def count(self, uint8_t opcode, uint16_t status, uint32_t received_us):
+        """Count one answer, to what was asked when `now_us` was `received_us`."""
+        count_answer(&self.counts, opcode, status, received_us)
 
-    def answered(self):
+    def totals(self):
         """(opcode, status): how many answers. Opcodes and statuses that no protocol knows are 0 and STATUSES - 1."""
         return {
             (opcode, status): self.counts.answered[opcode][status]
@@ -38,7 +38,7 @@ cdef class Tally:
             if self.counts.answered[opcode][status]
         }
 
-    def took(self, int opcode):
+    def latencies(self, int opcode):
         """How long an opcode's answers took: a counter for each bucket of BOUNDS_S and one above, and the sum in s.
 
         ValueError for an opcode that is not counted by itself.

@@ -27,15 +27,15 @@ cdef class RequestReader(Received):
     cdef Py_ssize_t seen            # how much of the request they take, with their lengths
     cdef Py_ssize_t awaited         # how long it is at least
     cdef bint whole                 # all of it is there
-    cdef bint skips                 # an oversized request is skipped instead of raising ProtocolBroken
+    cdef bint skips                 # an oversized request is skipped instead of raising RespProtocolError
     cdef bint oversized             # this request is being skipped: `arguments` must not be used
     cdef bytes oversized_name       # its first argument, unless that was skipped too
     cdef Py_ssize_t skip_bytes      # what is left of the argument that is being skipped
     cdef public Py_ssize_t limit_bytes
-    cdef public bint stranger
+    cdef public bint unauthenticated
 
     cdef int reserve(self) except -1
-    # 1: `arguments` are those of a whole request, until `done`. 0: there is none. Raises ProtocolBroken.
+    # 1: `arguments` are those of a whole request, until `done`. 0: there is none. Raises RespProtocolError.
     cdef int next(self) except -1
     cdef void done(self) noexcept
     cdef list taken(self)

@@ -2,9 +2,9 @@ from typing import final
 
 from fastkv._core.frontend.recv_buffer import Received
 
-SPEAKS_HTTP: str
+HTTP_NOT_SUPPORTED: str
 
-class ProtocolBroken(ValueError):
+class RespProtocolError(ValueError):
     """The bytes are no request: the text is what Redis says then."""
 
 @final
@@ -12,7 +12,7 @@ class RequestReader(Received):
     """Cuts requests out of a stream, in the memory that it was received into."""
 
     limit_bytes: int
-    stranger: bool
+    unauthenticated: bool
     def __init__(self, limit_bytes: int) -> None: ...
     def frames(self) -> list[list[bytes]]: ...
     def feed(self, data: bytes | bytearray | memoryview) -> list[list[bytes]]: ...

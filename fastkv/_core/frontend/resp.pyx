@@ -23,19 +23,19 @@ cdef enum:
     LETTER_A = 0x61
     HTTP_VERSION_BYTES = 9          # " HTTP/1.1"
 
-SPEAKS_HTTP = "this port does not speak HTTP"
+HTTP_NOT_SUPPORTED = "this port does not speak HTTP"
 
 
-class ProtocolBroken(ValueError):
+class RespProtocolError(ValueError):
     """The bytes are no request: the text is what Redis says then."""
 
 
 cdef class RequestReader(Received):
-    """Cuts requests out of a stream. `limit_bytes` bounds one; a `stranger` has not signed in, and says little."""
+    """Cuts requests out of a stream. `limit_bytes` bounds one; a `unauthenticated` has not signed in, and says little."""
 
     def __init__(self, Py_ssize_t limit_bytes):
         self.limit_bytes = limit_bytes
-        self.stranger = False
+        self.unauthenticated = False
 
     def __dealloc__(self):
         free(self.arguments)
@@ -102,7 +102,7 @@ cdef class RequestReader(Received):
         cdef bint negative
         if end == NULL:
             if left >= LONGEST_LINE:
-                raise ProtocolBroken(f"too big {what} count string")
+                raise RespProtocolError(f"too big {what} count string")
             return 0
         if end + 1 == at + left:
             return 0
@@ -127,9 +127,9 @@ cdef class RequestReader(Received):
         if not line:
             return False
         if count == -2 or count > MOST_ARGUMENTS and not self.skips:
-            raise ProtocolBroken("invalid multibulk length")
-        if self.stranger and count > STRANGERS_ARGUMENTS:
-            raise ProtocolBroken("unauthenticated multibulk length")
+            raise RespProtocolError("invalid multibulk length")
+        if self.unauthenticated and count > STRANGERS_ARGUMENTS:
+            raise RespProtocolError("unauthenticated multibulk length")
         self.seen = line
         if count > 0:
             self.announced = count
@@ -141,7 +141,7 @@ cdef class RequestReader(Received):
         cdef uint8_t first = self.data[self.start + self.seen]
         cdef Py_ssize_t nbytes = 0, line
         if first != b"$":
-            raise ProtocolBroken(f"expected '$', got '{chr(first)}'")
+            raise RespProtocolError(f"expected '$', got '{chr(first)}'")
         line = self.read_number(&nbytes, "bulk")
         if not line:
             return False
@@ -150,9 +150,9 @@ cdef class RequestReader(Received):
             self.oversized = True
             self.oversized_name = self.argument(0) if self.count else b""
         if nbytes < 0 or self.oversized and (not self.skips or nbytes > LONGEST_SKIPPED):
-            raise ProtocolBroken("invalid bulk length")
-        if self.stranger and nbytes > STRANGERS_BYTES:
-            raise ProtocolBroken("unauthenticated bulk length")
+            raise RespProtocolError("invalid bulk length")
+        if self.unauthenticated and nbytes > STRANGERS_BYTES:
+            raise RespProtocolError("unauthenticated bulk length")
         if self.oversized:
             self.start += self.seen
             self.seen = self.awaited = 0
@@ -184,10 +184,10 @@ cdef class RequestReader(Received):
         cdef uint8_t* nul
         if end == NULL:
             if left > LONGEST_LINE:
-                raise ProtocolBroken("too big inline request")
+                raise RespProtocolError("too big inline request")
             return False
         if begins_http(line, end - line):
-            raise ProtocolBroken(SPEAKS_HTTP)
+            raise RespProtocolError(HTTP_NOT_SUPPORTED)
         self.seen = end + 1 - line
         nul = <uint8_t*>memchr(line, 0, end - line)
         self.split(line, end if nul == NULL else nul)      # which is where Redis sees the end
@@ -212,7 +212,7 @@ cdef class RequestReader(Received):
                 if at[0] == b'"' or at[0] == b"'":
                     at = unquote(at, end, &to)
                     if at == NULL:
-                        raise ProtocolBroken("unbalanced quotes in request")
+                        raise RespProtocolError("unbalanced quotes in request")
                     break
                 to[0] = at[0]
                 to += 1
@@ -235,7 +235,7 @@ cdef class RequestReader(Received):
     def frames(self):
         """Every whole request, as the list of its arguments.
 
-        ProtocolBroken where the bytes are none. The stream is of no use from there on, and requests cut by the same
+        RespProtocolError where the bytes are none. The stream is of no use from there on, and requests cut by the same
         call are lost with it.
         """
         cdef list requests = []

@@ -11,6 +11,6 @@ cdef class LoneRead:
     cdef Sink sink
     cdef uint64_t request_id
     cdef uint64_t revision
-    cdef uint32_t asked_us
+    cdef uint32_t received_us
     cdef uint8_t opcode
     cdef bytes wanted

@@ -12,7 +12,7 @@ from fastkv._core.cursor cimport store_u64
 from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 from fastkv._core.state.store_lookup import WouldWait
 
 
@@ -25,7 +25,7 @@ cdef class LoneRead:
     ):
         self.table, self.sink, self.request_id, self.opcode = table, sink, request_id, opcode
         self.wanted, self.revision = wanted, revision
-        self.asked_us = sink.tally.counts.now_us
+        self.received_us = sink.stats.counts.now_us
 
     def serve(self, bint patient=False):
         """Answer from the state as it is now; or, unless `patient`, once what is on the disk has been fetched."""
@@ -49,15 +49,15 @@ cdef class LoneRead:
         store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.answer(
-                self.request_id, self.opcode, status, 0, self.asked_us, head, 0 if self.opcode == Opcode.GET else 8,
+                self.request_id, self.opcode, status, 0, self.received_us, head, 0 if self.opcode == Opcode.GET else 8,
                 <const uint8_t*><char*>answer, len(answer))
         elif status == Status.COMPACTED or status == Status.FUTURE_REVISION:
-            self.sink.answer(self.request_id, self.opcode, status, 0, self.asked_us, head, 8, NULL, 0)
+            self.sink.answer(self.request_id, self.opcode, status, 0, self.received_us, head, 8, NULL, 0)
         else:
             self.fail(status)
 
     def fail(self, uint16_t status):
         """Answer with an error."""
-        cdef bytes text = text_for(status)
+        cdef bytes text = status_message(status)
         self.sink.answer(
-            self.request_id, self.opcode, status, 0, self.asked_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+            self.request_id, self.opcode, status, 0, self.received_us, NULL, 0, <const uint8_t*><char*>text, len(text))

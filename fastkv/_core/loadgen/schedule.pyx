@@ -78,7 +78,7 @@ cdef class Schedule:
         self.places_taken = self.places_taken + 1
         return True
 
-    def moments(self, int count):
+    def due_times(self, int count):
         """The next so many moments, for tests: nanoseconds of the monotonic clock."""
         found = []
         for _ in range(count):

@@ -10,7 +10,7 @@ cdef class EntryBatch:
     cdef readonly Py_ssize_t count
     cdef uint32_t* offsets          # count + 1 entry starts, built on first need by index_entries()
     cdef object _checksum           # int, or None until asked for
-    cdef readonly bint timed        # some command counts from when it is proposed: the log has to say when that is
+    cdef readonly bint needs_time        # some command counts from when it is proposed: the log has to say when that is
 
     cdef int index_entries(self) except -1
     # Length of the entries [start, stop). The caller keeps to the batch.
@@ -20,7 +20,7 @@ cdef class EntryBatch:
 cdef class BatchBuilder:
     cdef WriteBuffer buffer
     cdef readonly Py_ssize_t count
-    cdef bint timed
+    cdef bint needs_time
 
     cdef int add(self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes) except -1
     # Room for the body of one more entry, which the caller fills before it does anything else.

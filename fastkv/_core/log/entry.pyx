@@ -45,7 +45,7 @@ cdef class EntryBatch:
         self.data = b""
         self.count = 0
         self.offsets = NULL
-        self.timed = False
+        self.needs_time = False
         self._checksum = None
 
     def __init__(self, bytes data not None, Py_ssize_t count, checksum=None):
@@ -147,7 +147,7 @@ cdef class EntryBatch:
     def check_commands(self, size_t value_limit_bytes):
         """ValueError unless every entry is what a client may ask for, well-formed: a command, or a new session.
 
-        A value has at most `value_limit_bytes`. Afterwards the batch knows whether it is `timed`.
+        A value has at most `value_limit_bytes`. Afterwards the batch knows whether it is `needs_time`.
         """
         cdef const uint8_t* data = <const uint8_t*>PyBytes_AS_STRING(self.data)
         cdef const uint8_t* at
@@ -170,7 +170,7 @@ cdef class EntryBatch:
             operation = logged_as(kind)
             if operation != NULL:
                 status = check_command(operation, body, nbytes, value_limit_bytes, &command, &needs)
-                self.timed = self.timed or status == Status.OK and needs.time
+                self.needs_time = self.needs_time or status == Status.OK and needs.time
             elif at[4] == Kind.ENTRY_SESSION:
                 status = parse_session(body, nbytes, &limit, &number)
             else:
@@ -229,7 +229,7 @@ cdef class BatchBuilder:
     def __cinit__(self):
         self.buffer = WriteBuffer()
         self.count = 0
-        self.timed = False
+        self.needs_time = False
 
     cdef int add(self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes) except -1:
         cdef uint8_t* at = self.add_room(kind, nbytes)
@@ -268,7 +268,7 @@ cdef class BatchBuilder:
         if not count:
             raise ValueError("a batch has at least one entry")
         batch = unchecked(self.buffer.take(), count)
-        batch.timed = self.timed
+        batch.needs_time = self.needs_time
         self.count = 0
-        self.timed = False
+        self.needs_time = False
         return batch

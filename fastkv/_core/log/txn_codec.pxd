@@ -7,7 +7,7 @@ from fastkv._core.operations cimport Command, Operation
 
 
 # How a transaction begins: how many comparisons there are, and how many steps for each outcome.
-cdef struct Outline:
+cdef struct TxnHeader:
     uint16_t compares
     uint16_t then
     uint16_t otherwise
@@ -52,7 +52,7 @@ cdef struct Needs:
 
 
 # Each reads what comes next: 0, or -1 where the bytes are none.
-cdef int read_outline(Cursor* cursor, Outline* out) noexcept nogil
+cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil
 cdef int read_compare(Cursor* cursor, Compare* out) noexcept nogil
 cdef int read_step(Cursor* cursor, Step* out) noexcept nogil
 # Likewise, of a whole body.

@@ -58,7 +58,7 @@ cdef struct Survey:
 cdef Survey SURVEY
 
 
-cdef int read_outline(Cursor* cursor, Outline* out) noexcept nogil:
+cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil:
     cdef uint16_t reserved = 0
     if read_u16(cursor, &out.compares) < 0 or read_u16(cursor, &out.then) < 0:
         return -1
@@ -217,30 +217,30 @@ cdef int check_step(const Step* step, Write* place) noexcept:
 cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* outside) noexcept:
     """Check a transaction that stands where `outside` says."""
     cdef Cursor cursor
-    cdef Outline outline
+    cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
     cdef Write place = outside[0]
     cdef int i, _, status = Status.OK
     cursor_init(&cursor, at, nbytes)
-    if read_outline(&cursor, &outline) < 0:
+    if read_txn_header(&cursor, &txn_header) < 0:
         return Status.INVALID_REQUEST
     if place.depth == MAX_DEPTH or (
-            SURVEY.steps + <int>outline.compares + outline.then + outline.otherwise > MAX_STEPS):
+            SURVEY.steps + <int>txn_header.compares + txn_header.then + txn_header.otherwise > MAX_STEPS):
         return Status.TRANSACTION_TOO_LARGE
-    SURVEY.steps += outline.compares + outline.then + outline.otherwise
+    SURVEY.steps += txn_header.compares + txn_header.then + txn_header.otherwise
     place.branches[place.depth] = 2 * SURVEY.transactions
     place.depth += 1
     SURVEY.transactions += 1
-    for _ in range(outline.compares):
+    for _ in range(txn_header.compares):
         if read_compare(&cursor, &compare) < 0:
             return Status.INVALID_REQUEST
         status = check_compare(&compare)
         if status != Status.OK:
             return status
         SURVEY.asks_deletions = SURVEY.asks_deletions or compare.what == Compared.DELETION_OF
-    for i in range(outline.then + <int>outline.otherwise):
-        if i == outline.then:
+    for i in range(txn_header.then + <int>txn_header.otherwise):
+        if i == txn_header.then:
             place.branches[place.depth - 1] |= 1
         if read_step(&cursor, &step) < 0:
             return Status.INVALID_REQUEST
@@ -296,7 +296,7 @@ cdef int check_command(
 cdef void complete_command(
         const Operation* operation, const Command* command, uint8_t* end, size_t value_limit) noexcept nogil:
     cdef Cursor cursor
-    cdef Outline outline
+    cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
     cdef Command within
@@ -305,10 +305,10 @@ cdef void complete_command(
         store_u32(end - command.value_len, <uint32_t>value_limit)
     elif operation.argument == Argument.STEPS:
         cursor_init(&cursor, end - command.value_len, command.value_len)
-        read_outline(&cursor, &outline)
-        for _ in range(outline.compares):
+        read_txn_header(&cursor, &txn_header)
+        for _ in range(txn_header.compares):
             read_compare(&cursor, &compare)
-        for _ in range(outline.then + <int>outline.otherwise):
+        for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
             operation = asked_by(step.opcode)
             if operation != NULL and parse_command(operation, step.body, step.nbytes, UINT32_MAX, &within) == Status.OK:

@@ -2,7 +2,7 @@ from typing import Final
 
 _Readable = bytes | bytearray | memoryview
 
-RECORD_HEADER_BYTES: Final[int]
+WAL_RECORD_HEADER_BYTES: Final[int]
 MAX_PAYLOAD_BYTES: Final[int]
 ENTRIES: Final[int]
 STATE: Final[int]

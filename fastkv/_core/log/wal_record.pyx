@@ -26,7 +26,7 @@ cdef enum:
     ENTRY_BYTES = 8             # the least that an entry takes
     ENTRY_KIND = 4              # where its kind stands
 
-RECORD_HEADER_BYTES = HEADER_BYTES
+WAL_RECORD_HEADER_BYTES = HEADER_BYTES
 MAX_PAYLOAD_BYTES = MAX_BYTES
 ENTRIES = KIND_ENTRIES
 STATE = KIND_STATE

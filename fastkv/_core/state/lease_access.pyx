@@ -14,7 +14,7 @@ from fastkv._core.codes cimport CommandFlag, LeaseDeed
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.log.as_user cimport User, may_write, may_write_everything
 from fastkv._core.log.command cimport parse_command
-from fastkv._core.log.txn_codec cimport Compare, Outline, Step, read_compare, read_outline, read_step
+from fastkv._core.log.txn_codec cimport Compare, TxnHeader, Step, read_compare, read_txn_header, read_step
 from fastkv._core.operations cimport Argument, Command, Operation, asked_by
 from fastkv._core.state.leases cimport OWN_TIME, Held, Lease, Leases, held_key
 from fastkv._core.state.memtable cimport hash_of
@@ -58,16 +58,16 @@ cdef class LeaseAccess:
     cdef bint allows_steps(self, const User* user, const uint8_t* at, size_t nbytes) except -1:
         cdef const Operation* operation
         cdef Cursor cursor
-        cdef Outline outline
+        cdef TxnHeader txn_header
         cdef Compare compare
         cdef Step step
         cdef Command command
         cdef int _
         cursor_init(&cursor, at, nbytes)
-        read_outline(&cursor, &outline)
-        for _ in range(outline.compares):
+        read_txn_header(&cursor, &txn_header)
+        for _ in range(txn_header.compares):
             read_compare(&cursor, &compare)
-        for _ in range(outline.then + <int>outline.otherwise):
+        for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
             operation = asked_by(step.opcode)
             if operation != NULL:

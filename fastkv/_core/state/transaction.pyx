@@ -19,7 +19,7 @@ from fastkv._core.codes cimport (
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, store_u32, store_u64
 from fastkv._core.log.command cimport parse_command
 from fastkv._core.log.txn_codec cimport (
-    Compare, Outline, ScanStep, Step, read_compare, read_get_step, read_outline, read_scan_step, read_step,
+    Compare, TxnHeader, ScanStep, Step, read_compare, read_get_step, read_txn_header, read_scan_step, read_step,
 )
 from fastkv._core.operations cimport Command, asked_by
 from fastkv._core.state.history cimport Cause
@@ -62,7 +62,7 @@ cdef int transact(Keys keys, const uint8_t* at, size_t nbytes, WriteBuffer out, 
 cdef int look_ahead(Keys keys, const uint8_t* at, size_t nbytes) except -1:
     """Have all keys and ranges that a transaction names fetched together, whichever branch is done."""
     cdef Cursor cursor
-    cdef Outline outline
+    cdef TxnHeader txn_header
     cdef Compare compare
     cdef Command command
     cdef Step step
@@ -71,15 +71,15 @@ cdef int look_ahead(Keys keys, const uint8_t* at, size_t nbytes) except -1:
     cdef uint16_t key_len = 0
     cdef int _
     cursor_init(&cursor, at, nbytes)
-    read_outline(&cursor, &outline)
-    for _ in range(outline.compares):
+    read_txn_header(&cursor, &txn_header)
+    for _ in range(txn_header.compares):
         read_compare(&cursor, &compare)
         if compare.is_range:
             keys.look_ahead_range(
                 taken(compare.key, compare.key_len), taken(compare.end, compare.end_len), False, KEYS_AT_ONCE, 0)
         else:
             keys.look_ahead(compare.key, compare.key_len)
-    for _ in range(outline.then + <int>outline.otherwise):
+    for _ in range(txn_header.then + <int>txn_header.otherwise):
         read_step(&cursor, &step)
         if step.opcode == Opcode.GET:
             read_get_step(&step, &key, &key_len)
@@ -104,22 +104,22 @@ cdef int look_ahead(Keys keys, const uint8_t* at, size_t nbytes) except -1:
 
 cdef int run_steps(Keys keys, Cursor* cursor, WriteBuffer out, Spent* spent) except -1:
     """Carry out a transaction from its outline on. Answers a Status: any but OK ends the outermost one."""
-    cdef Outline outline
+    cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
     cdef bint held = True
     cdef int i, status
-    read_outline(cursor, &outline)
-    for _ in range(outline.compares):
+    read_txn_header(cursor, &txn_header)
+    for _ in range(txn_header.compares):
         read_compare(cursor, &compare)
         if held:
             status = judge(keys, &compare, &held)
             if status != Status.OK:
                 return status
     store_u64(out.extend(8), held)
-    for i in range(outline.then + <int>outline.otherwise):
+    for i in range(txn_header.then + <int>txn_header.otherwise):
         read_step(cursor, &step)
-        if held == (i < outline.then):
+        if held == (i < txn_header.then):
             status = run_step(keys, &step, out, spent)
             if status == Status.OK and out.length > LONGEST_ANSWER:
                 status = Status.TRANSACTION_TOO_LARGE

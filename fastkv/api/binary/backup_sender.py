@@ -17,7 +17,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.tls_relay import Relay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull
@@ -45,10 +45,10 @@ class Client(Protocol):
     """A connection that asks."""
 
     @property
-    def secured(self) -> object | None:
+    def ssl_object(self) -> object | None:
         """What encrypts it; None in clear text."""
 
-    def leave(self) -> asyncio.Transport | None:
+    def release_transport(self) -> asyncio.Transport | None:
         """Hand over the transport, with all answers; None where it is closed."""
 
     def detach(self) -> socket.socket | None:
@@ -103,7 +103,7 @@ class BackupServer:
         def fail(status: int, text: bytes = b"") -> None:
             if self._made.get(client) is made:
                 self.forget(client)
-            deliver(status, text or text_for(status))
+            deliver(status, text or status_message(status))
 
         def confirmed() -> None:
             self._node.machine.checkpoint_soon(durable)
@@ -145,10 +145,10 @@ class BackupServer:
     def _send(self, client: Client, stream: LmdbStream, deliver: Deliver) -> None:
         del self._made[client]
         deliver(Status.OK, b"")
-        if client.secured is None:
+        if client.ssl_object is None:
             receiver = paced = client.detach()
         else:
-            transport = client.leave()
+            transport = client.release_transport()
             relay = transport and Relay(transport)
             receiver, paced = (relay.writer, relay.paced) if relay else (None, None)
         if receiver is None or paced is None:

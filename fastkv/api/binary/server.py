@@ -14,9 +14,9 @@ from typing import Any, Protocol
 import orjson
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.frontend.binary_connection import Connection, Role, speaks_redis
+from fastkv._core.frontend.binary_connection import BinaryConnection, Role, is_resp
 from fastkv._core.frontend.frames import encode_frame
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import VERSION_WITHOUT_RANGES, agree
 from fastkv.api.binary.watches import RawWatches
@@ -64,7 +64,7 @@ class BatchTracing(Protocol):
 
 
 def _clear_text_refused(said: bytes) -> bytes:
-    return CLEAR_TEXT if speaks_redis(said) else CLEAR_TEXT_REFUSED
+    return CLEAR_TEXT if is_resp(said) else CLEAR_TEXT_REFUSED
 
 
 class RawServer:
@@ -100,11 +100,11 @@ class RawServer:
         self._tracing = tracing
         self._encryption = encryption
         self._server: Listening | None = None
-        self._unknown: dict[Connection, asyncio.TimerHandle] = {}
+        self._unknown: dict[BinaryConnection, asyncio.TimerHandle] = {}
         self._closing = False
-        self._disks: dict[Connection, int] = {}
+        self._disks: dict[BinaryConnection, int] = {}
         self._watches = RawWatches(service, node.ingress.request_wake)
-        self.connections: set[Connection] = set()
+        self.connections: set[BinaryConnection] = set()
 
     async def start(self, host: str, port: int) -> None:
         """Listen. OSError where the port is taken."""
@@ -120,7 +120,7 @@ class RawServer:
         for connection, disk in list(self._disks.items()):
             if disk in removed:
                 text = f"{connection.peer_id} was removed from the cluster"
-                connection.break_off(Status.REMOVED, text)
+                connection.close_with_error(Status.REMOVED, text)
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node."""
@@ -131,13 +131,13 @@ class RawServer:
     def stop_taking(self) -> None:
         """Take no more requests from clients. Those that were taken are answered; later ones are never carried out."""
         for connection in self.connections:
-            connection.stop_taking()
+            connection.begin_drain()
 
     async def close(self) -> None:
         """Stop listening, tell clients that what is not answered was not done, and close every connection."""
         self.stop_accepting()
         for connection in list(self.connections):
-            connection.say_goodbye()
+            connection.send_goodbye()
         if self._server is not None:
             await self._server.wait_closed()
 
@@ -146,9 +146,9 @@ class RawServer:
         those = [connection for connection in self.connections if connection.role == role]
         return len({connection.peer_id for connection in those}) if role == Role.PEER else len(those)
 
-    def _accept(self) -> Connection:
+    def _accept(self) -> BinaryConnection:
         limits = self._config.limits
-        return Connection(
+        return BinaryConnection(
             self._node.outbox,
             self._node.ingress,
             self,
@@ -158,19 +158,19 @@ class RawServer:
 
     # -- what a connection tells its owner ---------------------------------------------------------------------------
 
-    def connection_made(self, connection: Connection) -> None:
+    def connection_made(self, connection: BinaryConnection) -> None:
         """A new connection; it has a little time to say HELLO."""
         self.connections.add(connection)
         if self._closing:       # accepted just before we stopped listening
             connection.abort()
             return
         if len(self.connections) + len(self._redis.connections) > self._config.limits.connections:
-            connection.break_off(Status.OVERLOADED, "this node has as many connections as it may (limits.connections)")
+            connection.close_with_error(Status.OVERLOADED, "this node has as many connections as it may (limits.connections)")
             return
         loop = asyncio.get_running_loop()
         self._unknown[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
 
-    def connection_lost(self, connection: Connection) -> None:
+    def connection_lost(self, connection: BinaryConnection) -> None:
         """The connection is closed, from whichever side."""
         self.connections.discard(connection)
         self._disks.pop(connection, None)
@@ -178,66 +178,66 @@ class RawServer:
         self._watches.forget(connection)
         self._forget_timer(connection)
 
-    def other_protocol(self, connection: Connection, received: bytes) -> None:
+    def resp_detected(self, connection: BinaryConnection, received: bytes) -> None:
         """A Redis client has come."""
-        transport = connection.leave()
+        transport = connection.release_transport()
         if transport is not None:
             self._redis.adopt(transport, received)
 
-    def broken(self, connection: Connection, status: int, text: str) -> None:
+    def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:
         """The other side broke the protocol."""
         log.warning("closing a connection: %s", text, extra={"peer": connection.peer_id or None, "status": status})
 
-    def hello(self, connection: Connection, request_id: int, body: bytes) -> None:
+    def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         """The first frame: find out who connects, and accept or refuse them."""
         try:
             hello = decode_hello(body)
         except ValueError as error:
-            connection.break_off(Status.INVALID_REQUEST, f"not a HELLO: {error}")
+            connection.close_with_error(Status.INVALID_REQUEST, f"not a HELLO: {error}")
             return
         cluster = self._config.cluster.name
         version, refusal = agree(hello, self._node.versions.newest, self._node.versions.in_force)
         if not version:
-            connection.break_off(Status.UNSUPPORTED_VERSION, refusal)
+            connection.close_with_error(Status.UNSUPPORTED_VERSION, refusal)
         elif hello.cluster != cluster and (hello.cluster or hello.role in PEER_ROLES):
             text = f"this node belongs to cluster {cluster!r}, not {hello.cluster!r}"
-            connection.break_off(Status.WRONG_CLUSTER, text)
+            connection.close_with_error(Status.WRONG_CLUSTER, text)
         elif hello.restored and self._restored and hello.restored != self._restored:
             text = (
                 f"{hello.id} was restored from another backup than this node, or to another moment: restore every node "
                 "of a cluster from the same file, in the same way"
             )
-            connection.break_off(Status.WRONG_CLUSTER, text)
+            connection.close_with_error(Status.WRONG_CLUSTER, text)
         elif hello.role != CLIENT_ROLE and hello.role not in PEER_ROLES:
-            connection.break_off(Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)")
+            connection.close_with_error(Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)")
         elif doubt := self._doubt(connection, hello):
-            connection.break_off(Status.UNAUTHENTICATED, doubt)
+            connection.close_with_error(Status.UNAUTHENTICATED, doubt)
         elif hello.role == URGENT_PEER_ROLE and not self._is_linked(hello):
-            connection.break_off(Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to")
+            connection.close_with_error(Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to")
         elif hello.role in PEER_ROLES:
             self._welcome_peer(connection, request_id, hello, version)
-        elif self._encryption is not None and self._encryption.is_any_node(connection.secured):
+        elif self._encryption is not None and self._encryption.is_any_node(connection.ssl_object):
             self._welcome(connection, request_id, hello, version, NOBODY)       # it asks for a client of its own
         else:
-            secured = connection.secured
+            secured = connection.ssl_object
             certified = common_name(secured.getpeercert()) if secured else ""
 
             def known(caller: Caller | None, why: str) -> None:
                 if connection.role != Role.UNKNOWN:
                     return          # it is gone, or has said another HELLO meanwhile
                 if caller is None:
-                    connection.break_off(Status.UNAUTHENTICATED, why)
+                    connection.close_with_error(Status.UNAUTHENTICATED, why)
                 else:
                     self._welcome(connection, request_id, hello, version, caller)
 
-            from_here = from_this_machine(connection.about)
+            from_here = from_this_machine(connection.get_extra_info)
             self._service.who(hello.credentials.decode(errors="replace"), certified, known, from_here=from_here)
 
-    def _welcome_peer(self, connection: Connection, request_id: int, hello: Hello, version: int) -> None:
+    def _welcome_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:
             status, text = self._node.hear_hello(hello.id, hello.disk, hello.address)
             if status != Status.OK:
-                connection.break_off(status, text)
+                connection.close_with_error(status, text)
                 return
             self._drop_peer(hello.id)       # of one node only the newest link counts
         self._disks[connection] = hello.disk
@@ -245,16 +245,16 @@ class RawServer:
         if hello.role == PEER_ROLE:
             self._on_peer(hello.id)
 
-    def _welcome(self, connection: Connection, request_id: int, hello: Hello, version: int, caller: Caller) -> None:
+    def _welcome(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller) -> None:
         """Give a connection its role, and answer its HELLO."""
         limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
         self._forget_timer(connection)
         frame_bytes = limits.peer_frame_bytes if is_peer else limits.client_frame_bytes
         if is_peer:
-            connection.become(Role.PEER, hello.id, frame_bytes, caller)
+            connection.configure(Role.PEER, hello.id, frame_bytes, caller)
         else:
-            allowance = self._service.addresses.of(network_of(connection.about))
-            connection.become(Role.CLIENT, "", frame_bytes, caller, allowance)
+            allowance = self._service.addresses.of(network_of(connection.get_extra_info))
+            connection.configure(Role.CLIENT, "", frame_bytes, caller, allowance)
         leader, address = self._service.leader()
         reply = HelloReply(
             version,
@@ -269,9 +269,9 @@ class RawServer:
         )
         self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))
 
-    def _doubt(self, connection: Connection, hello: Hello) -> str:
+    def _doubt(self, connection: BinaryConnection, hello: Hello) -> str:
         """Why whoever says this HELLO is not believed to be who they say; empty where they are."""
-        secured, encryption = connection.secured, self._encryption
+        secured, encryption = connection.ssl_object, self._encryption
         if hello.role in PEER_ROLES:
             if encryption is None or encryption.is_node(secured, hello.id):
                 return ""
@@ -280,18 +280,18 @@ class RawServer:
             return "this node serves only clients that have a certificate: give the client one, as `cert` or --cert"
         return ""
 
-    def request(self, connection: Connection, opcode: int, request_id: int, body: bytes) -> None:
+    def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
         """A client's request that the ingress does not take."""
-        asked_us = self._node.outbox.tally.now_us
+        received_us = self._node.outbox.stats.now_us
         if opcode in RIGHTS and not connection.caller.may(RIGHTS[opcode]):
-            text = text_for(Status.PERMISSION_DENIED)
+            text = status_message(Status.PERMISSION_DENIED)
             self._reply(connection, request_id, opcode, Status.PERMISSION_DENIED, text)
         elif opcode == Opcode.SCAN:
 
             def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
                 if status in (Status.COMPACTED, Status.FUTURE_REVISION):
                     payload = revision.to_bytes(8, "little")
-                self._reply(connection, request_id, Opcode.SCAN, status, payload or text_for(status), asked_us)
+                self._reply(connection, request_id, Opcode.SCAN, status, payload or status_message(status), received_us)
 
             self._service.scan(connection.caller, body, deliver)
         elif opcode == Opcode.WATCH:
@@ -309,11 +309,11 @@ class RawServer:
         else:
             self._reply(connection, request_id, opcode, Status.UNKNOWN_OPCODE, f"unknown opcode {opcode:#x}".encode())
 
-    def _admin(self, connection: Connection, request_id: int, body: bytes) -> None:
-        asked_us = self._node.outbox.tally.now_us
+    def _admin(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
+        received_us = self._node.outbox.stats.now_us
 
         def deliver(status: int, answer: dict[str, Any]) -> None:
-            self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(answer), asked_us)
+            self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(answer), received_us)
 
         try:
             asked = orjson.loads(body)
@@ -324,18 +324,18 @@ class RawServer:
         else:
             deliver(Status.INVALID_REQUEST, {"error": "an ADMIN body is a JSON object"})
 
-    def _leases(self, connection: Connection, request_id: int, body: bytes) -> None:
-        asked_us = self._node.outbox.tally.now_us
+    def _leases(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
+        received_us = self._node.outbox.stats.now_us
 
         def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
-            self._reply(connection, request_id, Opcode.LEASES, status, payload, asked_us)
+            self._reply(connection, request_id, Opcode.LEASES, status, payload, received_us)
 
         if len(body) == 8:
             self._service.leases(connection.caller, int.from_bytes(body, "little"), deliver)
         else:
             deliver(Status.INVALID_REQUEST, 0, 0, b"a LEASES body is a u64")
 
-    def _log(self, connection: Connection, request_id: int, body: bytes) -> None:
+    def _log(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         try:
             first, limit = decode_log_request(body)
         except ValueError as error:
@@ -344,11 +344,11 @@ class RawServer:
             answer = orjson.dumps(self._service.log(first, limit))
             self._reply(connection, request_id, Opcode.LOG, Status.OK, answer)
 
-    def _backup(self, connection: Connection, request_id: int, body: bytes) -> None:
-        asked_us = self._node.outbox.tally.now_us
+    def _backup(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
+        received_us = self._node.outbox.stats.now_us
 
         def deliver(status: int, answer: bytes) -> None:
-            self._reply(connection, request_id, Opcode.BACKUP, status, answer, asked_us)
+            self._reply(connection, request_id, Opcode.BACKUP, status, answer, received_us)
 
         try:
             self._backups.asked(connection, body, deliver)
@@ -376,14 +376,14 @@ class RawServer:
 
     def _reply(
         self,
-        connection: Connection,
+        connection: BinaryConnection,
         request_id: int,
         opcode: int,
         status: int,
         body: bytes,
-        asked_us: int | None = None,
+        received_us: int | None = None,
     ) -> None:
-        connection.reply(request_id, opcode, status, 0, body, asked_us)
+        connection.reply(request_id, opcode, status, 0, body, received_us)
         self._node.ingress.request_wake()
 
     def _is_linked(self, hello: Hello) -> bool:
@@ -398,7 +398,7 @@ class RawServer:
             if connection.role == Role.PEER and connection.peer_id == node_id:
                 connection.abort()
 
-    def _forget_timer(self, connection: Connection) -> None:
+    def _forget_timer(self, connection: BinaryConnection) -> None:
         timer = self._unknown.pop(connection, None)
         if timer is not None:
             timer.cancel()

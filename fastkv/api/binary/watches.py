@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from fastkv._core.codes import Opcode, Status
-from fastkv._core.frontend.binary_connection import Connection
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.binary_connection import BinaryConnection
+from fastkv._core.frontend.replies import status_message
 from fastkv.node.watches import Wanted
 from fastkv.service.interface import Service
 from fastkv.wire.watches import decode_watch
@@ -20,9 +20,9 @@ class RawWatches:
     def __init__(self, service: Service, flush: Callable[[], None]) -> None:
         self._service = service
         self._flush = flush
-        self._ends: dict[Connection, dict[int, Callable[[], None]]] = {}
+        self._ends: dict[BinaryConnection, dict[int, Callable[[], None]]] = {}
 
-    def asked(self, connection: Connection, request_id: int, body: bytes) -> None:
+    def asked(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         """Begin a watch, whose answers have this request id, or end one."""
         try:
             request = decode_watch(body)
@@ -47,7 +47,7 @@ class RawWatches:
             if status != Status.OK:
                 ended = True
                 mine.pop(request_id, None)
-            said = revision.to_bytes(8, "little") + events if status in _HAVE_REVISIONS else text_for(status)
+            said = revision.to_bytes(8, "little") + events if status in _HAVE_REVISIONS else status_message(status)
             connection.reply(request_id, Opcode.WATCH, status, 0, said)
             self._flush()
 
@@ -56,7 +56,7 @@ class RawWatches:
         if not ended:               # it may have been refused at once
             mine[request_id] = end
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: BinaryConnection) -> None:
         """A connection is closed: end its watches."""
         for end in self._ends.pop(connection, {}).values():
             end()

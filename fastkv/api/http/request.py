@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv._core.frontend.rate_limit import TOO_MUCH, Allowance
+from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
 from fastkv.api.http.parser_events import Asked
 from fastkv.api.http.responses import (
     EVENTS,
@@ -137,7 +137,7 @@ class Request:
     def __init__(self, connection: Connection, asked: Asked) -> None:
         self.connection = connection
         self.caller = connection.caller
-        self.allowances: tuple[Allowance, ...] = ()
+        self.allowances: tuple[RateLimiter, ...] = ()
         """Where it counts as in flight."""
         # As `Asked` describes them:
         self.method = asked.method
@@ -162,17 +162,17 @@ class Request:
         self.produce: Callable[[], None] | None = None
         """What makes the next part of a stream; called when the connection is ready for it."""
 
-    def count_for(self, allowance: Allowance | None) -> None:
+    def count_for(self, allowance: RateLimiter | None) -> None:
         """Count the request against what a user or an address may ask for. HttpError if it is too much."""
         if allowance is None:
             return
-        within = allowance.ask()
+        within = allowance.acquire()
         if self.op == "watch":      # it has a limit of its own
-            allowance.answered()
+            allowance.release()
         else:
             self.allowances += (allowance,)
         if not within:
-            raise HttpError(429, "OVERLOADED", TOO_MUCH.decode(), headers=RETRY_AFTER)
+            raise HttpError(429, "OVERLOADED", RATE_LIMITED_MESSAGE.decode(), headers=RETRY_AFTER)
 
     # -- from the node -----------------------------------------------------------------------------------------------
 
@@ -262,7 +262,7 @@ class Request:
         """Count the request, and end its span."""
         self.finished = True
         for allowance in self.allowances:
-            allowance.answered()
+            allowance.release()
         server = self.connection.server
         server.requests.observe(self.op, code, time.perf_counter() - self.started)
         if server.tracing is not None:

@@ -31,8 +31,8 @@ def _described(session: Session) -> str:
     connection = session.connection
     fields = {
         "id": session.id,
-        "addr": address_of(connection.about("peername")),
-        "laddr": address_of(connection.about("sockname")),
+        "addr": address_of(connection.get_extra_info("peername")),
+        "laddr": address_of(connection.get_extra_info("sockname")),
         "name": session.name.decode(),
         "age": int(time.monotonic() - session.since),
         "flags": "P" if session.listens_to else "N",
@@ -169,7 +169,7 @@ def _of_user(name: bytes) -> Callable[[Session], bool]:
 
 
 def _at(end: str, address: bytes) -> Callable[[Session], bool]:
-    return lambda session: address_of(session.connection.about(end)).encode() == address
+    return lambda session: address_of(session.connection.get_extra_info(end)).encode() == address
 
 
 async def reply(session: Session, arguments: Sequence[bytes]) -> Answer:

@@ -13,8 +13,8 @@ Clients resend commands by themselves in three cases (docs/redis.md has each cli
 from __future__ import annotations
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.rate_limit import TOO_MUCH
-from fastkv._core.frontend.replies import text_for
+from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
+from fastkv._core.frontend.replies import status_message
 from fastkv.api.redis.replies import NOT_AN_INTEGER, Refused
 
 TIMEOUT_TICKS = 5
@@ -43,14 +43,14 @@ WORDS: dict[int, str] = {Status.NOT_A_NUMBER: NOT_AN_INTEGER}
 
 def refused(status: int, payload: bytes = b"") -> Refused:
     """The error for a status of the cluster's."""
-    text = (payload or text_for(status)).decode(errors="replace")
+    text = (payload or status_message(status)).decode(errors="replace")
     return Refused(WORDS.get(status, f"{CODES.get(status, 'ERR')} {text}"), Status(status).name)
 
 
 def over_limit(status: int) -> Refused:
     """Return the error for a command that exceeds a rate limit (OVERLOADED) or the size limit (FRAME_TOO_LARGE)."""
     if status == Status.OVERLOADED:
-        return refused(status, TOO_MUCH)
+        return refused(status, RATE_LIMITED_MESSAGE)
     return Refused("ERR the request exceeds limits.client_frame_bytes or 1048576 arguments", Status(status).name)
 
 

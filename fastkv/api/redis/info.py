@@ -19,7 +19,7 @@ EVERYTHING = frozenset({b"all", b"default", b"everything"})
 
 
 def _server(session: Session) -> Fields:
-    own_address = session.connection.about("sockname")
+    own_address = session.connection.get_extra_info("sockname")
     uptime_s = int(time.monotonic() - session.clients.since)
     system = os.uname()
     return {

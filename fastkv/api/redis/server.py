@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.redis_connection import RedisConnection
-from fastkv._core.frontend.resp import SPEAKS_HTTP
+from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv.api.redis import multi, scripts
 from fastkv.api.redis.counts import op_of
 from fastkv.api.redis.dispatch import SCRIPTS
@@ -77,7 +77,7 @@ class RedisServer:
         connection = self._make()
         transport.set_protocol(connection)
         connection.connection_made(transport)
-        connection.hear(received)
+        connection.feed(received)
 
     def stop_accepting(self) -> None:
         """Stop listening, so that new clients go to another node."""
@@ -156,15 +156,15 @@ class RedisServer:
         multi.after_rejection(session, name)
         self._follow(connection, session)
 
-    def refusal(self, status: int, text: bytes) -> bytes:
+    def encode_error(self, status: int, text: bytes) -> bytes:
         """The error for a status of the cluster's."""
         return encode(refused(status, text), 2)
 
-    def broken(self, connection: RedisConnection, text: str) -> bytes:
+    def protocol_error(self, connection: RedisConnection, text: str) -> bytes:
         """The last answer to whoever has sent what is no request."""
         log.info("closing a connection: %s", text)
         self.requests.observe(OTHER, "INVALID_REQUEST", 0.0)
-        if text == SPEAKS_HTTP:
+        if text == HTTP_NOT_SUPPORTED:
             return _bad_request(f"{text}; this node's port for that is {self._config.server.http_port}\n")
         return encode(Refused(f"ERR Protocol error: {text}"), 2)
 
@@ -186,7 +186,7 @@ class RedisServer:
             answer, code = encode(Refused(FAILED), session.protocol), "INTERNAL_ERROR"
         self.requests.observe(op_of(arguments[0]), code, loop.time() - began)
         self._follow(connection, session)
-        connection.done(answer, session.leaving)
+        connection.finish_command(answer, session.leaving)
 
     def _tick(self) -> None:
         """Have the connections count how long their commands take, for as long as there are any."""
@@ -200,7 +200,7 @@ class RedisServer:
     def _follow(self, connection: RedisConnection, session: Session) -> None:
         """Pass the session's caller, protocol and modes on to the compiled connection."""
         stranger = session.caller is STRANGER
-        connection.become(
+        connection.configure(
             session.caller, session.protocol, session.address,
             plain=session.plain, stale=session.stale, stranger=stranger,
         )  # fmt: skip

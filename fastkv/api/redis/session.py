@@ -35,7 +35,7 @@ class Connection(Protocol):
     wrote: bool
     """Whether it has written something that this node may not have applied yet. Its reads are not stale then."""
 
-    def about(self, name: str) -> Any:
+    def get_extra_info(self, name: str) -> Any:
         """What the transport's `get_extra_info` knows; None once the connection is closed."""
 
     @property
@@ -126,7 +126,7 @@ class Session:
         self.service = clients.service
         self.id = session_id
         self.connection = connection
-        self.address = self.service.addresses.of(network_of(connection.about))
+        self.address = self.service.addresses.of(network_of(connection.get_extra_info))
         """What may be asked for from where the client is."""
         self.since = time.monotonic()
         self.leaving = False
@@ -272,13 +272,13 @@ class Session:
     @property
     def certificate(self) -> Any:
         """The client's, as `ssl` describes it; None without one."""
-        secured = self.connection.about("ssl_object")
+        secured = self.connection.get_extra_info("ssl_object")
         return secured.getpeercert() if secured else None
 
     def identify(self, credentials: str, known: Known) -> None:
         """Tell `known` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
         certified = common_name(self.certificate) if self.certificate else ""
-        self.service.who(credentials, certified, known, from_here=from_this_machine(self.connection.about))
+        self.service.who(credentials, certified, known, from_here=from_this_machine(self.connection.get_extra_info))
 
     async def sign_in(self, credentials: str = "") -> str:
         """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""

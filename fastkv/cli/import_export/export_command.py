@@ -17,7 +17,7 @@ from fastkv.cli.import_export import csv_format, expiry
 from fastkv.cli.import_export.records import from_base64
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import GivenPath, cluster_options, consistency_option
-from fastkv.cli.output import argument_bytes, as_fields, reported, say_json, shown
+from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, reported, say_json
 from fastkv.cli.progress import progress
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
@@ -90,7 +90,7 @@ def export(
         say_json({"keys": count, "file": str(file)})
     elif count == 0:
         hint = '; a FILE comes after the PREFIX, and "" is the prefix of all' if prefix and str(file) == "-" else ""
-        click.echo(f"there is no key that begins with {shown(argument_bytes(prefix))!r}{hint}", err=True)
+        click.echo(f"there is no key that begins with {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
     elif str(file) != "-":
         click.echo(f"{count:,} keys")
 

@@ -6,7 +6,7 @@ import base64
 import binascii
 from dataclasses import dataclass
 
-from fastkv.cli.output import shown
+from fastkv.cli.output import escape_bytes
 from fastkv.errors import FastKVError
 
 
@@ -48,7 +48,7 @@ class Refused:
 
 def refused_key(line: int, key: bytes, why: object) -> Refused:
     """An entry that cannot be stored, named by the beginning of its key."""
-    return Refused(line, f"{shown(key[:60])!r}: {why}")
+    return Refused(line, f"{escape_bytes(key[:60])!r}: {why}")
 
 
 class UnreadableError(ValueError):

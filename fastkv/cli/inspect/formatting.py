@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from fastkv.cli.options import NumberRange
-from fastkv.cli.output import Exit, shown
+from fastkv.cli.output import Exit, escape_bytes
 
 VALUE_SHOWN = 60
 """Characters of a value in a table."""
@@ -29,7 +29,7 @@ def shortened(text: str) -> str:
 def text_of(fields: Mapping[str, Any], name: str) -> str:
     """What `output.as_fields` made of bytes, as one line; empty where there is none of that name."""
     if name in fields:
-        return shown(str(fields[name]).encode())
+        return escape_bytes(str(fields[name]).encode())
     return f"base64:{fields[f'{name}_base64']}" if f"{name}_base64" in fields else ""
 
 

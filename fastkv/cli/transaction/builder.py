@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from fastkv.cli.item_format import item_fields
-from fastkv.cli.output import as_fields, shown
+from fastkv.cli.output import as_fields, escape_bytes
 from fastkv.client import Item
 from fastkv.client.transaction import Deferred, Steps, Transaction
 
@@ -158,14 +158,14 @@ def _as_lines(verb: str, fields: dict[str, Any], result: Any) -> Iterator[str]:
             yield from fields["within"].as_lines()
         case "scan":
             for item in result:
-                yield shown(item.key) if item.value is None else f"{shown(item.key)}\t{shown(item.value)}"
+                yield escape_bytes(item.key) if item.value is None else f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}"
         case "get" | "put" | "delete" if isinstance(result, Item):
-            missing = f"key not found: {shown(result.key)}"
-            yield missing if result.value is None else f"{shown(result.key)}\t{shown(result.value)}"
+            missing = f"key not found: {escape_bytes(result.key)}"
+            yield missing if result.value is None else f"{escape_bytes(result.key)}\t{escape_bytes(result.value)}"
         case "delete" if "prefix" in fields:
             yield f"{result:,} deleted"
         case "delete":
-            yield "deleted" if result else f"key not found: {shown(fields['key'])}"
+            yield "deleted" if result else f"key not found: {escape_bytes(fields['key'])}"
         case "incr":
             yield str(result)
         case "append":

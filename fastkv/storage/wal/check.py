@@ -18,8 +18,8 @@ from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.format import (
     ENTRIES,
     MIN_SEGMENT_BYTES,
-    RECORD_HEADER_BYTES,
     SEGMENT_HEADER_BYTES,
+    WAL_RECORD_HEADER_BYTES,
     SegmentHeader,
     is_zero,
     log_position,
@@ -189,7 +189,7 @@ class _Surveyor:
                 segment.last_index = max(segment.last_index, record.last_index)
                 segment.first_term = segment.first_term or record.term
                 segment.last_term = record.term
-                payload = bytes(view[offset + RECORD_HEADER_BYTES :][: record.length])
+                payload = bytes(view[offset + WAL_RECORD_HEADER_BYTES :][: record.length])
                 if holds_configuration(record.entry_count, payload):
                     self.result.membership = payload[ENTRY_HEADER_BYTES:]
             offset += record_bytes(record.length)

@@ -35,7 +35,7 @@ RESTART: Final = wal_record.RESTART
 """A STATE record that drops every entry: a snapshot ends where it says that the log ends."""
 
 SEGMENT_HEADER_BYTES: Final = 64
-RECORD_HEADER_BYTES: Final = wal_record.RECORD_HEADER_BYTES
+WAL_RECORD_HEADER_BYTES: Final = wal_record.WAL_RECORD_HEADER_BYTES
 ALIGNMENT: Final = 8
 
 MAX_PAYLOAD_BYTES: Final = wal_record.MAX_PAYLOAD_BYTES
@@ -64,7 +64,7 @@ def padding_of(nbytes: int) -> int:
 
 def record_bytes(payload_bytes: int) -> int:
     """Length of a record on disk."""
-    return RECORD_HEADER_BYTES + payload_bytes + padding_of(payload_bytes)
+    return WAL_RECORD_HEADER_BYTES + payload_bytes + padding_of(payload_bytes)
 
 
 def log_identity(cluster: str, node_id: str) -> int:

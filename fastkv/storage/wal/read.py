@@ -10,7 +10,7 @@ from typing import Protocol, Self
 from fastkv._core.log.entry import EntryBatch
 from fastkv.errors import DamagedLog
 from fastkv.raft_log_types import Segment
-from fastkv.storage.wal.format import ENTRIES, RECORD_HEADER_BYTES, log_position, parse_record
+from fastkv.storage.wal.format import ENTRIES, WAL_RECORD_HEADER_BYTES, log_position, parse_record
 from fastkv.storage.wal.index import Extent, LogIndex
 from fastkv.storage.wal.recovery import advice, segment_path
 
@@ -40,7 +40,7 @@ def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: 
             what = f"{file.path} is damaged at byte {at}: log entries {first} to {last} cannot be read"
             raise DamagedLog(advice(what))
         if record.kind == ENTRIES and record.last_index >= first:
-            payload = data[offset + RECORD_HEADER_BYTES :][: record.length]
+            payload = data[offset + WAL_RECORD_HEADER_BYTES :][: record.length]
             batch = EntryBatch(bytes(payload), record.entry_count, record.payload_checksum)
             run = Segment(record.first_index, record.term, batch).slice(first, min(last, record.last_index))
             yield run

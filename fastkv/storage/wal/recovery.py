@@ -27,11 +27,11 @@ from fastkv.storage.fsync import sync_directory, sync_file
 from fastkv.storage.wal.format import (
     ALIGNMENT,
     MIN_SEGMENT_BYTES,
-    RECORD_HEADER_BYTES,
     RESTART,
     SEGMENT_HEADER_BYTES,
     STATE,
     VERSION,
+    WAL_RECORD_HEADER_BYTES,
     RecordHeader,
     SegmentHeader,
     StateRecord,
@@ -236,7 +236,7 @@ class _Follower:
         self, segment_id: int, path: Path, record: RecordHeader, start: int, end: int, view: memoryview
     ) -> None:
         result, first = self.result, record.first_index
-        payload = bytes(view[start + RECORD_HEADER_BYTES :][: record.length])
+        payload = bytes(view[start + WAL_RECORD_HEADER_BYTES :][: record.length])
         if record.kind == STATE:
             self._take_state(segment_id, path, parse_state(payload))
         elif record.kind == RESTART:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any, cast
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend.binary_connection import Connection
+from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv.api.binary.watches import RawWatches
 from fastkv.node.watches import Tell
 from fastkv.service.interface import Service
@@ -45,7 +45,7 @@ class Changes:
         return lambda: cast("None", self.under_way.pop(number, None))
 
 
-def begun() -> tuple[RawWatches, Changes, Client, Connection]:
+def begun() -> tuple[RawWatches, Changes, Client, BinaryConnection]:
     changes, client = Changes(), Client()
     return RawWatches(cast("Service", changes), lambda: None), changes, client, cast("Connection", client)
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.http import HttpServer
 from fastkv.config import Limits, NodeConfig
@@ -70,7 +70,7 @@ class FakeService:
     fault: Exception | None = None
     time_ms: int = 0
     asks_who: bool = False
-    addresses: Allowances = field(default_factory=lambda: Allowances(Tally()))
+    addresses: Allowances = field(default_factory=lambda: Allowances(RequestStats()))
     protocol_version: int = 1
     """With 3 it knows of DELETE_RANGE, and says of every range that it has too many keys."""
 

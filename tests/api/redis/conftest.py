@@ -23,7 +23,7 @@ class Heard:
         self.closed = self.wrote = False
         self.unread = 0
 
-    def about(self, name: str) -> Any:
+    def get_extra_info(self, name: str) -> Any:
         return {"peername": ("127.0.0.1", 50000), "sockname": ("127.0.0.1", 9001)}.get(name)
 
     def push(self, data: bytes) -> None:

@@ -11,8 +11,8 @@ import pytest
 import redis
 
 from fastkv._core.frontend import base_connection
-from fastkv._core.frontend.rate_limit import Allowance
-from fastkv._core.frontend.request_metrics import Tally
+from fastkv._core.frontend.rate_limit import RateLimiter
+from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.config import Limits
 from tests.api.redis.test_readonly import said
 from tests.api.redis.test_server import Conversation, Served, run, serving
@@ -26,9 +26,9 @@ async def until(condition: Callable[[], object]) -> None:
         await asyncio.sleep(0.005)
 
 
-async def limited_client(served: Served, monkeypatch: pytest.MonkeyPatch) -> tuple[Conversation, Allowance]:
+async def limited_client(served: Served, monkeypatch: pytest.MonkeyPatch) -> tuple[Conversation, RateLimiter]:
     """Return a client that is refused while the test holds the one request that its address may have in flight."""
-    allowance = Allowance(Tally(), per_s=0, in_flight=1)
+    allowance = RateLimiter(RequestStats(), per_s=0, in_flight=1)
     monkeypatch.setattr(type(served.service.addresses), "of", lambda *_: allowance)
     return await served.connect(), allowance
 
@@ -41,10 +41,10 @@ def test_a_transfer_is_atomic_whichever_command_exceeds_a_limit(monkeypatch: pyt
             answers = []
             for place, command in enumerate(["WATCH a", "MULTI", "DECRBY a 1", "INCRBY b 1", "EXEC"]):
                 if place == refused:
-                    assert allowance.ask()
+                    assert allowance.acquire()
                 answers += await said(client, command)
                 if place == refused:
-                    allowance.answered()
+                    allowance.release()
             assert "LOADING" not in answers[1:], "a retry would run outside the transaction"
             expected = ([-1, 1], [b"-1", b"1"]) if refused == 1 else ("EXECABORT", [None, None])
             assert (answers[-1], *await said(client, "MGET a b")) == expected
@@ -56,9 +56,9 @@ def test_a_refused_watch_may_be_retried(monkeypatch: pytest.MonkeyPatch) -> None
     async def scenario() -> None:
         async with serving() as served:
             client, allowance = await limited_client(served, monkeypatch)
-            allowance.ask()
+            allowance.acquire()
             assert await said(client, "WATCH a") == ["LOADING"]
-            allowance.answered()
+            allowance.release()
             assert await said(client, "WATCH a", "MULTI", "INCR a", "EXEC") == [b"OK", b"OK", b"QUEUED", [1]]
 
     run(scenario)

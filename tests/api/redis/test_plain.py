@@ -74,7 +74,7 @@ def test_the_number_that_has_no_opposite():
 
 
 def counted(served: Served, opcode: int) -> int:
-    return served.bench.node.outbox.tally.answered().get((opcode, Status.OK), 0)
+    return served.bench.node.outbox.stats.totals().get((opcode, Status.OK), 0)
 
 
 @pytest.mark.parametrize(("version", "compiled"), [(3, 0), (4, 1)])

@@ -232,6 +232,6 @@ def test_commands_are_counted_by_their_names():
                 ("other", "INVALID_REQUEST"): 1,
                 ("redis_client", "OK"): 1,
             }
-            assert RawRequests(served.bench.node.outbox.tally).totals["get", "KEY_NOT_FOUND"] == 1
+            assert RawRequests(served.bench.node.outbox.stats).totals["get", "KEY_NOT_FOUND"] == 1
 
     run(scenario)
