@@ -76,7 +76,7 @@ else:
 __all__ = [
     "COMPILED", "FRAME_HEADER_BYTES", "KEYS_AT_ONCE", "MAX_DEPTH", "MAX_KEY_BYTES", "MAX_STEPS", "OPEN_SESSION",
     "OPERATIONS", "RESULT_BYTES", "SESSION_ENTRY_BYTES", "SESSION_WINDOW", "Batch", "Cause", "Compared", "Consistency",
-    "FrameFlag", "FrameReader", "FrameTooLarge", "ItemMaker", "Kind", "LeaseDeed", "Opcode", "Relation", "ScanFlag",
-    "Status", "as_bytes", "encode_command", "encode_frame", "escape", "lines", "prefix_end", "reads", "shown",
-    "sorted_out", "writes",
+    "FrameFlag", "FrameReader", "FrameTooLarge", "ItemFactory", "Kind", "LeaseDeed", "Opcode", "Relation", "ScanFlag",
+    "Status", "dispatch_responses", "encode_command", "encode_frame", "encode_pairs", "encode_reads", "encode_writes",
+    "escape", "escape_bytes", "format_page", "prefix_end",
 ]  # fmt: skip

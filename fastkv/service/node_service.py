@@ -67,10 +67,10 @@ class LocalService:
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
         self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
         self.relay = PageRelay(config.cluster.name, encryption)
-        limits, tally = config.limits, node.outbox.stats
-        self.users = Allowances(tally, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
+        limits, stats = config.limits, node.outbox.stats
+        self.users = Allowances(stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
         self.addresses = Allowances(
-            tally, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
+            stats, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
         )
         self.callers = Callers(node, self.users, enabled=config.auth.enabled)
         self._sinks: dict[Caller, CallbackSink] = {}

@@ -202,7 +202,7 @@ class RedisServer:
         stranger = session.caller is STRANGER
         connection.configure(
             session.caller, session.protocol, session.address,
-            plain=session.plain, stale=session.stale, stranger=stranger,
+            fast_path=session.plain, stale=session.stale, unauthenticated=stranger,
         )  # fmt: skip
         if not stranger:
             self._forget_timer(connection)

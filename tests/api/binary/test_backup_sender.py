@@ -48,7 +48,7 @@ class Client:
         self.theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 16)      # much less than there is to send
         self.ours.setblocking(False)
 
-    secured = None
+    ssl_object = None
 
     def detach(self) -> socket.socket | None:
         return None if self.stuck else self.theirs

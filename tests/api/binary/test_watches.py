@@ -47,7 +47,7 @@ class Changes:
 
 def begun() -> tuple[RawWatches, Changes, Client, BinaryConnection]:
     changes, client = Changes(), Client()
-    return RawWatches(cast("Service", changes), lambda: None), changes, client, cast("Connection", client)
+    return RawWatches(cast("Service", changes), lambda: None), changes, client, cast("BinaryConnection", client)
 
 
 def test_a_number_that_is_used_again_ends_the_watch_that_had_it() -> None:
