@@ -16,7 +16,7 @@ _BY_DIRECTORY = {
     "": "raft_log_types",
     "api/http": "body_parser kv params parser parser_events protocol records request responses routes",
     "node": "admission applier auth_guard batching cluster_time eligibility gossip hash_check idle interfaces node "
-    "pending_writes persistence raft_io reads sending snapshot_install staleness watches write_path",
+    "pending_writes persistence raft_io reads snapshot_install staleness watches write_path",
     "raft": "election follower leader leader_lease leader_state leader_transfer log messages progress quorum raft "
     "read_index ready thrifty unstable",
     "server": "peer_link scheduler ticker",

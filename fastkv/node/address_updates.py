@@ -8,8 +8,11 @@ at the new address is the member.
 
 from __future__ import annotations
 
+from fastkv.node.admin import Admin
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.members import Members
+from fastkv.node.versions import Versions
 from fastkv.raft import LEADER, ChangeRefused, Member, NoteAddress, Raft
 
 
@@ -55,3 +58,20 @@ class Moves:
         told = [status.reached for status in statuses if status is not None and status.applied_index >= known]
         links = [self._transport.reached, *told]
         return {reached[node_id] for reached in links if node_id in reached}
+
+
+class Notes:
+    """Notes one thing after the other, each once the one before is committed."""
+
+    def __init__(self, members: Members, moves: Moves, versions: Versions, admin: Admin) -> None:
+        self._members = members
+        self._moves = moves
+        self._versions = versions
+        self._admin = admin
+
+    def go_on(self, now: int) -> None:
+        """Note what is due. Called every few ticks, and once something was committed: a new cluster waits."""
+        self._members.note_disks()
+        if not self._admin.considers:       # a change that is about to be proposed would be refused behind this one
+            self._moves.note(now)
+            self._versions.raise_where_due(now)

@@ -28,9 +28,9 @@ from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_changes import OTHER, RuleChanges
 from fastkv.node.auth_guard import Guard
-from fastkv.node.descriptions import describe
-from fastkv.node.handover import Reason
+from fastkv.node.eligibility import Reason
 from fastkv.node.interfaces import NodeParameters, Transport
+from fastkv.node.members import describe
 from fastkv.raft import (
     LEADER,
     AddMember,

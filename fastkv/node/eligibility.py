@@ -18,8 +18,8 @@ from __future__ import annotations
 import contextlib
 from collections import deque
 from collections.abc import Callable, Iterable
+from enum import IntEnum
 
-from fastkv.node.handover import Reason
 from fastkv.raft import LEADER, ChangeRefused, Raft
 
 OFFER_TIMEOUTS = 5
@@ -28,6 +28,37 @@ REST = 80
 """After a slow disk has moved leadership, leaders are more patient for this many times their patience."""
 FORBEARANCE = 4
 """How many times more patient they are then."""
+SILENCE = "silence"
+"""Nobody handed over: the new leader had heard from no leader for an election timeout, or there was none yet."""
+
+
+class Reason(IntEnum):
+    """Why a leader transfers leadership. Metrics, the log and the console show the names in lower case.
+
+    The leader sends the number to its successor (the `context` of TIMEOUT_NOW), so each change is counted once, by the
+    new leader. Older releases send 0.
+    """
+
+    UNSAID = 0
+    """No reason was sent. A leader that has lost its vote sends none."""
+    REQUEST = 1
+    """Somebody asked for another leader."""
+    STOP = 2
+    """The node is being stopped."""
+    SLOW_DISK = 3
+    """For a while, a majority has had entries that the leader's disk lacks."""
+    FULL_DISK = 4
+    """The leader's disk is full, and another member's has room."""
+    STATE = 5
+    """The leader's state differs from the others', or is damaged."""
+
+
+def reason_name(number: int | None) -> str:
+    """The reason that a successor was told, as a word; `SILENCE` where nobody handed over."""
+    if number is None:
+        return SILENCE
+    known = number if number in Reason._value2member_map_ else Reason.UNSAID
+    return Reason(known).name.lower()
 
 
 class DiskLag:

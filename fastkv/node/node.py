@@ -22,7 +22,7 @@ from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
-from fastkv.node.address_updates import Moves
+from fastkv.node.address_updates import Moves, Notes
 from fastkv.node.admin import Admin, DeliverAdmin, Request
 from fastkv.node.admission import Refusals
 from fastkv.node.applier import Applying
@@ -35,11 +35,9 @@ from fastkv.node.hash_check import Audit
 from fastkv.node.idle import Resting
 from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
 from fastkv.node.members import Members
-from fastkv.node.notes import Notes
 from fastkv.node.persistence import Persistence
-from fastkv.node.raft_io import Inbox
+from fastkv.node.raft_io import Inbox, Sending
 from fastkv.node.reads import Reads
-from fastkv.node.sending import Sending
 from fastkv.node.snapshot_install import Installation
 from fastkv.node.snapshots import SnapshotFetch, SnapshotServer
 from fastkv.node.staleness import Staleness

@@ -13,8 +13,8 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
+from fastkv.node.eligibility import reason_name
 from fastkv.node.gossip import Gossip
-from fastkv.node.handover import reason_name
 from fastkv.node.hash_check import Audit
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.node.members import Members
@@ -38,7 +38,7 @@ class NodeStatus:
     leader: str
     """Who leads, as far as is known here; empty while nobody does."""
     leads_because: str
-    """Why this node last became the leader: a word of `fastkv.node.handover`."""
+    """Why this node last became the leader: a word of `fastkv.node.eligibility`."""
     membership: Membership
     """The one in force, committed or not."""
     newest_version: int

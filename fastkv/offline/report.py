@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from fastkv.node.descriptions import describe as describe_member
+from fastkv.node.members import describe as describe_member
 from fastkv.offline.check import LOG, STORE, Copy, Damage, Report, check, locked
 from fastkv.offline.repair import NEW_MEMBER, Plan, carry_out, plan
 from fastkv.raft import Membership

@@ -34,7 +34,7 @@ from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, 
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
-from fastkv.node.descriptions import founders
+from fastkv.node.members import founders
 from fastkv.offline.bootstrap_check import refuse_within_a_node
 from fastkv.offline.check import locked
 from fastkv.offline.postgres_source import PostgresSource, open_source

@@ -11,8 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
-from fastkv.raft import conf_change, election, follower, leader, snapshots
-from fastkv.raft import leader_transfer as transfer
+from fastkv.raft import conf_change, election, follower, leader, leader_transfer, snapshots
 from fastkv.raft.conf_change import History
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.log import RaftLog
@@ -212,12 +211,12 @@ class Raft:
 
         Raises NotLeader or ChangeRefused.
         """
-        return transfer.begin(self, to, reason)
+        return leader_transfer.begin(self, to, reason)
 
     def step_down(self, reason: int = 0) -> None:
         """Stop leading at once, without waiting for a transfer."""
         if self.office is not None:
-            transfer.hand_over(self, self.office, reason)
+            leader_transfer.hand_over(self, self.office, reason)
 
     def disown(self) -> None:
         """Forget the founding members, and wait to be added: the cluster does not take this node for a founder."""

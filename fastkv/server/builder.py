@@ -19,7 +19,7 @@ from typing import Any
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
-from fastkv.node.descriptions import founders
+from fastkv.node.members import founders
 from fastkv.node.versions import check_speaks
 from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters

@@ -20,7 +20,7 @@ from prometheus_client.registry import Collector
 
 from fastkv._core.log import wal_writer
 from fastkv.node import NodeStatus
-from fastkv.node.handover import Reason, reason_name
+from fastkv.node.eligibility import Reason, reason_name
 from fastkv.raft import LEADER
 from fastkv.server.process_metrics import ProcessMetrics
 from fastkv.service.request_metrics import Distribution, Requests
@@ -60,7 +60,7 @@ class Figures:
     connections: Mapping[str, int]
     """Open connections by kind: client, peer, http."""
     leads_because: Mapping[str, int] = field(default_factory=dict)
-    """How often this node came to lead, by the reason; `fastkv.node.handover` names the reasons."""
+    """How often this node came to lead, by the reason; `fastkv.node.eligibility` names the reasons."""
     fsync_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))
     batch_entries: Distribution = field(default_factory=lambda: Distribution(BATCH_BOUNDS))
     checkpoint_seconds: Distribution = field(default_factory=lambda: Distribution(CHECKPOINT_BOUNDS_S))

@@ -16,7 +16,7 @@ from typing import Any
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.redis import counts
 from fastkv.node import NodeStatus
-from fastkv.node.descriptions import part_in
+from fastkv.node.members import part_in
 from fastkv.raft import LEADER
 from fastkv.server.metrics import Figures
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests

@@ -5,7 +5,7 @@ from __future__ import annotations
 import orjson
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.node.handover import SILENCE, Reason, reason_name
+from fastkv.node.eligibility import SILENCE, Reason, reason_name
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
 from tests.node.conftest import Answer, Bench
