@@ -24,7 +24,7 @@ from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address
-from fastkv.loadgen import runner as load
+from fastkv.loadgen import runner
 
 PATIENT: Mapping[str, Any] = {"raft": {"election_timeout_ms": 600, "heartbeat_timeout_ms": 100}}
 """For nodes so far apart that 100 ms are two of their round trips."""
@@ -129,13 +129,13 @@ def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: 
     leader = nodes.leader_address()
     leaderships, before = nodes.leaderships(), nodes.servers.cpu_seconds()
     if each == FIRST:
-        result = load.fill(
+        result = runner.fill(
             leader, keys=shape.keys, value_bytes=shape.value_bytes, connections=each.connections, depth=each.depth
         )
     else:
         workload = Workload({each.operation: 1}, keys=shape.keys, value_bytes=shape.value_bytes)
-        result = load.run(
-            leader, workload, connections=each.connections, depth=each.depth, count=load.UNLIMITED_COUNT,
+        result = runner.run(
+            leader, workload, connections=each.connections, depth=each.depth, count=runner.UNLIMITED_COUNT,
             max_seconds=seconds,
         )  # fmt: skip
     if not result["ok"] or (whole and result["missing"]):
@@ -159,7 +159,7 @@ def idle_connection_bytes(parent: Path, connections: int = 9000) -> float:
         held = []
         try:
             for _ in range(connections):
-                held.append(load.connect(Address.parse(nodes.address(leader))))
+                held.append(runner.connect(Address.parse(nodes.address(leader))))
             return (nodes.servers.resident_bytes()[leader] - before) / connections
         finally:
             for each in held:

@@ -38,10 +38,10 @@ class FastKV:
         self._nodes.start()
 
     def fill(self, data: Data) -> None:
-        from fastkv.loadgen import runner as load
+        from fastkv.loadgen import runner
 
         leader = self._nodes.wait_for_leader()
-        result = load.fill(self._nodes.address(leader), keys=data.keys, value_bytes=data.value_bytes)
+        result = runner.fill(self._nodes.address(leader), keys=data.keys, value_bytes=data.value_bytes)
         if result["ok"] != data.keys:
             raise RivalError(f"fastkv refused the fill: {result}")
 
@@ -58,7 +58,7 @@ class FastKV:
     def _run_raw(self, wanted: Load, data: Data, seconds: float) -> Measurement:
         from fastkv._core.codes import Consistency
         from fastkv._core.loadgen.workload import Workload
-        from fastkv.loadgen import runner as load
+        from fastkv.loadgen import runner
 
         leader = self._nodes.wait_for_leader()
         cpu = self._servers.cpu_seconds()
@@ -68,12 +68,12 @@ class FastKV:
             value_bytes=data.value_bytes,
             consistency=Consistency.LEASE_READ if wanted.operation == "lease-get" else Consistency.LINEARIZABLE,
         )
-        result = load.run(
+        result = runner.run(
             self._nodes.address(leader),
             workload,
             connections=wanted.connections,
             depth=wanted.depth,
-            count=load.UNLIMITED_COUNT,
+            count=runner.UNLIMITED_COUNT,
             max_seconds=seconds,
         )
         if result["missing"] or result["forwarded"] or result["lost"] or result["unanswered"] or not result["ok"]:

@@ -79,10 +79,10 @@ def bench(
     from fastkv.cli.client_factory import load_options
     from fastkv.cli.node_status import leader_address
     from fastkv.client.marshalling import consistency_code
-    from fastkv.loadgen import runner as load
+    from fastkv.loadgen import runner
 
-    total = count if count is not None else (DEFAULT_COUNT if seconds is None else load.UNLIMITED_COUNT)
-    mix, distribution = load.MIXES[workload]
+    total = count if count is not None else (DEFAULT_COUNT if seconds is None else runner.UNLIMITED_COUNT)
+    mix, distribution = runner.MIXES[workload]
     signed_in = load_options()
     try:
         asked = (RedisWorkload if redis else Workload)(
@@ -99,10 +99,10 @@ def bench(
                 if fill_first:
                     with progress("fill", quiet=as_json) as report:
                         filled = lambda done: report(done, keys)  # noqa: E731
-                        load.fill(leader, keys=keys, value_bytes=value_bytes, on_progress=filled, **signed_in)
-                bound = None if total == load.UNLIMITED_COUNT else total
+                        runner.fill(leader, keys=keys, value_bytes=value_bytes, on_progress=filled, **signed_in)
+                bound = None if total == runner.UNLIMITED_COUNT else total
                 with progress(workload, quiet=as_json) as report:
-                    result = load.run(
+                    result = runner.run(
                         leader,
                         asked,
                         connections=connections,

@@ -130,4 +130,6 @@ def _run(command: tuple[str, ...], change: Change, *, prev: bool, as_json: bool)
     }
     if status := run(command, told, value):
         what = f"{command[0]} ended with status {status} for revision {change.revision}"
-        say_error(f"{what}, {change.kind} {escape_bytes(change.key)}", "FAILED", as_json=as_json, revision=change.revision)
+        say_error(
+            f"{what}, {change.kind} {escape_bytes(change.key)}", "FAILED", as_json=as_json, revision=change.revision
+        )

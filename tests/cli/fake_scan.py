@@ -20,4 +20,6 @@ class FakeScan:
     def next_lines(self) -> bytes:
         items = self.next_page()
         rows = b"".join(encoded((item.key, Record(0, 0, 0, 0, item.value or b""))) for item in items)
-        return format_page(encode_scan_page(1, len(items), b"", rows), len(items), any(item.value is None for item in items))
+        return format_page(
+            encode_scan_page(1, len(items), b"", rows), len(items), any(item.value is None for item in items)
+        )

@@ -183,7 +183,9 @@ def exchange(form: Any, build: Callable[[Any], Any], count: int, stream: bytes, 
     reader.get_buffer()[: len(stream)] = stream
     reader.received(len(stream))
     others = form.dispatch_responses(reader, [made])
-    names = ("opcode", "frames", "outstanding", "max_body_bytes", "succeeded", "created", "revision", "flags", "results")
+    names = (
+        "opcode", "frames", "outstanding", "max_body_bytes", "succeeded", "created", "revision", "flags", "results"
+    )
     results = [future.result() if future.done() else None for future in futures[:-1]]
     covered = [number for number in range(20) if made.covers(number)]
     return others, len(made), [getattr(made, name) for name in names], results, covered

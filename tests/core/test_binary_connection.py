@@ -311,7 +311,8 @@ def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
             answers = await second.answers(4)
             refused = [answer for answer in answers if answer.code == Status.OVERLOADED]
             assert [(answer.opcode, answer.request_id, answer.body) for answer in refused] == [
-                (Opcode.PING, 4, RATE_LIMITED_MESSAGE), (Opcode.PUT, 5, RATE_LIMITED_MESSAGE), (Opcode.WATCH, 6, RATE_LIMITED_MESSAGE)
+                (Opcode.PING, 4, RATE_LIMITED_MESSAGE), (Opcode.PUT, 5, RATE_LIMITED_MESSAGE),
+                (Opcode.WATCH, 6, RATE_LIMITED_MESSAGE)
             ]  # fmt: skip
             assert [answer.code for answer in await first.answers(2)] == [Status.OK, Status.OK]
             assert allowance.in_flight == 0

@@ -82,13 +82,16 @@ def test_every_edge_of_utf_8_is_where_python_has_it() -> None:
 
 def test_no_byte_is_overlooked_among_plain_ones() -> None:
     for byte, before in itertools.product(range(256), range(10)):
-        assert escape_bytes(b"~" * before + bytes([byte]) + b" " * 9) == "~" * before + escape_bytes(bytes([byte])) + " " * 9
+        expected = "~" * before + escape_bytes(bytes([byte])) + " " * 9
+        assert escape_bytes(b"~" * before + bytes([byte]) + b" " * 9) == expected
 
 
 @given(rows, st.integers(0, 6), st.booleans())
 def test_an_item_is_a_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
     page = encode_scan_page(1, len(found), b"cursor", b"".join(map(encoded, found)))
-    wanted = [escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n" for key, record in found[:count]]
+    wanted = [
+        escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n" for key, record in found[:count]
+    ]
     assert format_page(page, len(wanted), keys_only).decode() == "".join(wanted)
     with pytest.raises(ValueError, match="ends"):
         format_page(page[:-1], len(found), keys_only)

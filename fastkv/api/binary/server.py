@@ -165,7 +165,9 @@ class RawServer:
             connection.abort()
             return
         if len(self.connections) + len(self._redis.connections) > self._config.limits.connections:
-            connection.close_with_error(Status.OVERLOADED, "this node has as many connections as it may (limits.connections)")
+            connection.close_with_error(
+                Status.OVERLOADED, "this node has as many connections as it may (limits.connections)"
+            )
             return
         loop = asyncio.get_running_loop()
         self._unknown[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
@@ -209,11 +211,15 @@ class RawServer:
             )
             connection.close_with_error(Status.WRONG_CLUSTER, text)
         elif hello.role != CLIENT_ROLE and hello.role not in PEER_ROLES:
-            connection.close_with_error(Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)")
+            connection.close_with_error(
+                Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)"
+            )
         elif doubt := self._doubt(connection, hello):
             connection.close_with_error(Status.UNAUTHENTICATED, doubt)
         elif hello.role == URGENT_PEER_ROLE and not self._is_linked(hello):
-            connection.close_with_error(Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to")
+            connection.close_with_error(
+                Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to"
+            )
         elif hello.role in PEER_ROLES:
             self._welcome_peer(connection, request_id, hello, version)
         elif self._encryption is not None and self._encryption.is_any_node(connection.ssl_object):
@@ -245,7 +251,9 @@ class RawServer:
         if hello.role == PEER_ROLE:
             self._on_peer(hello.id)
 
-    def _welcome(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller) -> None:
+    def _welcome(
+        self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller
+    ) -> None:
         """Give a connection its role, and answer its HELLO."""
         limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
         self._forget_timer(connection)

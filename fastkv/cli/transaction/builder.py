@@ -158,7 +158,8 @@ def _as_lines(verb: str, fields: dict[str, Any], result: Any) -> Iterator[str]:
             yield from fields["within"].as_lines()
         case "scan":
             for item in result:
-                yield escape_bytes(item.key) if item.value is None else f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}"
+                key = escape_bytes(item.key)
+                yield key if item.value is None else f"{key}\t{escape_bytes(item.value)}"
         case "get" | "put" | "delete" if isinstance(result, Item):
             missing = f"key not found: {escape_bytes(result.key)}"
             yield missing if result.value is None else f"{escape_bytes(result.key)}\t{escape_bytes(result.value)}"

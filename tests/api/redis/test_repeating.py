@@ -12,7 +12,7 @@ import pytest
 import redis
 
 from fastkv._core.codes import Status
-from fastkv._core.frontend import redis_connection as door
+from fastkv._core.frontend import redis_connection
 from fastkv.api.redis.errors import CODES
 from fastkv.config import Limits
 from tests.api.redis.test_plain import turns
@@ -106,7 +106,7 @@ def test_loading_waits_for_the_rest_of_a_pipeline(monkeypatch: pytest.MonkeyPatc
             served.bench.node.ingress.refuse_reads = Status.NO_LEADER
             held: list[Callable[[], None]] = []
             stopped = SimpleNamespace(call_later=lambda _, *call: held.append(partial(*call)), call_soon=loop.call_soon)
-            monkeypatch.setattr(door, "get_running_loop", lambda: stopped)
+            monkeypatch.setattr(redis_connection, "get_running_loop", lambda: stopped)
             client.send("GET k")
             while not held:
                 await turns()
