@@ -68,7 +68,7 @@ class Batch:
         """Return whether the id belongs to one of the requests."""
         return 0 <= request_id - self._first_id < len(self.results)
 
-    def take(self, frame: Frame) -> bool:
+    def record_response(self, frame: Frame) -> bool:
         """Record a response. Returns False if the frame is not a response to this batch."""
         opcode, flags, status, request_id, body = frame
         if not self.covers(request_id) or opcode != self.opcode or not flags & FrameFlag.RESPONSE:
@@ -100,8 +100,8 @@ class Batch:
             return self._factory.from_record(self._keys[index], body)
         return None
 
-    def _resolve(self, index: int, answer: object, result: object) -> None:
-        self.results[index] = answer
+    def _resolve(self, index: int, stored: object, result: object) -> None:
+        self.results[index] = stored
         if self._futures is not None and not self._futures[index].done():
             self._futures[index].set_result(result)
 
@@ -138,4 +138,4 @@ def encode_reads(
 
 def dispatch_responses(reader: FrameReader, batches: list[Batch]) -> list[Frame]:
     """Pass each batch its responses, and return the other frames. Raises FrameTooLarge."""
-    return [frame for frame in reader.each_frame() if not any(batch.take(frame) for batch in batches)]
+    return [frame for frame in reader.each_frame() if not any(batch.record_response(frame) for batch in batches)]

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 HEADER = struct.Struct("<IBBHQ")
 """Body length, opcode, flags, code, request id."""
 READ_BYTES = 65536
-LONGEST_BODY_BYTES = 0xFFFF_FFFF
+MAX_BODY_BYTES = 0xFFFF_FFFF
 
 Frame = tuple[int, int, int, int, bytes]
 """Opcode, flags, code, request id, body."""
@@ -62,7 +62,7 @@ class FrameReader:
 
 def encode_frame(opcode: int, flags: int, code: int, request_id: int, body: bytes = b"") -> bytes:
     """Encode one frame. Raises ValueError for a body of 4 GiB or more, OverflowError for a number out of range."""
-    if len(body) > LONGEST_BODY_BYTES:
+    if len(body) > MAX_BODY_BYTES:
         raise ValueError(f"a frame's body has less than 4 GiB, not {len(body)} bytes")
     try:
         return HEADER.pack(len(body), opcode, flags, code, request_id) + body

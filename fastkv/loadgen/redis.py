@@ -14,15 +14,15 @@ def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, st
     """Sign in with the credentials of a HELLO, and say how to read. ConnectionError if the server refuses."""
     scheme, _, secret = credentials.partition(b" ")
     if secret:
-        _ask(client, b"AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
-    _ask(client, b"READONLY" if stale else b"READWRITE")
+        _call(client, b"AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))
+    _call(client, b"READONLY" if stale else b"READWRITE")
 
 
-def _ask(client: socket.socket | TlsSocket, *words: bytes) -> None:
+def _call(client: socket.socket | TlsSocket, *words: bytes) -> None:
     client.sendall(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
     line = b""
     while not line.endswith(b"\n") and len(line) < LINE_LIMIT_BYTES and (more := client.recv(LINE_LIMIT_BYTES)):
         line += more
     if line != b"+OK\r\n":
-        why = line[1:].decode(errors="replace").strip() or "it closed the connection"
-        raise ConnectionError(f"the server refused {words[0].decode()}: {why}")
+        reason = line[1:].decode(errors="replace").strip() or "it closed the connection"
+        raise ConnectionError(f"the server refused {words[0].decode()}: {reason}")

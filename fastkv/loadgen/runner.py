@@ -23,7 +23,7 @@ from fastkv.loadgen.tls import LoadTls, TlsSocket
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 
 HELLO_TIMEOUT_S = 5.0
-ANSWER_LIMIT_BYTES = 1 << 16
+RESPONSE_LIMIT_BYTES = 1 << 16
 UNLIMITED_COUNT = 1 << 40
 """More operations than any bounded time allows: a count for loads that end by time."""
 
@@ -60,7 +60,7 @@ def connect(
             redis_handshake(client, credentials, stale=workload.stale)
         else:
             client.sendall(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", "", credentials)))
-            opcode, _, status, _, body = _answer(client)
+            opcode, _, status, _, body = _read_response(client)
             if opcode != Opcode.HELLO or status != Status.OK:
                 raise ConnectionError(f"{address} refused the HELLO: {body.decode(errors='replace')}")
         client.setblocking(False)
@@ -70,10 +70,10 @@ def connect(
     return client
 
 
-def _answer(client: socket.socket | TlsSocket) -> tuple[int, int, int, int, bytes]:
-    reader = FrameReader(ANSWER_LIMIT_BYTES)
+def _read_response(client: socket.socket | TlsSocket) -> tuple[int, int, int, int, bytes]:
+    reader = FrameReader(RESPONSE_LIMIT_BYTES)
     while True:
-        received = client.recv(ANSWER_LIMIT_BYTES)
+        received = client.recv(RESPONSE_LIMIT_BYTES)
         if not received:
             raise ConnectionError("the server closed the connection during HELLO")
         for frame in reader.feed(received):

@@ -19,7 +19,7 @@ PEM = 1
 MODE = 33
 """SSL_ctrl(3): set the mode, here to partial writes from a buffer that may move."""
 PARTIAL_AND_MOVING = 3
-ANSWER_BYTES = 1 << 16
+RECV_BYTES = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,52 +31,52 @@ class LoadTls:
     key: str = ""
 
 
-def _functions() -> ctypes.CDLL:
+def _load_openssl() -> ctypes.CDLL:
     found = ctypes.CDLL(_ssl.__file__)
     for name in ("TLS_client_method", "SSL_CTX_new", "SSL_new"):
         getattr(found, name).restype = ctypes.c_void_p
     used = (found.SSL_write, found.SSL_read, found.SSL_get_error, found.SSL_has_pending)
-    openssl.use(*(ctypes.cast(function, ctypes.c_void_p).value or 0 for function in used))
+    openssl.set_functions(*(ctypes.cast(function, ctypes.c_void_p).value or 0 for function in used))
     return found
 
 
 class TlsSocket:
-    """A socket after its handshake. `secured` is for the generator; `sendall` and `recv` are for the HELLO before."""
+    """A socket after its handshake. `ssl_handle` is for the generator; `sendall` and `recv` are for the HELLO before."""
 
     def __init__(self, connected: socket.socket, tls: LoadTls) -> None:
         """ssl.SSLError where the files cannot be used, or the other side is not believed."""
         self._socket = connected
-        self._lib = lib = _functions()
+        self._lib = lib = _load_openssl()
         context = ctypes.c_void_p(lib.SSL_CTX_new(ctypes.c_void_p(lib.TLS_client_method())))
         files = [lib.SSL_CTX_load_verify_locations(context, tls.ca.encode(), None)]
         if tls.cert:
             files.append(lib.SSL_CTX_use_certificate_chain_file(context, tls.cert.encode()))
             files.append(lib.SSL_CTX_use_PrivateKey_file(context, (tls.key or tls.cert).encode(), PEM))
         lib.SSL_CTX_set_verify(context, VERIFY_PEER, None)
-        self._secured = ctypes.c_void_p(lib.SSL_new(context))
+        self._handle = ctypes.c_void_p(lib.SSL_new(context))
         lib.SSL_CTX_free(context)
-        lib.SSL_ctrl(self._secured, MODE, ctypes.c_long(PARTIAL_AND_MOVING), None)
-        lib.SSL_set_read_ahead(self._secured, 1)    # else the header of each record takes a system call of its own
-        lib.SSL_set_fd(self._secured, connected.fileno())
-        if min(files) != 1 or lib.SSL_connect(self._secured) != 1:
+        lib.SSL_ctrl(self._handle, MODE, ctypes.c_long(PARTIAL_AND_MOVING), None)
+        lib.SSL_set_read_ahead(self._handle, 1)    # else the header of each record takes a system call of its own
+        lib.SSL_set_fd(self._handle, connected.fileno())
+        if min(files) != 1 or lib.SSL_connect(self._handle) != 1:
             self.close()
             raise ssl.SSLError("no encrypted connection: is that the cluster's authority?")
 
     @property
-    def secured(self) -> int:
+    def ssl_handle(self) -> int:
         """The address of OpenSSL's object."""
-        return self._secured.value or 0
+        return self._handle.value or 0
 
     def sendall(self, data: bytes) -> None:
         """Send all of it; before `setblocking(False)`."""
-        if self._lib.SSL_write(self._secured, data, len(data)) != len(data):
+        if self._lib.SSL_write(self._handle, data, len(data)) != len(data):
             raise ConnectionError("the connection ended")
 
-    def recv(self, most: int) -> bytes:
+    def recv(self, max_bytes: int) -> bytes:
         """What has come; before `setblocking(False)`."""
-        room = ctypes.create_string_buffer(min(most, ANSWER_BYTES))
-        received = self._lib.SSL_read(self._secured, room, len(room))
-        return room.raw[: max(0, received)]
+        buffer = ctypes.create_string_buffer(min(max_bytes, RECV_BYTES))
+        received = self._lib.SSL_read(self._handle, buffer, len(buffer))
+        return buffer.raw[: max(0, received)]
 
     def fileno(self) -> int:
         """The socket's number."""
@@ -88,9 +88,9 @@ class TlsSocket:
 
     def close(self) -> None:
         """Close the socket."""
-        if self._secured:
-            self._lib.SSL_free(self._secured)
-            self._secured = ctypes.c_void_p()
+        if self._handle:
+            self._lib.SSL_free(self._handle)
+            self._handle = ctypes.c_void_p()
         self._socket.close()
 
     def __enter__(self) -> TlsSocket:

@@ -13,7 +13,7 @@ from fastkv._core.client.items cimport ItemFactory
 from fastkv._core.codes cimport CommandFlag, FRAME_HEADER_BYTES, FrameFlag, MAX_KEY_BYTES, Opcode, Status
 from fastkv._core.cursor cimport load_u32, load_u64, store_u16, store_u32, store_u64
 from fastkv._core.frontend.frames cimport Frame, FrameReader
-from fastkv._core.log.command cimport command_bytes, describe_command, write_command
+from fastkv._core.log.command cimport command_bytes, init_command, write_command
 from fastkv._core.operations cimport Command, Operation, asked_by
 
 cdef enum:
@@ -43,7 +43,7 @@ cdef class Batch:
     def __len__(self):
         return len(self.results)
 
-    cdef uint8_t* frame(self, WriteBuffer out, Py_ssize_t body_bytes) except NULL:
+    cdef uint8_t* add_frame(self, WriteBuffer out, Py_ssize_t body_bytes) except NULL:
         """Room for a body, behind its header. The request's id is yet to come."""
         cdef uint8_t* at
         if body_bytes > 0xFFFF_FFFF:
@@ -56,7 +56,7 @@ cdef class Batch:
         self.max_body_bytes = max(self.max_body_bytes, body_bytes)
         return at + FRAME_HEADER_BYTES
 
-    cdef object encoded(self, WriteBuffer out, Py_ssize_t count):
+    cdef object finish(self, WriteBuffer out, Py_ssize_t count):
         self.frames = out.take()
         self.results = [None] * count
         self.outstanding = count
@@ -76,7 +76,7 @@ cdef class Batch:
         """Whether this is the id of one of the requests."""
         return self.first_id <= request_id < self.first_id + <uint64_t>len(self.results)
 
-    cdef int tell(self, uint64_t number, object outcome) except -1:
+    cdef int resolve(self, uint64_t number, object outcome) except -1:
         """Give an outcome to whoever waits for this request alone."""
         if self.futures is not None:
             future = self.futures[number]
@@ -84,10 +84,10 @@ cdef class Batch:
                 future.set_result(outcome)
         return 0
 
-    cdef bint take(self, const Frame* frame) except -1:
+    cdef bint record_response(self, const Frame* frame) except -1:
         """Read an answer. False if it is none to this batch."""
         cdef uint64_t number = frame.request_id - self.first_id         # below the first one it is huge
-        cdef object answer = None
+        cdef object result = None
         if number >= <uint64_t>len(self.results) or frame.opcode != self.opcode \
                 or not frame.flags & FrameFlag.RESPONSE:
             return False
@@ -96,21 +96,21 @@ cdef class Batch:
         self.flags |= frame.flags
         if self.factory is not None and not frame.flags & FrameFlag.STALE:
             if frame.code == Status.OK:
-                answer = self.factory.read(self.keys[number], frame.body, frame.length)
+                result = self.factory.read(self.keys[number], frame.body, frame.length)
             elif frame.code == Status.KEY_NOT_FOUND:
-                answer = self.factory.make(self.keys[number], None, 0, 0, 0, 0)
-            if answer is not None:
-                self.tell(number, answer)
+                result = self.factory.make(self.keys[number], None, 0, 0, 0, 0)
+            if result is not None:
+                self.resolve(number, result)
         elif frame.code == Status.OK and self.factory is None and frame.length == REVISION_BYTES:
             self.succeeded += 1
             self.created += frame.flags & FrameFlag.CREATED != 0
             self.revision = max(self.revision, load_u64(frame.body))
-            answer = True
+            result = True
             if self.futures is not None:
-                self.tell(number, load_u64(frame.body))
-        if answer is None:
-            answer = (frame.code, frame.flags, PyBytes_FromStringAndSize(<const char*>frame.body, frame.length))
-        self.results[number] = answer
+                self.resolve(number, load_u64(frame.body))
+        if result is None:
+            result = (frame.code, frame.flags, PyBytes_FromStringAndSize(<const char*>frame.body, frame.length))
+        self.results[number] = result
         self.outstanding -= 1
         return True
 
@@ -132,14 +132,14 @@ def encode_writes(int opcode, list pairs not None, session=None, lease=None, lis
     if session is not None:
         client_id, sequence = session
     for key, argument in pairs:
-        describe_command(&command, operation, key, argument, None, lease, None)
+        init_command(&command, operation, key, argument, None, lease, None)
         if session is not None:
             command.flags |= <uint8_t>CommandFlag.WITH_SESSION
             command.client_id = client_id
             command.sequence = sequence
             sequence += 1
-        write_command(&command, batch.frame(out, command_bytes(&command)))
-    return batch.encoded(out, len(pairs))
+        write_command(&command, batch.add_frame(out, command_bytes(&command)))
+    return batch.finish(out, len(pairs))
 
 
 def encode_reads(list keys not None, uint8_t consistency, ItemFactory factory not None, list futures=None):
@@ -158,12 +158,12 @@ def encode_reads(list keys not None, uint8_t consistency, ItemFactory factory no
     for key in keys:
         if not 0 < PyBytes_GET_SIZE(key) <= MAX_KEY_BYTES:
             raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {PyBytes_GET_SIZE(key)}")
-        at = batch.frame(out, GET_HEADER_BYTES + PyBytes_GET_SIZE(key))
+        at = batch.add_frame(out, GET_HEADER_BYTES + PyBytes_GET_SIZE(key))
         at[0] = consistency
         at[1] = 0
         store_u16(at + 2, <uint16_t>PyBytes_GET_SIZE(key))
         memcpy(at + GET_HEADER_BYTES, PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-    return batch.encoded(out, len(keys))
+    return batch.finish(out, len(keys))
 
 
 def dispatch_responses(FrameReader reader not None, list batches not None):
@@ -173,7 +173,7 @@ def dispatch_responses(FrameReader reader not None, list batches not None):
     cdef list others = []
     while reader.next(&frame):
         for batch in batches:
-            if batch.take(&frame):
+            if batch.record_response(&frame):
                 break
         else:
             others.append((

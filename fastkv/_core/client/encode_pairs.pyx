@@ -9,7 +9,7 @@ cdef extern from "Python.h":
     bint PyUnicode_CheckExact(object text)
 
 
-cdef inline bytes encoded(object text):
+cdef inline bytes to_bytes(object text):
     """The bytes; None where it is neither text nor bytes, or of a class of its own."""
     if PyBytes_CheckExact(text):
         return text
@@ -21,14 +21,14 @@ def encode_pairs(pairs, encode_key, encode_value):
 
     `encode_key` and `encode_value` say what becomes of anything unusual, or raise the error for it.
     """
-    cdef dict found = {}
+    cdef dict result = {}
     cdef bytes key_bytes, value_bytes
     for key, value in pairs:
-        key_bytes = encoded(key)
+        key_bytes = to_bytes(key)
         if key_bytes is None or not 0 < PyBytes_GET_SIZE(key_bytes) <= MAX_KEY_BYTES:
             key_bytes = encode_key(key)
-        value_bytes = encoded(value)
+        value_bytes = to_bytes(value)
         if value_bytes is None:
             value_bytes = encode_value(value)
-        found[key_bytes] = value_bytes
-    return found
+        result[key_bytes] = value_bytes
+    return result

@@ -11,7 +11,7 @@ cdef extern from "Python.h":
     bint Py_UNICODE_ISPRINTABLE(Py_UCS4 character)
 
 
-cdef inline bint are_plain(uint64_t eight) noexcept:
+cdef inline bint all_printable(uint64_t eight) noexcept:
     """Whether eight bytes are all printable ASCII but for the backslash, as most of keys and values is.
 
     Each term sets the highest bit of a byte that is above 127, is 127, is below 32, or is the backslash.
@@ -31,7 +31,7 @@ cpdef str escape(str character):
     return quoted[1:len(quoted) - 1]
 
 
-cdef tuple OF_BYTES = tuple([escape(chr(byte if byte < 0x80 else 0xDC00 + byte)).encode() for byte in range(0x100)])
+cdef tuple BYTE_ESCAPES = tuple([escape(chr(byte if byte < 0x80 else 0xDC00 + byte)).encode() for byte in range(0x100)])
 
 
 cdef Py_ssize_t read_character(const uint8_t* text, Py_ssize_t left, uint32_t* character) noexcept:
@@ -50,7 +50,7 @@ cdef Py_ssize_t read_character(const uint8_t* text, Py_ssize_t left, uint32_t* c
     return nbytes
 
 
-cdef int put_shown(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except -1:
+cdef int put_escaped(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except -1:
     """`escape_bytes`, in UTF-8."""
     cdef Py_ssize_t nbytes, at = 0, written = 0
     cdef uint32_t character = 0
@@ -58,14 +58,14 @@ cdef int put_shown(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except 
     while at < end:
         if 32 <= text[at] < 127 and text[at] != 92:
             at += 1
-            while end - at >= 8 and are_plain(load_u64(text + at)):
+            while end - at >= 8 and all_printable(load_u64(text + at)):
                 at += 8
             continue
         nbytes = read_character(text + at, end - at, &character)
         if nbytes and Py_UNICODE_ISPRINTABLE(<Py_UCS4>character):
             at += nbytes
             continue
-        escaped = escape(chr(character)).encode() if nbytes else OF_BYTES[text[at]]
+        escaped = escape(chr(character)).encode() if nbytes else BYTE_ESCAPES[text[at]]
         if at > written:
             out.put(text + written, at - written)
         out.put(<const uint8_t*>PyBytes_AS_STRING(escaped), PyBytes_GET_SIZE(escaped))
@@ -83,7 +83,7 @@ def escape_bytes(bytes data not None):
     backslash itself.
     """
     cdef WriteBuffer out = WriteBuffer()
-    put_shown(out, data, len(data))
+    put_escaped(out, data, len(data))
     return out.take().decode()
 
 
@@ -108,10 +108,10 @@ def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
                 or read_span(&cursor, RECORD_HEADER_BYTES, &at) < 0 or read_span(&cursor, key_len, &at) < 0 \
                 or cursor_left(&cursor) < value_len:
             raise ValueError(f"the page ends in its item {number + 1}")
-        put_shown(out, at, key_len)
+        put_escaped(out, at, key_len)
         read_span(&cursor, value_len, &at)
         if not keys_only:
             out.put_u8(ord("\t"))
-            put_shown(out, at, value_len)
+            put_escaped(out, at, value_len)
         out.put_u8(ord("\n"))
     return out.take()

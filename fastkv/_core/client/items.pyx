@@ -31,7 +31,7 @@ FIELDS = (
 )
 
 
-cdef inline int put_into(object slot, object item, object value) except -1:
+cdef inline int set_slot(object slot, object item, object value) except -1:
     return Py_TYPE(slot).tp_descr_set(slot, item, value)
 
 
@@ -56,16 +56,16 @@ cdef class ItemFactory:
     cdef object make(self, object key, object value, uint64_t mod, uint64_t version, uint64_t create, uint64_t lease):
         cdef object item = PyType_GenericAlloc(self.item_class, 0)
         cdef tuple slots = self.slots
-        put_into(slots[0], item, key)
-        put_into(slots[1], item, value)
-        put_into(slots[2], item, mod)
-        put_into(slots[3], item, version)
-        put_into(slots[4], item, create)
-        put_into(slots[5], item, 0 if lease & OWN_TIME else lease)
-        put_into(slots[6], item, lease ^ OWN_TIME if lease & OWN_TIME else 0)
-        put_into(slots[7], item, None)
-        put_into(slots[8], item, None)
-        put_into(slots[9], item, None)
+        set_slot(slots[0], item, key)
+        set_slot(slots[1], item, value)
+        set_slot(slots[2], item, mod)
+        set_slot(slots[3], item, version)
+        set_slot(slots[4], item, create)
+        set_slot(slots[5], item, 0 if lease & OWN_TIME else lease)
+        set_slot(slots[6], item, lease ^ OWN_TIME if lease & OWN_TIME else 0)
+        set_slot(slots[7], item, None)
+        set_slot(slots[8], item, None)
+        set_slot(slots[9], item, None)
         PyObject_GC_UnTrack(<void*>item)
         return item
 
@@ -98,7 +98,7 @@ cdef class ItemFactory:
         if read_u64(&cursor, &revision) < 0 or read_u32(&cursor, &count) < 0 or read_u16(&cursor, &cursor_len) < 0 \
                 or read_u16(&cursor, &reserved) < 0 or read_span(&cursor, cursor_len, &at) < 0:
             raise ValueError(f"the page of {PyBytes_GET_SIZE(body)} bytes ends too soon")
-        further = PyBytes_FromStringAndSize(<const char*>at, cursor_len)
+        next_cursor = PyBytes_FromStringAndSize(<const char*>at, cursor_len)
         for _ in range(count):
             if read_u16(&cursor, &key_len) < 0 or read_u16(&cursor, &reserved) < 0 or read_u32(&cursor, &value_len) < 0:
                 raise ValueError(f"the page ends before its item {len(items) + 1} of {count}")
@@ -112,4 +112,4 @@ cdef class ItemFactory:
             items.append(self.make(key, value, mod, version, create, lease))
         if cursor_left(&cursor):
             raise ValueError(f"{cursor_left(&cursor)} bytes too many")
-        return revision, further, items
+        return revision, next_cursor, items

@@ -6,7 +6,7 @@ from fastkv._core.operations cimport Command, Operation
 
 
 # The keys of [start, end); an empty `end` is no bound. The bytes are kept by whoever has the span.
-cdef struct Span:
+cdef struct KeyRange:
     const uint8_t* start
     const uint8_t* end
     Py_ssize_t start_len
@@ -14,15 +14,15 @@ cdef struct Span:
 
 
 cdef enum:
-    MOST_SPANS = 64
+    MAX_RANGES = 64
 
 
 cdef class Grants:
-    cdef Span[MOST_SPANS] reads
-    cdef Span[MOST_SPANS] writes
+    cdef KeyRange[MAX_RANGES] reads
+    cdef KeyRange[MAX_RANGES] writes
     cdef int read_count
     cdef int write_count
-    cdef tuple kept                     # the bytes that the spans point to
+    cdef tuple merged_ranges                     # the bytes that the spans point to
     cdef readonly uint64_t user_id
     cdef bytes user                     # the id and the write ranges, as ENTRY_AS_USER has them
 
@@ -30,7 +30,7 @@ cdef class Grants:
     # What `check_command` has accepted: every key and range that it touches, in both branches of a transaction.
     cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil
     cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil
-    cdef bint allow_keys(
+    cdef bint allow_range(
         self, int touches, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
     ) noexcept nogil
     cdef bint allow_key(self, int touches, const uint8_t* key, Py_ssize_t key_len) noexcept nogil

@@ -20,11 +20,11 @@ from fastkv._core.state.memtable cimport compare_keys
 from fastkv._core.log.as_user import encode_user, user_id_of
 
 
-cdef bint within(
-    const Span* spans, int count, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+cdef bint contains_range(
+    const KeyRange* spans, int count, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
 ) noexcept nogil:
     """Whether one of the spans has all of [start, end)."""
-    cdef const Span* span
+    cdef const KeyRange* span
     cdef int i
     for i in range(count):
         span = &spans[i]
@@ -35,8 +35,8 @@ cdef bint within(
     return False
 
 
-cdef bint has(const Span* spans, int count, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    cdef const Span* span
+cdef bint contains_key(const KeyRange* spans, int count, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+    cdef const KeyRange* span
     cdef int i
     for i in range(count):
         span = &spans[i]
@@ -46,34 +46,34 @@ cdef bint has(const Span* spans, int count, const uint8_t* key, Py_ssize_t key_l
     return False
 
 
-cdef int fill(Span* spans, list ranges) except -1:
+cdef int store_ranges(KeyRange* spans, list ranges) except -1:
     """Put ranges down that neither overlap nor touch."""
     cdef bytes start, end
     cdef int count = 0
-    if len(ranges) > MOST_SPANS:
-        raise ValueError(f"at most {MOST_SPANS} ranges of keys, not {len(ranges)}")
+    if len(ranges) > MAX_RANGES:
+        raise ValueError(f"at most {MAX_RANGES} ranges of keys, not {len(ranges)}")
     for start, end in ranges:
-        spans[count] = Span(
+        spans[count] = KeyRange(
             <const uint8_t*>PyBytes_AS_STRING(start), <const uint8_t*>PyBytes_AS_STRING(end),
             PyBytes_GET_SIZE(start), PyBytes_GET_SIZE(end))
         count += 1
     return count
 
 
-cdef list merged(ranges):
+cdef list merge_ranges(ranges):
     """The same keys in as few ranges as possible: one that was granted in two parts is granted as a whole."""
-    cdef list found = []
-    cdef bytes start, end, begun = None, reached = None
+    cdef list merged = []
+    cdef bytes start, end, run_start = None, run_end = None
     for start, end in sorted(ranges):
-        if begun is None or (reached and start > reached):
-            if begun is not None:
-                found.append((begun, reached))
-            begun, reached = start, end
-        elif reached and (not end or end > reached):
-            reached = end
-    if begun is not None:
-        found.append((begun, reached))
-    return found
+        if run_start is None or (run_end and start > run_end):
+            if run_start is not None:
+                merged.append((run_start, run_end))
+            run_start, run_end = start, end
+        elif run_end and (not end or end > run_end):
+            run_end = end
+    if run_start is not None:
+        merged.append((run_start, run_end))
+    return merged
 
 
 cdef class Grants:
@@ -85,40 +85,40 @@ cdef class Grants:
 
     def replace(self, reads, writes):
         """Allow other (start, end) ranges; an empty end is no bound. ValueError for more than there is room for."""
-        cdef tuple kept = (merged(reads), merged(writes))
-        if max(map(len, kept)) > MOST_SPANS:
-            raise ValueError(f"at most {MOST_SPANS} separate ranges of keys can be granted to one user")
-        self.read_count = fill(self.reads, kept[0])
-        self.write_count = fill(self.writes, kept[1])
-        self.kept = kept
-        self.user = encode_user(self.user_id, kept[1])
+        cdef tuple merged_ranges = (merge_ranges(reads), merge_ranges(writes))
+        if max(map(len, merged_ranges)) > MAX_RANGES:
+            raise ValueError(f"at most {MAX_RANGES} separate ranges of keys can be granted to one user")
+        self.read_count = store_ranges(self.reads, merged_ranges[0])
+        self.write_count = store_ranges(self.writes, merged_ranges[1])
+        self.merged_ranges = merged_ranges
+        self.user = encode_user(self.user_id, merged_ranges[1])
 
     def covers(self, int touches, bytes start not None, bytes end not None):
         """Whether all keys of a range may be read, written or both, as `Touch` says."""
-        return self.allow_keys(
+        return self.allow_range(
             touches, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
             <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        return has(self.reads, self.read_count, key, key_len)
+        return contains_key(self.reads, self.read_count, key, key_len)
 
     cdef bint allow_key(self, int touches, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        if touches & Touch.READS and not has(self.reads, self.read_count, key, key_len):
+        if touches & Touch.READS and not contains_key(self.reads, self.read_count, key, key_len):
             return False
-        return not touches & Touch.WRITES or has(self.writes, self.write_count, key, key_len)
+        return not touches & Touch.WRITES or contains_key(self.writes, self.write_count, key, key_len)
 
-    cdef bint allow_keys(
+    cdef bint allow_range(
         self, int touches, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
     ) noexcept nogil:
-        if touches & Touch.READS and not within(self.reads, self.read_count, start, start_len, end, end_len):
+        if touches & Touch.READS and not contains_range(self.reads, self.read_count, start, start_len, end, end_len):
             return False
-        return not touches & Touch.WRITES or within(self.writes, self.write_count, start, start_len, end, end_len)
+        return not touches & Touch.WRITES or contains_range(self.writes, self.write_count, start, start_len, end, end_len)
 
     cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil:
         if operation.argument == Argument.STEPS:
             return self.allow_steps(command.value, command.value_len)
         if operation.argument == Argument.BOUND:
-            return self.allow_keys(
+            return self.allow_range(
                 operation.touches, command.key, command.key_len, command.value, command.value_len)
         if operation.argument == Argument.TERM:
             return self.write_count > 0
@@ -133,7 +133,7 @@ cdef class Grants:
         cdef Compare compare
         cdef ScanStep scan
         cdef Step step
-        cdef Command within
+        cdef Command command
         cdef int _
         cdef bint allowed = True
         cursor_init(&cursor, at, nbytes)
@@ -141,7 +141,7 @@ cdef class Grants:
         for _ in range(txn_header.compares):
             read_compare(&cursor, &compare)
             if compare.is_range:
-                allowed = self.allow_keys(Touch.READS, compare.key, compare.key_len, compare.end, compare.end_len)
+                allowed = self.allow_range(Touch.READS, compare.key, compare.key_len, compare.end, compare.end_len)
             else:
                 allowed = self.allow_key(Touch.READS, compare.key, compare.key_len)
             if not allowed:
@@ -154,16 +154,16 @@ cdef class Grants:
                 allowed = self.allow_key(Touch.READS, key, key_len)
             elif operation == NULL:
                 read_scan_step(&step, &scan)
-                allowed = self.allow_keys(Touch.READS, scan.start, scan.start_len, scan.end, scan.end_len)
+                allowed = self.allow_range(Touch.READS, scan.start, scan.start_len, scan.end, scan.end_len)
             else:
-                parse_command(operation, step.body, step.nbytes, UINT32_MAX, &within)
+                parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
                 if operation.argument == Argument.STEPS:
-                    allowed = self.allow_steps(within.value, within.value_len)
+                    allowed = self.allow_steps(command.value, command.value_len)
                 elif operation.argument == Argument.BOUND:
-                    allowed = self.allow_keys(
-                        operation.touches, within.key, within.key_len, within.value, within.value_len)
+                    allowed = self.allow_range(
+                        operation.touches, command.key, command.key_len, command.value, command.value_len)
                 else:
-                    allowed = self.allow_key(operation.touches, within.key, within.key_len)
+                    allowed = self.allow_key(operation.touches, command.key, command.key_len)
             if not allowed:
                 return False
         return True

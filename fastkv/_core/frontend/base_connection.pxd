@@ -14,23 +14,23 @@ cdef class BaseConnection(Sink):
     cdef bint direct                # the socket takes what is sent as it stands: nothing encrypts it
     cdef bint queued                # the transport holds bytes that the kernel has not taken
     cdef bint reading
-    cdef bint full                  # the transport holds more than `output_limit_bytes`
+    cdef bint output_full                  # the transport holds more than `output_limit_bytes`
     cdef Py_ssize_t output_limit_bytes
     cdef object timer               # of `_check_output`, while the transport holds bytes
     cdef uint64_t queued_bytes      # all that was ever passed to the transport
     cdef uint64_t drained_bytes     # how much of that it had sent at the last check
     cdef int stalled_checks         # consecutive checks at which it had sent nothing more
-    cdef RateLimiter user             # what the caller may ask for; None for all they like
-    cdef RateLimiter address          # likewise for the address that the connection comes from
+    cdef RateLimiter user_limiter             # what the caller may ask for; None for all they like
+    cdef RateLimiter address_limiter          # likewise for the address that the connection comes from
     cdef bint limited               # whether there is one of them
     cdef uint32_t in_flight         # requests that they count and that are not answered
 
-    cdef int limit(self, caller, RateLimiter address) except -1
+    cdef int set_limiters(self, caller, RateLimiter address) except -1
     # One more request, where the connection is `limited`. False if it is too much: it has to be answered nevertheless.
-    cdef bint count_asked(self) except -1
-    cdef int count_answered(self) except -1
+    cdef bint begin_request(self) except -1
+    cdef int end_request(self) except -1
     cdef int open(self, transport) except -1
-    cdef int lose(self) except -1
+    cdef int forget_transport(self) except -1
     # How much is answered that the kernel has not taken yet.
     cdef Py_ssize_t unread_bytes(self) except -1
     # Whether reads must be refused, with `extra_bytes` of replies held elsewhere (negative for a higher threshold).

@@ -38,7 +38,7 @@ cdef class BaseConnection(Sink):
         self.transport = None
         self.fd = -1
         self.direct = True
-        self.queued = self.full = False
+        self.queued = self.output_full = False
         self.reading = True
         self.output_limit_bytes = output_limit_bytes
         self.limited = False
@@ -52,7 +52,7 @@ cdef class BaseConnection(Sink):
         transport.set_write_buffer_limits(high=self.output_limit_bytes, low=self.output_limit_bytes // 4)
         return 0
 
-    cdef int lose(self) except -1:
+    cdef int forget_transport(self) except -1:
         """The transport is gone, or somebody else's."""
         self.transport = None
         self.fd = -1
@@ -61,33 +61,33 @@ cdef class BaseConnection(Sink):
             self.timer.cancel()
             self.timer = None
         while self.in_flight:
-            self.count_answered()
+            self.end_request()
         return 0
 
-    cdef int limit(self, caller, RateLimiter address) except -1:
+    cdef int set_limiters(self, caller, RateLimiter address) except -1:
         """Count requests for the caller and the address from now on."""
         while self.in_flight:
-            self.count_answered()
-        self.user, self.address = None if caller is None else caller.allowance, address
-        self.limited = self.user is not None or address is not None
+            self.end_request()
+        self.user_limiter, self.address_limiter = None if caller is None else caller.allowance, address
+        self.limited = self.user_limiter is not None or address is not None
         return 0
 
-    cdef bint count_asked(self) except -1:
-        cdef bint within = True
+    cdef bint begin_request(self) except -1:
+        cdef bint allowed = True
         self.in_flight += 1
-        if self.user is not None and not self.user.begin():
-            within = False
-        if self.address is not None and not self.address.begin():
-            within = False
-        return within
+        if self.user_limiter is not None and not self.user_limiter.begin():
+            allowed = False
+        if self.address_limiter is not None and not self.address_limiter.begin():
+            allowed = False
+        return allowed
 
-    cdef int count_answered(self) except -1:
+    cdef int end_request(self) except -1:
         if self.in_flight:
             self.in_flight -= 1
-            if self.user is not None:
-                self.user.end()
-            if self.address is not None:
-                self.address.end()
+            if self.user_limiter is not None:
+                self.user_limiter.end()
+            if self.address_limiter is not None:
+                self.address_limiter.end()
         return 0
 
     @property
@@ -159,7 +159,7 @@ cdef class BaseConnection(Sink):
         cdef uint64_t held_bytes = self.transport.get_write_buffer_size()
         cdef uint64_t drained_bytes = self.queued_bytes - held_bytes
         self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output) if held_bytes else None
-        if drained_bytes != self.drained_bytes or not (self.full or self.transport.is_closing()):
+        if drained_bytes != self.drained_bytes or not (self.output_full or self.transport.is_closing()):
             self.drained_bytes, self.stalled_checks = drained_bytes, 0
         elif self.on_stall():
             self.stalled_checks += 1

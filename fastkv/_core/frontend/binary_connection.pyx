@@ -20,7 +20,7 @@ from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.frontend.ingress cimport Ingress
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.base_connection cimport BaseConnection
-from fastkv._core.frontend.request_metrics cimport count_answer, look_at_clock
+from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.frames import FrameTooLarge
@@ -41,7 +41,7 @@ cpdef enum Role:
     DRAINING = 4     # a client's: what was asked is still answered, but nothing more is taken
 
 
-cdef inline bint is_text(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
+cdef inline bint starts_with_resp(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
     """Whether these are the first bytes of a Redis client: an array, or a word that somebody types.
 
     A frame begins with its length. Before a HELLO that is at most 64 KiB, so that its third byte is 0 if the first one
@@ -50,9 +50,9 @@ cdef inline bint is_text(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
     return nbytes >= 3 and data[2] != 0 and (data[0] == b"*" or b"a" <= data[0] | 0x20 <= b"z")
 
 
-def is_resp(const uint8_t[::1] said not None):
+def is_resp(const uint8_t[::1] data not None):
     """Whether whoever begins like this is a Redis client."""
-    return bool(said.shape[0]) and is_text(&said[0], said.shape[0])
+    return bool(data.shape[0]) and starts_with_resp(&data[0], data.shape[0])
 
 
 cdef class BinaryConnection(BaseConnection):
@@ -91,7 +91,7 @@ cdef class BinaryConnection(BaseConnection):
 
     def connection_lost(self, exc):
         self.role = CLOSING
-        self.lose()
+        self.forget_transport()
         self.owner.connection_lost(self)
 
     def get_buffer(self, Py_ssize_t sizehint):
@@ -101,14 +101,14 @@ cdef class BinaryConnection(BaseConnection):
         cdef Frame frame
         if not self.ingress.clock_read:      # once a turn: all that is asked in it counts from then
             self.ingress.clock_read = True
-            look_at_clock(&self.stats.counts)
+            read_clock(&self.stats.counts)
         self.reader.received(nbytes)
-        if self.role == UNKNOWN and is_text(self.reader.data, self.reader.end):
+        if self.role == UNKNOWN and starts_with_resp(self.reader.data, self.reader.end):
             self.owner.resp_detected(self, (<char*>self.reader.data)[:self.reader.end])
             return
         try:
             while self.role < CLOSING and self.reader.next(&frame):
-                self.take(&frame)
+                self.handle_frame(&frame)
         except FrameTooLarge as error:
             self.close_with_error(Status.FRAME_TOO_LARGE, str(error))
         self.reader.compact()
@@ -120,36 +120,36 @@ cdef class BinaryConnection(BaseConnection):
 
     def pause_writing(self):
         """Stop reading requests, because the other side does not read its answers."""
-        self.full = True
+        self.output_full = True
         if self.role < CLOSING:
             self.set_reading(False)
 
     def resume_writing(self):
-        self.full = False
+        self.output_full = False
         if self.role < CLOSING:
             self.set_reading(True)  # `queued` stays: below the low-water mark is not yet empty
 
     # -- frames ------------------------------------------------------------------------------------------------------
 
-    cdef int take(self, Frame* frame) except -1:
+    cdef int handle_frame(self, Frame* frame) except -1:
         if self.limited and not self.admit(frame):
             return 0
-        if self.role == CLIENT and self.ingress.take(
+        if self.role == CLIENT and self.ingress.try_submit(
                 self, frame.request_id, frame.opcode, frame.body, frame.length):
             return 0
-        return self.take_slowly(frame)
+        return self.handle_frame_in_python(frame)
 
-    cdef int take_slowly(self, Frame* frame) except -1:
+    cdef int handle_frame_in_python(self, Frame* frame) except -1:
         cdef bytes body = (<char*>frame.body)[:frame.length]
         if frame.opcode == Opcode.PING:
-            self.answer(
+            self.write_reply(
                 frame.request_id, Opcode.PING, Status.OK, 0, self.stats.counts.now_us,
                 NULL, 0, frame.body, frame.length)
             self.ingress.request_wake()
         elif self.role == PEER:
             self.owner.peer_frame(self.peer_id, frame.opcode, frame.code, frame.request_id, body)
         elif self.role == CLIENT and frame.opcode != Opcode.WATCH and self.is_congested(0):
-            self.ingress.refuse(self, frame.request_id, frame.opcode, Status.OVERLOADED)
+            self.ingress.reject(self, frame.request_id, frame.opcode, Status.OVERLOADED)
         elif self.role == CLIENT:
             self.owner.request(self, frame.opcode, frame.request_id, body)
         elif frame.opcode == Opcode.HELLO:
@@ -160,26 +160,26 @@ cdef class BinaryConnection(BaseConnection):
 
     cdef bint admit(self, Frame* frame) except -1:
         """Count a request for whoever asks. False if that is too much, and it was refused."""
-        cdef bint within = self.count_asked()
+        cdef bint allowed = self.begin_request()
         if frame.opcode == Opcode.WATCH:        # has any number of answers, and a limit of its own
-            self.count_answered()
-        if not within:
+            self.end_request()
+        if not allowed:
             self.reply(frame.request_id, frame.opcode, Status.OVERLOADED, 0, _RATE_LIMITED_MESSAGE)
             self.ingress.request_wake()
-        return within
+        return allowed
 
     def configure(self, int role, str peer_id, Py_ssize_t frame_limit_bytes, caller=None, RateLimiter address=None):
         """Give the connection its role and its caller, once HELLO is accepted."""
         self.role = role
-        self.speak_for(caller)
-        self.limit(caller, address)
+        self.set_principal(caller)
+        self.set_limiters(caller, address)
         self.peer_id = peer_id
         self.reader.limit_bytes = frame_limit_bytes
 
     def close_with_error(self, uint16_t status, str text):
         """Answer with an ERROR frame and close once it has been sent."""
         cdef bytes body = text.encode()
-        self.answer(
+        self.write_reply(
             0, Opcode.ERROR, status, 0, self.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>body, len(body))
         self.role = CLOSING
         self.owner.protocol_error(self, status, text)
@@ -187,27 +187,27 @@ cdef class BinaryConnection(BaseConnection):
 
     # -- answers -----------------------------------------------------------------------------------------------------
 
-    cdef int answer(
+    cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
         cdef uint8_t* at
         cdef bytes text
-        cdef uint16_t refusal = Status.OK
+        cdef uint16_t error_status = Status.OK
         if opcode == Opcode.GET or opcode == Opcode.SCAN or opcode == Opcode.LEASES:
             if status == Status.OK and self.is_congested(0):
-                refusal = Status.OVERLOADED
+                error_status = Status.OVERLOADED
         elif body_bytes > SHORT_RESULT_BYTES and status <= Status.PRECONDITION_FAILED and opcode != Opcode.WATCH:
             if self.is_congested(-<Py_ssize_t>UNREAD_RESULTS_BYTES):
-                refusal = Status.OUTCOME_UNKNOWN
-        if refusal != Status.OK:
-            text = status_message(refusal)
-            return self.answer(
-                request_id, opcode, refusal, 0, received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
+                error_status = Status.OUTCOME_UNKNOWN
+        if error_status != Status.OK:
+            text = status_message(error_status)
+            return self.write_reply(
+                request_id, opcode, error_status, 0, received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         if self.role != PEER:
-            count_answer(&self.stats.counts, opcode, status, received_us)
+            record_reply(&self.stats.counts, opcode, status, received_us)
         if self.in_flight and opcode != Opcode.WATCH:       # its first answer has been counted
-            self.count_answered()
+            self.end_request()
         if self.transport is None:
             return 0                # whoever asked is gone
         at = self.out.extend(FRAME_HEADER_BYTES + head_bytes + body_bytes)
@@ -220,7 +220,7 @@ cdef class BinaryConnection(BaseConnection):
             memcpy(at + FRAME_HEADER_BYTES, head, head_bytes)
         if body_bytes:
             memcpy(at + FRAME_HEADER_BYTES + head_bytes, body, body_bytes)
-        return self.touch()
+        return self.mark_dirty()
 
     def begin_drain(self):
         """Take no more requests from a client. What was taken is still answered."""
@@ -231,7 +231,7 @@ cdef class BinaryConnection(BaseConnection):
     def send_goodbye(self):
         """Tell the client that nothing else was done, and close. Everything that was taken is answered."""
         if self.role == DRAINING:
-            self.answer(0, Opcode.GOODBYE, Status.OK, 0, self.stats.counts.now_us, NULL, 0, NULL, 0)
+            self.write_reply(0, Opcode.GOODBYE, Status.OK, 0, self.stats.counts.now_us, NULL, 0, NULL, 0)
         self.close()
 
     def close(self):
@@ -247,13 +247,13 @@ cdef class BinaryConnection(BaseConnection):
 
         The socket is a duplicate, as the loop closes its own.
         """
-        cdef object taken = None
+        cdef object duplicate = None
         if self.transport is not None:
             self.flush()
         if self.transport is not None and not self.transport.is_closing() and self.unread_bytes() == 0:
-            taken = socket.socket(fileno=os.dup(self.fd))
+            duplicate = socket.socket(fileno=os.dup(self.fd))
         self.abort()
-        return taken
+        return duplicate
 
     def release_transport(self):
         """Hand the transport over, with all answers; None where it is closed. For its owner the connection is lost."""

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
-from fastkv._core.frontend.recv_buffer cimport Received
+from fastkv._core.frontend.recv_buffer cimport RecvBuffer
 
 
 # A complete frame. The body is borrowed: good until the reader's next compact(), reserve() or get_buffer().
@@ -15,7 +15,7 @@ cdef struct Frame:
     uint8_t flags
 
 
-cdef class FrameReader(Received):
+cdef class FrameReader(RecvBuffer):
     cdef public Py_ssize_t limit_bytes
 
     # Raises FrameTooLarge, or BufferError where complete frames fill the memory.

@@ -10,14 +10,14 @@ from libc.string cimport memcpy
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64, store_u16, store_u32, store_u64
-from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, Received
+from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 
 
 class FrameTooLarge(ValueError):
     """A frame announces a body over the limit."""
 
 
-cdef class FrameReader(Received):
+cdef class FrameReader(RecvBuffer):
     """Cuts frames out of a stream. `limit_bytes` bounds the body of one frame and may change at any time."""
 
     def __init__(self, Py_ssize_t limit_bytes):
@@ -25,11 +25,11 @@ cdef class FrameReader(Received):
 
     cdef int reserve(self) except -1:
         # Before a HELLO the limit is small, and then so is this.
-        cdef Py_ssize_t wanted = FRAME_HEADER_BYTES + min(max(self.limit_bytes, 0), READ_BYTES - FRAME_HEADER_BYTES)
+        cdef Py_ssize_t needed = FRAME_HEADER_BYTES + min(max(self.limit_bytes, 0), READ_BYTES - FRAME_HEADER_BYTES)
         self.compact()
         if self.end >= FRAME_HEADER_BYTES:
-            wanted = max(wanted, min(FRAME_HEADER_BYTES + self.body_bytes(), GROWTH * self.end))
-        self.hold(wanted)
+            needed = max(needed, min(FRAME_HEADER_BYTES + self.body_bytes(), GROWTH * self.end))
+        self.ensure_capacity(needed)
         if self.end == self.capacity:
             raise BufferError(f"{self.end} bytes of complete frames have not been taken yet")
         return 0

@@ -20,7 +20,7 @@ cdef class Ingress:
     cdef readonly Table table
     cdef readonly object on_wake
     cdef WriteBatch writes
-    cdef WriteBatch early               # of operations that the cluster does not speak yet
+    cdef WriteBatch deferred               # of operations that the cluster does not speak yet
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint awake
@@ -42,10 +42,10 @@ cdef class Ingress:
     cdef int wake(self) except -1
     cdef int wake_for(self, WriteBatch batch) except -1
     cdef int64_t age_now(self) except -1
-    cdef int refuse(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1
+    cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1
     # Take one request, if it is a GET, a SESSION or an operation's. One that is wrong in itself is answered at once.
     # Bodies are copied.
-    cdef bint take(
+    cdef bint try_submit(
         self, Sink sink, uint64_t request_id, uint8_t opcode, const uint8_t* body, Py_ssize_t nbytes,
     ) except -1
     cdef int write(
@@ -53,13 +53,13 @@ cdef class Ingress:
         bint confirmed=*,
     ) except -1
     # The same for a command that is described already. What it points to is copied.
-    cdef int write_described(
+    cdef int write_parsed(
         self, Sink sink, uint64_t request_id, const Operation* operation, const Command* command) except -1
     cdef int open_session(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1
-    cdef int read_alone(
-        self, Sink sink, uint64_t request_id, uint8_t opcode, bytes wanted, uint64_t revision,
+    cdef int read_unbatched(
+        self, Sink sink, uint64_t request_id, uint8_t opcode, bytes body, uint64_t revision,
     ) except -1
-    cdef WriteBatch batch_of(self, uint8_t since)
+    cdef WriteBatch batch_for_version(self, uint8_t since)
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
     ) except? NULL
@@ -67,4 +67,4 @@ cdef class Ingress:
     cdef int read_key(
         self, Sink sink, uint64_t request_id, uint8_t consistency, const uint8_t* key, Py_ssize_t key_bytes,
     ) except -1
-    cdef int answer_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1
+    cdef int reply_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1

@@ -18,11 +18,11 @@ from fastkv._core.codes cimport (
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
-from fastkv._core.log.command cimport command_bytes, describe_command, write_command
+from fastkv._core.log.command cimport command_bytes, init_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
-from fastkv._core.log.txn_codec cimport Needs, check_command, complete_command
+from fastkv._core.log.txn_codec cimport Requirements, check_command, complete_command
 from fastkv._core.operations cimport Command, Operation, asked_by, longest_argument
-from fastkv._core.frontend.unbatched_reads cimport LoneRead
+from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
 
@@ -43,7 +43,7 @@ cdef enum:
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
 
 
-cdef inline uint8_t since_of(const Operation* operation, const Command* command) noexcept nogil:
+cdef inline uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
     """The version of the protocol that brought what a command asks for."""
     if command.flags & CommandFlag.STRICT:
         return STRICT_SINCE
@@ -69,7 +69,7 @@ cdef class Ingress:
         self.table = table
         self.on_wake = on_wake
         self.writes = WriteBatch()
-        self.early = WriteBatch()
+        self.deferred = WriteBatch()
         self.reads = ReadBatch()
         self.lease_reads = ReadBatch()
         self.awake = self.clock_read = False
@@ -96,9 +96,9 @@ cdef class Ingress:
             return 0
         return self.wake()
 
-    cdef int refuse(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1:
+    cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1:
         cdef bytes text = status_message(status)
-        sink.answer(
+        sink.write_reply(
             request_id, opcode, status, 0, sink.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         return self.wake()      # so that the node flushes the answer at the end of this turn
 
@@ -108,9 +108,9 @@ cdef class Ingress:
     ) except -1:
         """Check a command and propose it. `confirmed`: it has waited for a read round, so the state is current."""
         cdef Command command
-        cdef Needs needs
+        cdef Requirements needs
         cdef int status = check_command(operation, body, nbytes, self.value_limit_bytes, &command, &needs)
-        cdef uint8_t since = since_of(operation, &command)
+        cdef uint8_t since = required_version(operation, &command)
         cdef WriteBatch batch
         cdef uint8_t* entry
         cdef User user
@@ -121,17 +121,17 @@ cdef class Ingress:
         if status == Status.OK and sink.grants is not None and not sink.grants.allow(operation, &command):
             status = Status.PERMISSION_DENIED
         if status != Status.OK:
-            return self.refuse(sink, request_id, operation.opcode, status)
+            return self.reject(sink, request_id, operation.opcode, status)
         if not needs.log:
-            return self.read_alone(sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
+            return self.read_unbatched(sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
         if needs.lease and sink.grants is not None and self.protocol_version < AS_USER_SINCE:
             # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
             parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
             if not confirmed and not may_write_everything(&user):
                 return write_when_confirmed(self, sink, request_id, operation.opcode, (<char*>body)[:nbytes])
             if not self.table.lease_access.allows(&user, operation, &command):
-                return self.refuse(sink, request_id, operation.opcode, Status.PERMISSION_DENIED)
-        batch = self.batch_of(since)
+                return self.reject(sink, request_id, operation.opcode, Status.PERMISSION_DENIED)
+        batch = self.batch_for_version(since)
         if needs.lease and sink.grants is not None and self.protocol_version >= AS_USER_SINCE:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
         else:
@@ -154,14 +154,14 @@ cdef class Ingress:
         """
         cdef const Operation* operation = asked_by(opcode)
         cdef Command command
-        describe_command(&command, operation, key, value, compare, lease, session)
-        self.write_described(sink, request_id, operation, &command)
+        init_command(&command, operation, key, value, compare, lease, session)
+        self.write_parsed(sink, request_id, operation, &command)
 
-    cdef int write_described(
+    cdef int write_parsed(
         self, Sink sink, uint64_t request_id, const Operation* operation, const Command* command,
     ) except -1:
         cdef Py_ssize_t nbytes = command_bytes(command)
-        cdef uint8_t since = since_of(operation, command)
+        cdef uint8_t since = required_version(operation, command)
         cdef WriteBatch batch
         cdef WriteBuffer body
         cdef uint8_t* entry
@@ -170,10 +170,10 @@ cdef class Ingress:
             write_command(command, body.extend(nbytes))
             return self.write(sink, request_id, operation, body.data, body.length)
         if since > self.newest_version:
-            return self.refuse(sink, request_id, operation.opcode, Status.UNSUPPORTED)
+            return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
         if command.value_len > longest_argument(operation, self.value_limit_bytes):
-            return self.refuse(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
-        batch = self.batch_of(since)
+            return self.reject(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
+        batch = self.batch_for_version(since)
         entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
         if entry == NULL:
             return 0
@@ -188,11 +188,11 @@ cdef class Ingress:
     def get_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision):
         """Read one key as it was at a revision, for somebody inside the process."""
         if sink.grants is not None and not sink.grants.may_read(<const uint8_t*><char*>key, len(key)):
-            self.refuse(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
+            self.reject(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
         elif 0 < len(key) <= MAX_KEY_BYTES:
-            self.read_alone(sink, request_id, Opcode.GET, key, revision)
+            self.read_unbatched(sink, request_id, Opcode.GET, key, revision)
         else:
-            self.refuse(sink, request_id, Opcode.GET, Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
+            self.reject(sink, request_id, Opcode.GET, Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
 
     cdef int open_session(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1:
         cdef uint8_t[NUMBERED_SESSION_BYTES] entry
@@ -201,7 +201,7 @@ cdef class Ingress:
         memset(entry, 0, SESSION_ENTRY_BYTES)
         entry[0] = OPEN_SESSION
         if nbytes != SESSION_ENTRY_BYTES or memcmp(body, entry, SESSION_ENTRY_BYTES):
-            return self.refuse(sink, request_id, Opcode.SESSION, Status.INVALID_REQUEST)
+            return self.reject(sink, request_id, Opcode.SESSION, Status.INVALID_REQUEST)
         # This node's limit goes into the log, so that all nodes apply the entry alike.
         store_u32(entry + 4, self.session_limit)
         if self.protocol_version >= SESSION_NUMBERS_SINCE:
@@ -213,26 +213,26 @@ cdef class Ingress:
         memcpy(proposed, entry, entry_bytes)
         return self.wake()
 
-    cdef int read_alone(
-        self, Sink sink, uint64_t request_id, uint8_t opcode, bytes wanted, uint64_t revision,
+    cdef int read_unbatched(
+        self, Sink sink, uint64_t request_id, uint8_t opcode, bytes body, uint64_t revision,
     ) except -1:
         """Have a read that is no point read served with the others; see `lone_reads`."""
-        cdef LoneRead read
+        cdef UnbatchedRead read
         if self.refuse_reads != Status.OK:
-            return self.refuse(sink, request_id, opcode, self.refuse_reads)
-        read = LoneRead(self.table, sink, request_id, opcode, wanted, revision)
+            return self.reject(sink, request_id, opcode, self.refuse_reads)
+        read = UnbatchedRead(self.table, sink, request_id, opcode, body, revision)
         self.reads.tasks.append((read.serve, read.fail))
         return self.wake()
 
-    cdef WriteBatch batch_of(self, uint8_t since):
+    cdef WriteBatch batch_for_version(self, uint8_t since):
         """The open batch for what that version of the protocol has brought.
 
         A new cluster speaks the first version until all members have met.
         """
         if since <= self.protocol_version:
             return self.writes
-        self.early.since = max(self.early.since, since)
-        return self.early
+        self.deferred.since = max(self.deferred.since, since)
+        return self.deferred
 
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
@@ -243,9 +243,9 @@ cdef class Ingress:
         if status == Status.OK and batch.entries.buffer.length + nbytes > self.open_limit_bytes and batch.entries.count:
             status = Status.OVERLOADED
         if status != Status.OK:
-            self.refuse(sink, request_id, opcode, status)
+            self.reject(sink, request_id, opcode, status)
             return NULL
-        entry = batch.entries.add_room(kind, nbytes)
+        entry = batch.entries.reserve_entry(kind, nbytes)
         batch.waiters.add(sink, request_id, opcode, sink.stats.counts.now_us)
         return entry
 
@@ -255,11 +255,11 @@ cdef class Ingress:
                 0 < key_bytes <= MAX_KEY_BYTES):
             body += GET_HEADER_BYTES
             if sink.grants is not None and not sink.grants.may_read(body, key_bytes):
-                return self.refuse(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
-            return self.read_alone(
+                return self.reject(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
+            return self.read_unbatched(
                 sink, request_id, Opcode.GET, (<char*>body)[:key_bytes], load_u64(body + key_bytes))
         if nbytes < GET_HEADER_BYTES or body[1] != 0 or nbytes != GET_HEADER_BYTES + key_bytes:
-            return self.refuse(sink, request_id, Opcode.GET, Status.INVALID_REQUEST)
+            return self.reject(sink, request_id, Opcode.GET, Status.INVALID_REQUEST)
         return self.read_key(sink, request_id, body[0], body + GET_HEADER_BYTES, nbytes - GET_HEADER_BYTES)
 
     cdef int read_key(
@@ -278,10 +278,10 @@ cdef class Ingress:
         if status == Status.OK and consistency == Consistency.STALE_READ:
             return read_stale(self, sink, request_id, key, key_bytes)
         if status != Status.OK:
-            return self.refuse(sink, request_id, Opcode.GET, status)
+            return self.reject(sink, request_id, Opcode.GET, status)
         batch = self.lease_reads if consistency == Consistency.LEASE_READ else self.reads
         if batch.waiters.count and batch.keys.length + 2 + key_bytes > self.open_limit_bytes:
-            return self.refuse(sink, request_id, Opcode.GET, Status.OVERLOADED)
+            return self.reject(sink, request_id, Opcode.GET, Status.OVERLOADED)
         batch.keys.put_u16(<uint16_t>key_bytes)
         batch.keys.put(key, key_bytes)
         batch.waiters.add(sink, request_id, Opcode.GET, sink.stats.counts.now_us)
@@ -295,7 +295,7 @@ cdef class Ingress:
         passed_ns = max(0, <int64_t>self.clock() - self.age_measured_ns)
         return min(<int64_t>self.age_ms + passed_ns // 1_000_000, <int64_t>AGE_UNKNOWN - 1)
 
-    cdef int answer_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1:
+    cdef int reply_stale(self, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes) except -1:
         cdef uint8_t[STALE_PREFIX_BYTES] prefix
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t record_bytes = 0
@@ -306,12 +306,12 @@ cdef class Ingress:
         if not self.table.lookup(key, key_bytes, &record, &record_bytes):
             status = Status.KEY_NOT_FOUND
             record_bytes = 0
-        sink.answer(
+        sink.write_reply(
             request_id, Opcode.GET, status, FrameFlag.STALE, sink.stats.counts.now_us,
             prefix, STALE_PREFIX_BYTES, record, record_bytes)
         return self.wake()      # so that the node flushes the answer at the end of this turn
 
-    cdef bint take(
+    cdef bint try_submit(
         self, Sink sink, uint64_t request_id, uint8_t opcode, const uint8_t* body, Py_ssize_t nbytes,
     ) except -1:
         cdef const Operation* operation
@@ -329,7 +329,7 @@ cdef class Ingress:
 
     def submit_frame(self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None):
         """Take one request from the body of its frame, as a connection does. ValueError for those it cannot take."""
-        if not self.take(sink, request_id, opcode, &body[0] if body.shape[0] else NULL, body.shape[0]):
+        if not self.try_submit(sink, request_id, opcode, &body[0] if body.shape[0] else NULL, body.shape[0]):
             raise ValueError(f"opcode {opcode:#x} is neither GET, SESSION nor an operation's")
 
     def add_read_task(self, serve, fail):
@@ -356,17 +356,17 @@ cdef class Ingress:
 
     def refuse_open_writes(self, uint16_t status):
         """Answer the writes that the node has not taken yet with an error."""
-        cdef WriteBatch writes = self.writes, early = self.early
-        self.writes, self.early = WriteBatch(), WriteBatch()
+        cdef WriteBatch writes = self.writes, deferred = self.deferred
+        self.writes, self.deferred = WriteBatch(), WriteBatch()
         writes.waiters.fail(status)
-        early.waiters.fail(status)
+        deferred.waiters.fail(status)
 
     def take_deferred_writes(self):
         """As `take_writes`, for writes that wait until the cluster speaks a newer version, and that version."""
-        cdef WriteBatch batch = self.early
+        cdef WriteBatch batch = self.deferred
         if not batch.entries.count:
             return None
-        self.early = WriteBatch()
+        self.deferred = WriteBatch()
         return batch.entries.take(), batch.waiters, batch.since
 
     @property
@@ -377,7 +377,7 @@ cdef class Ingress:
     def take_reads(self):
         """All open reads, also those that a leader lease could serve; None if there are none."""
         if self.lease_reads.waiters.count:
-            self.reads.join(self.lease_reads)
+            self.reads.merge(self.lease_reads)
             self.lease_reads = ReadBatch()
         return self.take_unleased_reads()
 
@@ -423,7 +423,7 @@ cdef int write_when_confirmed(Ingress ingress, Sink sink, uint64_t request_id, u
         ingress.write(sink, request_id, asked_by(opcode), <const uint8_t*><char*>body, len(body), True)
 
     def fail(status):
-        ingress.refuse(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)
+        ingress.reject(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)
 
     if ingress.refuse_reads != Status.OK:
         fail(ingress.refuse_reads)
@@ -439,19 +439,19 @@ cdef int read_stale(
     cdef bint patient = ingress.table.patient
     ingress.table.patient = False
     try:
-        return ingress.answer_stale(sink, request_id, key, key_bytes)
-    except WouldWait as away:
-        return put_off_stale(ingress, sink, request_id, away.args[0])
+        return ingress.reply_stale(sink, request_id, key, key_bytes)
+    except WouldWait as cold:
+        return defer_stale(ingress, sink, request_id, cold.args[0])
     finally:
         ingress.table.patient = patient
 
 
-cdef int put_off_stale(Ingress ingress, Sink sink, uint64_t request_id, bytes key) except -1:
+cdef int defer_stale(Ingress ingress, Sink sink, uint64_t request_id, bytes key) except -1:
     def serve():
-        ingress.answer_stale(sink, request_id, <const uint8_t*><char*>key, len(key))
+        ingress.reply_stale(sink, request_id, <const uint8_t*><char*>key, len(key))
 
     def fail(status):
-        ingress.refuse(sink, request_id, Opcode.GET, status)
+        ingress.reject(sink, request_id, Opcode.GET, status)
 
     ingress.table.put_off(key, serve, fail)
     return 0

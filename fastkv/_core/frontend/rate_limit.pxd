@@ -8,9 +8,9 @@ from fastkv._core.frontend.request_metrics cimport RequestStats
 cdef class RateLimiter:
     cdef RequestStats stats                    # whose clock counts
     cdef uint64_t per_s                 # 0: as many as they like
-    cdef uint64_t credit                # what may be asked now, in millionths of a request
-    cdef uint32_t credited_us           # up to when it has grown, by the tally's clock
-    cdef uint32_t most_in_flight        # 0: as many as they like
+    cdef uint64_t tokens                # what may be asked now, in millionths of a request
+    cdef uint32_t refilled_us           # up to when it has grown, by the tally's clock
+    cdef uint32_t max_in_flight        # 0: as many as they like
     cdef readonly uint32_t in_flight
     cdef readonly uint64_t refused
 
@@ -18,4 +18,4 @@ cdef class RateLimiter:
     cdef bint begin(self) noexcept
     # A request has its answer.
     cdef void end(self) noexcept
-    cdef void grow(self) noexcept
+    cdef void refill(self) noexcept

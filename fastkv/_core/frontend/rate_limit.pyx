@@ -6,9 +6,9 @@ up to that of a second, and each request takes one. So a request costs a few add
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from fastkv._core.frontend.request_metrics cimport RequestStats, look_at_clock
+from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 
-cdef uint64_t ONE = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
+cdef uint64_t TOKEN = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
 
 RATE_LIMITED_MESSAGE = (
     b"this user or address asks for more than limits.user_* or limits.address_* allow; nothing was done, try again"
@@ -21,36 +21,36 @@ cdef class RateLimiter:
     def __init__(self, RequestStats stats not None, *, uint32_t per_s, uint32_t in_flight):
         self.stats = stats
         self.per_s = per_s
-        self.credit = self.per_s * ONE
-        self.credited_us = stats.counts.now_us
-        self.most_in_flight = in_flight
+        self.tokens = self.per_s * TOKEN
+        self.refilled_us = stats.counts.now_us
+        self.max_in_flight = in_flight
         self.in_flight = 0
         self.refused = 0
 
     cdef bint begin(self) noexcept:
-        cdef bint within = True
+        cdef bint allowed = True
         self.in_flight += 1
-        if self.most_in_flight:
-            within = self.in_flight <= self.most_in_flight
+        if self.max_in_flight:
+            allowed = self.in_flight <= self.max_in_flight
         if self.per_s:
-            self.grow()
-            within = within and self.credit >= ONE
-            self.credit -= ONE if within else 0
-        self.refused += not within
-        return within
+            self.refill()
+            allowed = allowed and self.tokens >= TOKEN
+            self.tokens -= TOKEN if allowed else 0
+        self.refused += not allowed
+        return allowed
 
     cdef void end(self) noexcept:
         self.in_flight -= 1
 
-    cdef void grow(self) noexcept:
+    cdef void refill(self) noexcept:
         cdef uint32_t now_us = self.stats.counts.now_us
-        cdef uint32_t passed_us = now_us - self.credited_us         # the clock goes round in an hour
-        self.credit = min(self.per_s * ONE, self.credit + passed_us * self.per_s)
-        self.credited_us = now_us
+        cdef uint32_t elapsed_us = now_us - self.refilled_us         # the clock goes round in an hour
+        self.tokens = min(self.per_s * TOKEN, self.tokens + elapsed_us * self.per_s)
+        self.refilled_us = now_us
 
     def acquire(self):
         """One more request, from Python. False if it has to be refused. Either way, `release` has to follow."""
-        look_at_clock(&self.stats.counts)
+        read_clock(&self.stats.counts)
         return self.begin()
 
     def release(self):
@@ -61,6 +61,6 @@ cdef class RateLimiter:
     def is_idle(self):
         """Whether nothing of what was asked matters any more."""
         if self.per_s:
-            look_at_clock(&self.stats.counts)
-            self.grow()
-        return not self.in_flight and self.credit == self.per_s * ONE
+            read_clock(&self.stats.counts)
+            self.refill()
+        return not self.in_flight and self.tokens == self.per_s * TOKEN

@@ -14,5 +14,5 @@ cdef class ReadBatch:
     cdef Py_ssize_t served_bytes        # of `keys`
     cdef bint stopped                   # the next one waited for the disk
 
-    cdef int join(self, ReadBatch other) except -1
-    cdef const uint8_t* put_off(self, const Waiter* waiter, Py_ssize_t key_at) except NULL
+    cdef int merge(self, ReadBatch other) except -1
+    cdef const uint8_t* requeue(self, const Waiter* waiter, Py_ssize_t key_at) except NULL

@@ -14,7 +14,7 @@ from fastkv._core.state.memtable cimport APPROACHED, hash_of
 from fastkv._core.state.store_lookup import WouldWait
 
 cdef enum:
-    LEASE_AT = 24                   # in a record
+    LEASE_OFFSET = 24                   # in a record
 
 
 cdef class ReadBatch:
@@ -30,7 +30,7 @@ cdef class ReadBatch:
     def __len__(self):
         return self.waiters.count + len(self.tasks)
 
-    cdef int join(self, ReadBatch other) except -1:
+    cdef int merge(self, ReadBatch other) except -1:
         """Take another batch's reads, to be served together with these."""
         cdef Py_ssize_t i
         cdef Waiter* waiter
@@ -54,23 +54,23 @@ cdef class ReadBatch:
         cdef Py_ssize_t i, count = self.waiters.count
         cdef uint16_t key_bytes
         cdef Waiter* waiter
-        self.waiters.begin()
+        self.waiters.update_clock()
         table.patient = self.stopped        # that one has been fetched
         try:
             for i in range(self.served, count):
                 if not i % APPROACHED:
-                    approach_keys(table, at, min(count - i, APPROACHED))
+                    prefetch_batch(table, at, min(count - i, APPROACHED))
                 waiter = &self.waiters.items[i]
                 key_bytes = load_u16(at)
                 if table.lookup(at + 2, key_bytes, &record, &record_bytes):
-                    if now_ms and is_due(record, now_ms):
-                        at = self.put_off(waiter, at - self.keys.data)
+                    if now_ms and is_expired(record, now_ms):
+                        at = self.requeue(waiter, at - self.keys.data)
                     else:
-                        (<Sink>waiter.sink).answer(
+                        (<Sink>waiter.sink).write_reply(
                             waiter.request_id, waiter.opcode, Status.OK, 0, waiter.received_us, NULL, 0,
                             record, record_bytes)
                 else:
-                    (<Sink>waiter.sink).answer(
+                    (<Sink>waiter.sink).write_reply(
                         waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)
                 at += 2 + key_bytes
                 table.patient = False
@@ -88,11 +88,11 @@ cdef class ReadBatch:
         self.served, self.served_bytes, self.stopped = count, at - self.keys.data, False
         return self.waiters.count == count
 
-    cdef const uint8_t* put_off(self, const Waiter* waiter, Py_ssize_t key_at) except NULL:
+    cdef const uint8_t* requeue(self, const Waiter* waiter, Py_ssize_t key_at) except NULL:
         """Have a read wait behind all others. Answers where its key stands, because the keys may have moved."""
         cdef Py_ssize_t nbytes = 2 + load_u16(self.keys.data + key_at)
-        cdef uint8_t* room = self.keys.extend(nbytes)
-        memcpy(room, self.keys.data + key_at, nbytes)
+        cdef uint8_t* copy = self.keys.extend(nbytes)
+        memcpy(copy, self.keys.data + key_at, nbytes)
         self.waiters.add(<Sink>waiter.sink, waiter.request_id, waiter.opcode, waiter.received_us)
         return self.keys.data + key_at
 
@@ -103,12 +103,12 @@ cdef class ReadBatch:
             fail(status)
 
 
-cdef inline bint is_due(const uint8_t* record, uint64_t now_ms) noexcept nogil:
-    cdef uint64_t lease = load_u64(record + LEASE_AT)
+cdef inline bint is_expired(const uint8_t* record, uint64_t now_ms) noexcept nogil:
+    cdef uint64_t lease = load_u64(record + LEASE_OFFSET)
     return lease & OWN_TIME and (lease & ~OWN_TIME) <= now_ms
 
 
-cdef int approach_keys(Table table, const uint8_t* at, int count) except -1:
+cdef int prefetch_batch(Table table, const uint8_t* at, int count) except -1:
     """Approach `count` keys, each behind its length, that are about to be looked up."""
     cdef uint32_t[APPROACHED] hashes
     cdef int i

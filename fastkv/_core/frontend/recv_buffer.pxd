@@ -7,7 +7,7 @@ cdef enum:
     GROWTH = 4              # the memory for something long is at most this multiple of what has arrived of it
 
 
-cdef class Received:
+cdef class RecvBuffer:
     cdef bytearray memory               # None while nothing has been received that is not taken yet
     cdef object view                    # of the whole memory, made on first need
     cdef uint8_t* data                  # the memory's bytes
@@ -17,7 +17,7 @@ cdef class Received:
 
     # Makes room at data + end: at least one byte, usually 64 KiB. Subclasses know how much they wait for.
     cdef int reserve(self) except -1
-    cdef int hold(self, Py_ssize_t nbytes) except -1
+    cdef int ensure_capacity(self, Py_ssize_t nbytes) except -1
     # nbytes have been received at data + end. ValueError where there was less room.
     cpdef object received(self, Py_ssize_t nbytes)
     # Moves what is not taken to the front, lets go of the memory where all is.

@@ -17,13 +17,13 @@ from libc.stdint cimport uint8_t
 from libc.string cimport memcpy, memmove
 
 
-cdef class Received:
+cdef class RecvBuffer:
     """What has been received and is not taken yet."""
 
     cdef int reserve(self) except -1:
         raise NotImplementedError(type(self).__name__)
 
-    cdef int hold(self, Py_ssize_t nbytes) except -1:
+    cdef int ensure_capacity(self, Py_ssize_t nbytes) except -1:
         """Have memory for so many bytes, what has been received included."""
         cdef bytearray larger
         if self.capacity < nbytes:

@@ -25,20 +25,20 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Consistency, Opcode, Status
 from fastkv._core.frontend.rate_limit cimport RateLimiter
 from fastkv._core.frontend.ingress cimport Ingress
-from fastkv._core.frontend.redis_fast_path cimport Plain, puts_of, read_plain, write_plain
+from fastkv._core.frontend.redis_fast_path cimport FastCommand, encode_mset, parse_fast_command, write_fast_reply
 from fastkv._core.frontend.recv_buffer cimport READ_BYTES
 from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.resp cimport RequestReader
 from fastkv._core.frontend.base_connection cimport BaseConnection
-from fastkv._core.frontend.request_metrics cimport count_answer, look_at_clock
+from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
 from fastkv._core.operations cimport asked_by
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.resp import RespProtocolError
 
 cdef enum:
-    BYTES_AT_ONCE = 1 << 18         # of writes of a connection under way: a pipeline waits, and is not refused
-    FIRST_ANSWER_BYTES = 1 << 18    # what is expected of a value before one was seen
+    MAX_WRITE_BYTES = 1 << 18         # of writes of a connection under way: a pipeline waits, and is not refused
+    INITIAL_VALUE_BYTES = 1 << 18    # what is expected of a value before one was seen
     MAX_IN_FLIGHT = 1 << 12         # GETs and PINGs without a reply
     SLICE_BYTES = 1 << 18           # of a backlog, handled before other connections are served
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
@@ -67,12 +67,12 @@ cdef class RedisConnection(BaseConnection):
     cdef Ingress ingress
     cdef object owner
     cdef bint busy                      # a command is with the owner
-    cdef bint leaving                   # nothing more is taken
-    cdef bint finishing                 # the connection is closed once the backlog is rejected
+    cdef bint closing                   # nothing more is taken
+    cdef bint draining                 # the connection is closed once the backlog is rejected
     cdef bint yielded                   # a slice was used up, and `_resume` is scheduled
     cdef bint holding                   # a LOADING reply is held back, and `_release` is scheduled
-    cdef bint heard_all                 # the client has said that nothing more will come
-    cdef bint plain                     # plain commands are done without the owner
+    cdef bint eof                 # the client has said that nothing more will come
+    cdef bint fast_path                     # plain commands are done without the owner
     cdef bint stale                     # reads may be answered from what this node has
     cdef public bint wrote              # it has written something that this node may not have applied yet
     cdef bint pipelined                 # the client has sent several commands without waiting for an answer
@@ -87,11 +87,11 @@ cdef class RedisConnection(BaseConnection):
     cdef Py_ssize_t batch_bytes         # how long these are, with the answers that are expected
     cdef bint batch_reads               # whether they are reads
     cdef int batch_ticks                # how often `tick` has found them unanswered
-    cdef Py_ssize_t answer_bytes        # how long the next value may be, after those before
-    cdef uint64_t taken                 # how many commands have been taken
-    cdef uint64_t answered              # how many of them have their answers in `out`, or sent
-    cdef dict early                     # answers that have to wait for others, by their commands' numbers
-    cdef Py_ssize_t early_bytes         # their total length
+    cdef Py_ssize_t value_bytes        # how long the next value may be, after those before
+    cdef uint64_t dispatched                 # how many commands have been taken
+    cdef uint64_t replied              # how many of them have their answers in `out`, or sent
+    cdef dict out_of_order                     # answers that have to wait for others, by their commands' numbers
+    cdef Py_ssize_t out_of_order_bytes         # their total length
 
     def __init__(
         self, Outbox outbox not None, Ingress ingress not None, owner, *,
@@ -102,12 +102,12 @@ cdef class RedisConnection(BaseConnection):
         self.ingress = ingress
         self.owner = owner
         self.pipeline_limit_bytes = pipeline_limit_bytes
-        self.busy = self.leaving = self.heard_all = self.plain = self.stale = self.wrote = False
+        self.busy = self.closing = self.eof = self.fast_path = self.stale = self.wrote = False
         self.protocol = 2
-        self.taken = self.answered = 0
-        self.early = {}
+        self.dispatched = self.replied = 0
+        self.out_of_order = {}
         self.batch, self.batch_bytes = None, 0
-        self.answer_bytes = FIRST_ANSWER_BYTES
+        self.value_bytes = INITIAL_VALUE_BYTES
 
     # -- what asyncio calls ------------------------------------------------------------------------------------------
 
@@ -116,36 +116,36 @@ cdef class RedisConnection(BaseConnection):
         self.owner.connection_made(self)
 
     def connection_lost(self, exc):
-        self.leaving = True
-        self.lose()
+        self.closing = True
+        self.forget_transport()
         self.owner.connection_lost(self)
 
     def get_buffer(self, Py_ssize_t sizehint):
         return self.reader.get_buffer(sizehint)
 
     def buffer_updated(self, Py_ssize_t nbytes):
-        if self.answered != self.taken or self.has_backlog():
+        if self.replied != self.dispatched or self.has_backlog():
             self.pipelined = True
-        elif self.reader.end == 0 and not self.reader.announced:
+        elif self.reader.end == 0 and not self.reader.expected_count:
             # A long burst may have been only the first part of a pipeline.
             self.pipelined = self.burst_bytes >= (SEGMENT_BYTES if self.pipelined else CLIENT_BUFFER_BYTES)
             self.burst_bytes = 0
         self.burst_bytes += nbytes
         self.reader.received(nbytes)
-        self.go_on()
+        self.process_commands()
 
     def eof_received(self):
         """Go on if there are answers to come: whoever says all at once, as `printf … | nc` does, waits for them."""
-        self.heard_all = True
-        return self.direct and (self.answered != self.taken or self.has_backlog())
+        self.eof = True
+        return self.direct and (self.replied != self.dispatched or self.has_backlog())
 
     def pause_writing(self):
         """Take nothing more, because the other side does not read its answers."""
-        self.full = True
+        self.output_full = True
 
     def resume_writing(self):
-        self.full = False
-        self.go_on()
+        self.output_full = False
+        self.process_commands()
 
     cdef bint on_stall(self) except -1:
         cdef Py_ssize_t backlog_bytes = self.reader.end - self.reader.start
@@ -155,7 +155,7 @@ cdef class RedisConnection(BaseConnection):
             return True
         if self.is_backlog_full() and not self.reader.unauthenticated:
             self.rejection = PIPELINE_TOO_LONG
-            self.go_on()
+            self.process_commands()
         return not sending          # a client that is still sending its pipeline reads afterwards
 
     # -- requests ----------------------------------------------------------------------------------------------------
@@ -163,43 +163,43 @@ cdef class RedisConnection(BaseConnection):
     def feed(self, const uint8_t[::1] data not None):
         """Take what was received before the connection was known to be a Redis client's."""
         cdef Py_ssize_t at = 0, part
-        while at < data.shape[0] and not self.leaving:
+        while at < data.shape[0] and not self.closing:
             room = self.reader.get_buffer()
             part = min(len(room), data.shape[0] - at)
             room[:part] = data[at:at + part]
             self.buffer_updated(part)
             at += part
 
-    cdef int go_on(self) except -1:
+    cdef int process_commands(self) except -1:
         """Take the commands that may be done now."""
         if not self.ingress.clock_read:      # once a turn: all that is asked in it counts from then
             self.ingress.clock_read = True
-            look_at_clock(&self.stats.counts)
+            read_clock(&self.stats.counts)
         try:
-            if self.rejection is not None and not self.leaving:
+            if self.rejection is not None and not self.closing:
                 self.reject_backlog()
             if self.rejection is None:
-                self.take_backlog()
+                self.dispatch_backlog()
         except RespProtocolError as error:
-            self.taken += 1
-            self.tell(self.taken - 1, self.owner.protocol_error(self, str(error)))
-            self.leaving = True
+            self.dispatched += 1
+            self.queue_reply(self.dispatched - 1, self.owner.protocol_error(self, str(error)))
+            self.closing = True
         if self.reader.end - self.reader.start <= READ_BYTES:
             self.reader.compact()
-        if not self.heard_all:
-            self.set_reading(not self.leaving and not self.is_backlog_full())
-        if self.answered == self.taken:
-            self.settle()
+        if not self.eof:
+            self.set_reading(not self.closing and not self.is_backlog_full())
+        if self.replied == self.dispatched:
+            self.send_and_maybe_close()
         return 0
 
-    cdef int take_backlog(self) except -1:
+    cdef int dispatch_backlog(self) except -1:
         """Take commands until one has to wait, or the slice is used up."""
         cdef Py_ssize_t left = SLICE_BYTES
-        while not self.leaving and self.has_next() and not (self.busy or self.full or self.yielded):
+        while not self.closing and self.has_next() and not (self.busy or self.output_full or self.yielded):
             if left <= 0:
                 return self.yield_loop()
-            left -= self.reader.seen
-            if not self.take():
+            left -= self.reader.parsed_bytes
+            if not self.dispatch():
                 break
         return 0
 
@@ -209,22 +209,22 @@ cdef class RedisConnection(BaseConnection):
         while not self.yielded and self.has_next():
             if left <= 0:
                 return self.yield_loop()
-            left -= self.reader.seen
-            self.note_rejected()
-            self.reader.done()
-        if self.yielded or self.full or self.answered != self.taken:
+            left -= self.reader.parsed_bytes
+            self.count_rejected()
+            self.reader.advance()
+        if self.yielded or self.output_full or self.replied != self.dispatched:
             return 0
         count = min(self.rejected, <uint64_t>(SLICE_BYTES // len(self.rejection)))
         self.rejected -= count
         self.out.write(self.rejection * count)
         if self.rejected:
             return self.yield_loop()
-        self.rejection, self.leaving = None, self.finishing
+        self.rejection, self.closing = None, self.draining
         self.owner.rejected(self, self.rejected_name or b"")
         self.rejected_name = None
         return 0
 
-    cdef int note_rejected(self) except -1:
+    cdef int count_rejected(self) except -1:
         """Count the next command as rejected, and remember it if it begins or ends a transaction."""
         cdef bytes name = self.reader.oversized_name if self.reader.oversized else self.reader.argument(0)
         self.rejected += 1
@@ -240,45 +240,45 @@ cdef class RedisConnection(BaseConnection):
 
     def _resume(self):
         self.yielded = False
-        self.go_on()
+        self.process_commands()
 
     cdef bint has_next(self) except -1:
         """Whether a whole command is there. How long it may be is not known while the client may be signing in."""
         # Closing the connection after an oversized request would make the client resend the commands before it.
-        self.reader.skips = self.taken > 0 and not self.reader.unauthenticated
+        self.reader.skips = self.dispatched > 0 and not self.reader.unauthenticated
         return not (self.busy and self.reader.unauthenticated) and self.reader.next()
 
     cdef bint has_backlog(self) noexcept:
         """Return whether a command has been received that is neither taken nor answered."""
-        return self.reader.whole or self.rejection is not None
+        return self.reader.complete or self.rejection is not None
 
     cdef bint is_backlog_full(self) noexcept:
         """Return whether to stop receiving. A client that has not authenticated gets no backlog."""
         if self.reader.unauthenticated:
-            return self.reader.whole or self.busy and self.reader.end > 0
-        return self.reader.whole and self.reader.end - self.reader.start > self.pipeline_limit_bytes
+            return self.reader.complete or self.busy and self.reader.end > 0
+        return self.reader.complete and self.reader.end - self.reader.start > self.pipeline_limit_bytes
 
-    cdef bint take(self) except -1:
+    cdef bint dispatch(self) except -1:
         """Have the next command done. False if it has to wait for those that are under way."""
-        cdef bint idle = self.answered == self.taken
-        cdef Plain plain
+        cdef bint idle = self.replied == self.dispatched
+        cdef FastCommand fast
         cdef list arguments
         cdef uint16_t status = Status.OK
-        if self.reader.start + self.reader.seen < self.reader.end:
+        if self.reader.start + self.reader.parsed_bytes < self.reader.end:
             self.pipelined = True
-        if self.plain and not self.reader.oversized and read_plain(
+        if self.fast_path and not self.reader.oversized and parse_fast_command(
                 self.reader.data + self.reader.start, self.reader.arguments, self.reader.count,
-                self.ingress.value_limit_bytes, &plain) and plain.since <= self.ingress.protocol_version:
-            return self.take_plain(&plain, idle)
+                self.ingress.value_limit_bytes, &fast) and fast.since <= self.ingress.protocol_version:
+            return self.dispatch_fast(&fast, idle)
         if not idle:
             return False
-        if self.limited and not self.count_asked():
+        if self.limited and not self.begin_request():
             status = Status.OVERLOADED
         if self.reader.oversized:
             status = Status.FRAME_TOO_LARGE
-        arguments = self.reader.taken()
-        self.reader.done()
-        self.taken += 1
+        arguments = self.reader.argument_list()
+        self.reader.advance()
+        self.dispatched += 1
         self.busy = True
         if status == Status.OK:
             self.owner.command(self, arguments)
@@ -286,174 +286,174 @@ cdef class RedisConnection(BaseConnection):
             self.owner.command(self, arguments, status)     # only the owner knows what it means for a transaction
         return True
 
-    cdef bint take_plain(self, const Plain* plain, bint idle) except -1:
-        cdef uint64_t number = self.taken
-        cdef bint reads = plain.opcode == Opcode.GET
-        cdef Py_ssize_t limit_bytes = self.output_limit_bytes if reads else BYTES_AT_ONCE
+    cdef bint dispatch_fast(self, const FastCommand* fast, bint idle) except -1:
+        cdef uint64_t number = self.dispatched
+        cdef bint reads = fast.opcode == Opcode.GET
+        cdef Py_ssize_t limit_bytes = self.output_limit_bytes if reads else MAX_WRITE_BYTES
         cdef object batch
-        if (reads or plain.opcode == Opcode.PING) and self.taken - self.answered >= MAX_IN_FLIGHT:
+        if (reads or fast.opcode == Opcode.PING) and self.dispatched - self.replied >= MAX_IN_FLIGHT:
             return False
-        if plain.opcode == Opcode.PING:
-            self.taken += 1
-            count_answer(&self.stats.counts, Opcode.PING, Status.OK, self.stats.counts.now_us)
-            self.tell(number, b"+PONG\r\n")
-            self.reader.done()
+        if fast.opcode == Opcode.PING:
+            self.dispatched += 1
+            record_reply(&self.stats.counts, Opcode.PING, Status.OK, self.stats.counts.now_us)
+            self.queue_reply(number, b"+PONG\r\n")
+            self.reader.advance()
             return True
         batch = self.ingress.reads if reads else self.ingress.writes
         if idle:
             self.batch, self.batch_bytes, self.batch_reads, self.batch_ticks = batch, 0, reads, 0
         elif batch is not self.batch or self.batch_bytes > limit_bytes:
             return False
-        self.batch_bytes += self.reader.seen + (self.answer_bytes if reads else 0)
-        self.taken += 1
-        if self.limited and not self.count_asked():
-            self.refuse(number, plain.opcode)
+        self.batch_bytes += self.reader.parsed_bytes + (self.value_bytes if reads else 0)
+        self.dispatched += 1
+        if self.limited and not self.begin_request():
+            self.reply_rate_limited(number, fast.opcode)
         elif reads and self.stale and idle and not self.wrote:
-            self.ingress.read_key(self, number, Consistency.STALE_READ, plain.command.key, plain.command.key_len)
+            self.ingress.read_key(self, number, Consistency.STALE_READ, fast.command.key, fast.command.key_len)
             if self.out.length > self.output_limit_bytes:
                 self.send()         # the transport says if that is too much
         elif reads:
-            self.ingress.read_key(self, number, Consistency.LINEARIZABLE, plain.command.key, plain.command.key_len)
+            self.ingress.read_key(self, number, Consistency.LINEARIZABLE, fast.command.key, fast.command.key_len)
         else:
-            self.write(number, plain)
-        self.reader.done()
+            self.write(number, fast)
+        self.reader.advance()
         return True
 
-    cdef int write(self, uint64_t number, const Plain* plain) except -1:
+    cdef int write(self, uint64_t number, const FastCommand* fast) except -1:
         cdef WriteBuffer puts
         self.wrote = True
-        if plain.opcode != Opcode.TXN:
-            return self.ingress.write_described(self, number, asked_by(plain.opcode), &plain.command)
-        puts = puts_of(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
+        if fast.opcode != Opcode.TXN:
+            return self.ingress.write_parsed(self, number, asked_by(fast.opcode), &fast.command)
+        puts = encode_mset(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
         return self.ingress.write(self, number, asked_by(Opcode.TXN), puts.data, puts.length)
 
-    cdef int refuse(self, uint64_t number, uint8_t opcode) except -1:
+    cdef int reply_rate_limited(self, uint64_t number, uint8_t opcode) except -1:
         """Answer that the user or the address asks for too much."""
-        count_answer(&self.stats.counts, opcode, Status.OVERLOADED, self.stats.counts.now_us)
-        self.count_answered()
-        return self.tell(number, self.owner.encode_error(Status.OVERLOADED, _RATE_LIMITED_MESSAGE))
+        record_reply(&self.stats.counts, opcode, Status.OVERLOADED, self.stats.counts.now_us)
+        self.end_request()
+        return self.queue_reply(number, self.owner.encode_error(Status.OVERLOADED, _RATE_LIMITED_MESSAGE))
 
     # -- answers -----------------------------------------------------------------------------------------------------
 
-    cdef int answer(
+    cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
         """Answer a plain command; its number is the request id."""
-        cdef WriteBuffer early
-        if status == Status.OK and opcode == Opcode.GET and self.is_congested(self.early_bytes):
-            status, body_bytes = Status.OVERLOADED, 0       # the values are far longer than `answer_bytes` predicted
-        count_answer(&self.stats.counts, opcode, status, received_us)
+        cdef WriteBuffer buffer
+        if status == Status.OK and opcode == Opcode.GET and self.is_congested(self.out_of_order_bytes):
+            status, body_bytes = Status.OVERLOADED, 0       # the values are far longer than `value_bytes` predicted
+        record_reply(&self.stats.counts, opcode, status, received_us)
         if self.in_flight:
-            self.count_answered()
-        if self.transport is None or request_id < self.answered:
+            self.end_request()
+        if self.transport is None or request_id < self.replied:
             return 0                # whoever asked is gone, or was answered by `tick`
         if opcode == Opcode.INCR and status == Status.VALUE_TOO_LARGE:
-            self.tell(request_id, b"-ERR increment or decrement would overflow\r\n")
-            return self.touch()
+            self.queue_reply(request_id, b"-ERR increment or decrement would overflow\r\n")
+            return self.mark_dirty()
         if status > Status.KEY_NOT_FOUND:
-            self.tell(request_id, self.owner.encode_error(status, (<char*>body)[:body_bytes]))
-            return self.touch()
+            self.queue_reply(request_id, self.owner.encode_error(status, (<char*>body)[:body_bytes]))
+            return self.mark_dirty()
         if opcode == Opcode.GET:
             self.wrote = False
-            self.answer_bytes = max(body_bytes, self.answer_bytes - (self.answer_bytes >> 3))
-        if request_id == self.answered:
-            write_plain(self.out, self.protocol, opcode, status, body, body_bytes)
-            self.answered += 1
-            if self.early:
-                self.tell_early()
+            self.value_bytes = max(body_bytes, self.value_bytes - (self.value_bytes >> 3))
+        if request_id == self.replied:
+            write_fast_reply(self.out, self.protocol, opcode, status, body, body_bytes)
+            self.replied += 1
+            if self.out_of_order:
+                self.write_ready_replies()
         else:
-            early = WriteBuffer()
-            write_plain(early, self.protocol, opcode, status, body, body_bytes)
-            self.put_in_order(request_id, early.take())
-        return self.touch()
+            buffer = WriteBuffer()
+            write_fast_reply(buffer, self.protocol, opcode, status, body, body_bytes)
+            self.put_in_order(request_id, buffer.take())
+        return self.mark_dirty()
 
-    cdef int tell(self, uint64_t number, bytes answer) except -1:
+    cdef int queue_reply(self, uint64_t number, bytes data) except -1:
         """Answer a command in its place."""
-        if answer.startswith(b"-LOADING "):
+        if data.startswith(b"-LOADING "):
             if self.may_be_pipelined():
-                answer = as_not_done(answer)
+                data = as_not_done(data)
             else:
                 self.holding = True
-                get_running_loop().call_later(HOLD_S, self._release, number, answer)
+                get_running_loop().call_later(HOLD_S, self._release, number, data)
                 return 0
-        return self.put_in_order(number, answer)
+        return self.put_in_order(number, data)
 
     cdef bint may_be_pipelined(self) noexcept:
         """Return whether a client that retries the current command might resend other commands with it."""
-        return self.pipelined or self.burst_bytes >= CLIENT_BUFFER_BYTES or self.taken - self.answered > 1
+        return self.pipelined or self.burst_bytes >= CLIENT_BUFFER_BYTES or self.dispatched - self.replied > 1
 
-    def _release(self, uint64_t number, bytes answer):
+    def _release(self, uint64_t number, bytes data):
         """Send the LOADING reply that was held back, unless the real reply has come meanwhile."""
         self.holding = False
-        if self.transport is not None and number == self.answered:
-            self.put_in_order(number, as_not_done(answer) if self.may_be_pipelined() else answer)
+        if self.transport is not None and number == self.replied:
+            self.put_in_order(number, as_not_done(data) if self.may_be_pipelined() else data)
             self.flush()
 
-    cdef int put_in_order(self, uint64_t number, bytes answer) except -1:
+    cdef int put_in_order(self, uint64_t number, bytes data) except -1:
         """Append a reply to the output, or keep it until the replies before it are there."""
-        self.early_bytes += len(answer) - len(self.early.get(number, b""))
-        self.early[number] = answer
-        return self.tell_early()
+        self.out_of_order_bytes += len(data) - len(self.out_of_order.get(number, b""))
+        self.out_of_order[number] = data
+        return self.write_ready_replies()
 
-    cdef int tell_early(self) except -1:
+    cdef int write_ready_replies(self) except -1:
         """Answer what has waited for others."""
-        cdef bytes answer = self.early.pop(self.answered, None)
-        while answer is not None:
-            self.early_bytes -= len(answer)
-            if len(answer) > LONG_REPLY_BYTES:
+        cdef bytes data = self.out_of_order.pop(self.replied, None)
+        while data is not None:
+            self.out_of_order_bytes -= len(data)
+            if len(data) > LONG_REPLY_BYTES:
                 self.send()
-                self.enqueue(answer)
+                self.enqueue(data)
             else:
-                self.out.put(<const uint8_t*><char*>answer, len(answer))
-            self.answered += 1
-            answer = self.early.pop(self.answered, None)
+                self.out.put(<const uint8_t*><char*>data, len(data))
+            self.replied += 1
+            data = self.out_of_order.pop(self.replied, None)
         return 0
 
     cdef int flush(self) except -1:
         """Send, and go on with what has waited for these answers."""
         self.send()
-        if self.answered == self.taken:
+        if self.replied == self.dispatched:
             self.batch = None
-            self.go_on()
+            self.process_commands()
         return 0
 
-    cdef int settle(self) except -1:
+    cdef int send_and_maybe_close(self) except -1:
         """Send what is answered, and close if that was the last."""
         self.send()
-        if self.answered == self.taken and (self.leaving or self.heard_all and not self.has_backlog()):
+        if self.replied == self.dispatched and (self.closing or self.eof and not self.has_backlog()):
             self.close()
         return 0
 
     # -- the owner's side --------------------------------------------------------------------------------------------
 
-    def configure(self, caller, uint8_t protocol, RateLimiter address=None, *, bint plain, bint stale, bint unauthenticated):
+    def configure(self, caller, uint8_t protocol, RateLimiter address=None, *, bint fast_path, bint stale, bint unauthenticated):
         """Whose commands they are, and how they are answered; whether plain ones are done without the owner."""
-        self.speak_for(caller)
-        self.limit(caller, address)
+        self.set_principal(caller)
+        self.set_limiters(caller, address)
         self.protocol = protocol
-        self.plain = plain
+        self.fast_path = fast_path
         self.stale = stale
         self.reader.unauthenticated = unauthenticated
 
-    def finish_command(self, bytes answer not None, bint last=False):
+    def finish_command(self, bytes data not None, bint last=False):
         """Reply to the command that the owner was given. Continue with the next, or close if this was the `last`."""
         self.busy = False
-        self.leaving = self.leaving or last
+        self.closing = self.closing or last
         if self.transport is not None:
-            self.tell(self.answered, answer)
+            self.queue_reply(self.replied, data)
             self.send()
-            self.go_on()
+            self.process_commands()
 
-    def tick(self, int patience_ticks):
+    def tick(self, int timeout_ticks):
         """Give up the plain commands that have been under way for so many calls of this."""
-        if self.busy or self.holding or self.answered == self.taken:
+        if self.busy or self.holding or self.replied == self.dispatched:
             return
         self.batch_ticks += 1
-        if self.batch_ticks >= patience_ticks:
-            answer = self.owner.encode_error(Status.TIMEOUT if self.batch_reads else Status.OUTCOME_UNKNOWN, b"")
-            while self.answered != self.taken and not self.holding:
-                self.tell(self.answered, answer)
+        if self.batch_ticks >= timeout_ticks:
+            data = self.owner.encode_error(Status.TIMEOUT if self.batch_reads else Status.OUTCOME_UNKNOWN, b"")
+            while self.replied != self.dispatched and not self.holding:
+                self.queue_reply(self.replied, data)
             self.flush()
 
     def push(self, bytes message not None):
@@ -464,19 +464,19 @@ cdef class RedisConnection(BaseConnection):
 
     def finish(self):
         """Take no more commands, and close once all that were received have their replies."""
-        if self.has_backlog() and not self.leaving:
+        if self.has_backlog() and not self.closing:
             # Without these replies, a client would resend the part of its pipeline that was executed.
-            self.rejection, self.finishing = self.rejection or SHUTTING_DOWN, True
-            self.go_on()
+            self.rejection, self.draining = self.rejection or SHUTTING_DOWN, True
+            self.process_commands()
             return
-        self.leaving = True
+        self.closing = True
         if self.transport is not None:
             self.set_reading(False)
-            self.settle()
+            self.send_and_maybe_close()
 
     def close(self):
         """Send what is answered, then close."""
-        self.leaving = True
+        self.closing = True
         if self.transport is not None:
             self.send()
         if self.transport is not None and not self.transport.is_closing():
@@ -484,7 +484,7 @@ cdef class RedisConnection(BaseConnection):
 
     def abort(self):
         """Close at once."""
-        self.leaving = True
+        self.closing = True
         if self.transport is not None:
             self.transport.abort()
 

@@ -7,7 +7,7 @@ from fastkv._core.frontend.resp cimport Argument
 from fastkv._core.operations cimport Command
 
 
-cdef struct Plain:
+cdef struct FastCommand:
     Command command                 # points into the request and into `number`
     uint8_t opcode                  # of the request that it is
     uint8_t since                   # the version of the protocol that brought what it needs
@@ -15,12 +15,12 @@ cdef struct Plain:
 
 
 # Whether a request is one of them and nothing is wrong with it; `out` says what it asks then.
-cdef bint read_plain(
-    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, Plain* out,
+cdef bint parse_fast_command(
+    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, FastCommand* out,
 ) noexcept nogil
 # The body of the transaction that such an MSET is. `out.command` says nothing about it.
-cdef WriteBuffer puts_of(const uint8_t* request, const Argument* arguments, Py_ssize_t count)
+cdef WriteBuffer encode_mset(const uint8_t* request, const Argument* arguments, Py_ssize_t count)
 # Writes the answer to what was done. `body` is the node's.
-cdef int write_plain(
+cdef int write_fast_reply(
     WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
 ) except -1

@@ -18,27 +18,27 @@ from fastkv._core.operations cimport Command
 from fastkv._core.state.leases cimport OWN_TIME, is_possible
 
 cdef enum:
-    LONGEST_NAME = 8
+    MAX_NAME_BYTES = 8
     LEASES_SINCE = 3                # the version of the protocol that brought keys that end
     TRANSACTIONS_SINCE = 3
     STRICT_SINCE = 4
-    MOST_PAIRS = 100                # of an MSET: each key is compared with all others
+    MAX_MSET_PAIRS = 100                # of an MSET: each key is compared with all others
 
-cdef int64_t MOST_SECONDS = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
+cdef int64_t MAX_TTL_ARGUMENT = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
 
 
 cdef struct Row:
     uint64_t name
     uint8_t opcode
     uint8_t arguments               # the name included
-    int16_t by                      # INCR and DECR add it; the others multiply their number with it
+    int16_t factor                      # INCR and DECR add it; the others multiply their number with it
 
 
-cdef inline uint64_t name_of(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
+cdef inline uint64_t pack_name(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
     """A name as a number, in small letters; 0 for one that is too long."""
     cdef uint64_t name = 0
     cdef Py_ssize_t i
-    if nbytes > LONGEST_NAME:
+    if nbytes > MAX_NAME_BYTES:
         return 0
     for i in range(nbytes):
         name = name << 8 | text[i] | 0x20
@@ -51,33 +51,33 @@ cdef enum:
     MSET = 10
 
 cdef Row[ROWS] TABLE
-TABLE[0] = Row(name_of(b"get", 3), Opcode.GET, 2, 0)
-TABLE[SET] = Row(name_of(b"set", 3), Opcode.PUT, 3, 0)            # or 5, with the time to live
-TABLE[2] = Row(name_of(b"incr", 4), Opcode.INCR, 2, 1)
-TABLE[3] = Row(name_of(b"decr", 4), Opcode.INCR, 2, -1)
-TABLE[4] = Row(name_of(b"incrby", 6), Opcode.INCR, 3, 1)
-TABLE[5] = Row(name_of(b"decrby", 6), Opcode.INCR, 3, -1)
-TABLE[6] = Row(name_of(b"del", 3), Opcode.DELETE, 2, 0)
-TABLE[7] = Row(name_of(b"ping", 4), Opcode.PING, 1, 0)
-TABLE[8] = Row(name_of(b"setex", 5), Opcode.PUT, 4, 1000)
-TABLE[9] = Row(name_of(b"psetex", 6), Opcode.PUT, 4, 1)
-TABLE[MSET] = Row(name_of(b"mset", 4), Opcode.TXN, 3, 0)          # or more pairs
+TABLE[0] = Row(pack_name(b"get", 3), Opcode.GET, 2, 0)
+TABLE[SET] = Row(pack_name(b"set", 3), Opcode.PUT, 3, 0)            # or 5, with the time to live
+TABLE[2] = Row(pack_name(b"incr", 4), Opcode.INCR, 2, 1)
+TABLE[3] = Row(pack_name(b"decr", 4), Opcode.INCR, 2, -1)
+TABLE[4] = Row(pack_name(b"incrby", 6), Opcode.INCR, 3, 1)
+TABLE[5] = Row(pack_name(b"decrby", 6), Opcode.INCR, 3, -1)
+TABLE[6] = Row(pack_name(b"del", 3), Opcode.DELETE, 2, 0)
+TABLE[7] = Row(pack_name(b"ping", 4), Opcode.PING, 1, 0)
+TABLE[8] = Row(pack_name(b"setex", 5), Opcode.PUT, 4, 1000)
+TABLE[9] = Row(pack_name(b"psetex", 6), Opcode.PUT, 4, 1)
+TABLE[MSET] = Row(pack_name(b"mset", 4), Opcode.TXN, 3, 0)          # or more pairs
 
-cdef uint64_t EX = name_of(b"ex", 2)
-cdef uint64_t PX = name_of(b"px", 2)
+cdef uint64_t EX = pack_name(b"ex", 2)
+cdef uint64_t PX = pack_name(b"px", 2)
 
 
-cdef const Row* row_of(uint64_t name, Py_ssize_t count) noexcept nogil:
+cdef const Row* find_row(uint64_t name, Py_ssize_t count) noexcept nogil:
     cdef int i
     for i in range(ROWS):
         if TABLE[i].name == name:
             if i == MSET:
-                return &TABLE[i] if count % 2 and 0 < count // 2 <= MOST_PAIRS else NULL
+                return &TABLE[i] if count % 2 and 0 < count // 2 <= MAX_MSET_PAIRS else NULL
             return &TABLE[i] if count == TABLE[i].arguments or i == SET and count == 5 else NULL
     return NULL
 
 
-cdef bint are_pairs(
+cdef bint is_valid_mset(
     const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit,
 ) noexcept nogil:
     """Whether the arguments of MSET are keys and values that can be stored, and no key comes twice."""
@@ -92,7 +92,7 @@ cdef bint are_pairs(
     return True
 
 
-cdef WriteBuffer puts_of(const uint8_t* request, const Argument* arguments, Py_ssize_t count):
+cdef WriteBuffer encode_mset(const uint8_t* request, const Argument* arguments, Py_ssize_t count):
     cdef WriteBuffer out = WriteBuffer()
     cdef Py_ssize_t i
     out.put_u32(0)                  # a command without key and flags
@@ -108,25 +108,25 @@ cdef WriteBuffer puts_of(const uint8_t* request, const Argument* arguments, Py_s
     return out
 
 
-cdef bint read_time_to_live(const uint8_t* text, Py_ssize_t nbytes, int64_t unit_ms, Command* command) noexcept nogil:
+cdef bint parse_ttl(const uint8_t* text, Py_ssize_t nbytes, int64_t unit_ms, Command* command) noexcept nogil:
     cdef int64_t number = 0
-    if not unit_ms or not read_strict_decimal(text, nbytes, &number) or not 0 < number < MOST_SECONDS:
+    if not unit_ms or not read_strict_decimal(text, nbytes, &number) or not 0 < number < MAX_TTL_ARGUMENT:
         return False
     command.flags = CommandFlag.WITH_LEASE
     command.lease = OWN_TIME | <uint64_t>(number * unit_ms)
     return is_possible(<uint64_t>(number * unit_ms))
 
 
-cdef inline int64_t unit_of(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
+cdef inline int64_t ttl_unit_ms(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
     """What the option of a SET counts in, in milliseconds; 0 if that is no time to live."""
-    cdef uint64_t name = name_of(text, nbytes)
+    cdef uint64_t name = pack_name(text, nbytes)
     return 1000 if name == EX else 1 if name == PX else 0
 
 
-cdef bint read_plain(
-    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, Plain* out,
+cdef bint parse_fast_command(
+    const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, FastCommand* out,
 ) noexcept nogil:
-    cdef const Row* row = row_of(name_of(request + arguments[0].at, arguments[0].nbytes), count)
+    cdef const Row* row = find_row(pack_name(request + arguments[0].at, arguments[0].nbytes), count)
     cdef Command* command = &out.command
     cdef const Argument* value
     cdef const Argument* time
@@ -139,7 +139,7 @@ cdef bint read_plain(
         return True
     if row.opcode == Opcode.TXN:
         out.since = TRANSACTIONS_SINCE
-        return are_pairs(request, arguments, count, value_limit)
+        return is_valid_mset(request, arguments, count, value_limit)
     if not 0 < arguments[1].nbytes <= MAX_KEY_BYTES:
         return False
     command.compare = command.lease = command.client_id = command.sequence = 0
@@ -155,16 +155,16 @@ cdef bint read_plain(
         if value.nbytes > value_limit or count == 3:
             return value.nbytes <= value_limit
         out.since = LEASES_SINCE
-        number = row.by if count == 4 else unit_of(request + arguments[3].at, arguments[3].nbytes)
+        number = row.factor if count == 4 else ttl_unit_ms(request + arguments[3].at, arguments[3].nbytes)
         time = &arguments[2 if count == 4 else 4]
-        return read_time_to_live(request + time.at, time.nbytes, number, command)
+        return parse_ttl(request + time.at, time.nbytes, number, command)
     if row.opcode == Opcode.INCR:
         if count == 3 and not read_strict_decimal(request + arguments[2].at, arguments[2].nbytes, &number):
             return False
         if number == INT64_MIN:         # there is no such number without the sign
             return False
         out.since = STRICT_SINCE
-        store_u64(out.number, <uint64_t>(number * row.by))
+        store_u64(out.number, <uint64_t>(number * row.factor))
         command.flags = CommandFlag.STRICT
         command.value = out.number
         command.value_len = 8
@@ -182,7 +182,7 @@ cdef int write_number(WriteBuffer out, uint8_t kind, int64_t number) except -1:
     return out.put(line, nbytes + 2)
 
 
-cdef int write_plain(
+cdef int write_fast_reply(
     WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
 ) except -1:
     cdef uint8_t* at

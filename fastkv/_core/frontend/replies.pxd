@@ -23,19 +23,19 @@ cdef class Sink:
 
     # Takes one answer, to what was asked at `received_us`: the body is head followed by body, either of which may be empty
     # (NULL, 0).
-    cdef int answer(
+    cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1
     # Sends what has been answered since the last flush.
     cdef int flush(self) except -1
-    cdef int touch(self) except -1
-    cdef int speak_for(self, caller) except -1
+    cdef int mark_dirty(self) except -1
+    cdef int set_principal(self, caller) except -1
 
 
 cdef class CallbackSink(Sink):
     cdef dict callbacks
-    cdef list answered
+    cdef list replies
     cdef uint64_t last_id
     cdef object on_error
 
@@ -56,4 +56,4 @@ cdef class Waiters:
 
     cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t received_us) except -1
     # The clock is looked at: whoever is answered next is answered now.
-    cdef void begin(self) noexcept
+    cdef void update_clock(self) noexcept

@@ -14,11 +14,11 @@ from fastkv._core.codes cimport (
     BYTES_AT_ONCE, KEYS_AT_ONCE, LONGEST_ANSWER, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
-from fastkv._core.frontend.request_metrics cimport RequestStats, look_at_clock
+from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 
 
 cdef enum:
-    SINKS_A_FLUSH = 1024            # a send each: some 10 ms, well below any election timeout
+    MAX_SINKS_PER_FLUSH = 1024            # a send each: some 10 ms, well below any election timeout
 
 
 cdef class Outbox:
@@ -37,7 +37,7 @@ cdef class Outbox:
 
         Thousands of connections with an answer each would make the turn of the loop longer than a heartbeat.
         """
-        cdef Py_ssize_t left = SINKS_A_FLUSH
+        cdef Py_ssize_t left = MAX_SINKS_PER_FLUSH
         cdef list sinks
         cdef Sink sink
         while self.dirty and left:
@@ -54,20 +54,20 @@ cdef class Outbox:
 
 
 cdef class Sink:
-    """A receiver of answers. Subclasses implement `answer` and `flush`; `answer` calls `touch`."""
+    """A receiver of answers. Subclasses implement `write_reply` and `flush`; `write_reply` calls `mark_dirty`."""
 
     def __init__(self, Outbox outbox not None, caller=None):
-        self.speak_for(caller)
+        self.set_principal(caller)
         self.outbox = outbox
         self.stats = outbox.stats
         self.marked = False
 
-    cdef int speak_for(self, caller) except -1:
+    cdef int set_principal(self, caller) except -1:
         self.caller = caller
         self.grants = None if caller is None else caller.grants
         return 0
 
-    cdef int answer(
+    cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
@@ -76,7 +76,7 @@ cdef class Sink:
     cdef int flush(self) except -1:
         raise NotImplementedError(type(self).__name__)
 
-    cdef int touch(self) except -1:
+    cdef int mark_dirty(self) except -1:
         if not self.marked:
             self.marked = True
             self.outbox.mark(self)
@@ -91,10 +91,10 @@ cdef class Sink:
         `received_us` is what the tally's clock said when the request came; left out where it is answered on the spot.
         """
         cdef const uint8_t* at = &body[0] if body.shape[0] else NULL
-        cdef uint32_t asked
-        look_at_clock(&self.stats.counts)
-        asked = self.stats.counts.now_us if received_us is None else received_us
-        self.answer(request_id, opcode, status, flags, asked, NULL, 0, at, body.shape[0])
+        cdef uint32_t started_us
+        read_clock(&self.stats.counts)
+        started_us = self.stats.counts.now_us if received_us is None else received_us
+        self.write_reply(request_id, opcode, status, flags, started_us, NULL, 0, at, body.shape[0])
 
 
 cdef class CallbackSink(Sink):
@@ -108,7 +108,7 @@ cdef class CallbackSink(Sink):
     def __init__(self, Outbox outbox not None, on_error, caller=None):
         Sink.__init__(self, outbox, caller)
         self.callbacks = {}
-        self.answered = []
+        self.replies = []
         self.last_id = 0
         self.on_error = on_error
 
@@ -118,7 +118,7 @@ cdef class CallbackSink(Sink):
         self.callbacks[self.last_id] = deliver
         return self.last_id
 
-    cdef int answer(
+    cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
@@ -130,13 +130,13 @@ cdef class CallbackSink(Sink):
         payload = (<char*>head)[:head_bytes] if head_bytes else b""
         if body_bytes:
             payload = payload + (<char*>body)[:body_bytes]
-        self.answered.append((self.callbacks.pop(request_id), status, flags, revision, payload))
-        return self.touch()
+        self.replies.append((self.callbacks.pop(request_id), status, flags, revision, payload))
+        return self.mark_dirty()
 
     cdef int flush(self) except -1:
-        cdef list answered = self.answered
-        self.answered = []
-        for deliver, status, flags, revision, payload in answered:
+        cdef list replies = self.replies
+        self.replies = []
+        for deliver, status, flags, revision, payload in replies:
             try:
                 deliver(status, flags, revision, payload)
             except Exception as error:
@@ -180,9 +180,9 @@ cdef class Waiters:
         """Add a waiter from Python."""
         self.add(sink, request_id, opcode, sink.stats.counts.now_us)
 
-    cdef void begin(self) noexcept:
+    cdef void update_clock(self) noexcept:
         if self.count:
-            look_at_clock(&(<Sink>self.items[0].sink).stats.counts)
+            read_clock(&(<Sink>self.items[0].sink).stats.counts)
 
     def deliver(self, const uint8_t[::1] results not None, Py_ssize_t start, uint8_t extra_flags=0):
         """Answer waiters `start`, `start + 1`, … with the results of their commands."""
@@ -195,32 +195,32 @@ cdef class Waiters:
         cdef bytes text
         if start < 0 or start + count > self.count:
             raise AssertionError(f"{count} results from {start} on do not fit {self.count} waiters")
-        self.begin()
+        self.update_clock()
         for i in range(count):
             result = at
             at += RESULT_BYTES + load_u32(at + 4)
             waiter = &self.items[start + i]
             status = load_u16(result)
             if status > Status.PRECONDITION_FAILED:
-                text = KEY_REUSED if status == Status.INVALID_REQUEST else TEXTS.get(status, b"")
-                (<Sink>waiter.sink).answer(
+                text = KEY_REUSED_MESSAGE if status == Status.INVALID_REQUEST else MESSAGES.get(status, b"")
+                (<Sink>waiter.sink).write_reply(
                     waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                     NULL, 0, <const uint8_t*><char*>text, len(text))
                 continue
             # Each of OK, KEY_NOT_FOUND and PRECONDITION_FAILED carries the revision that explains it.
-            (<Sink>waiter.sink).answer(
+            (<Sink>waiter.sink).write_reply(
                 waiter.request_id, waiter.opcode, status, result[2] | extra_flags, waiter.received_us,
                 result + 8, 8, result + RESULT_BYTES, load_u32(result + 4))
 
     def fail(self, uint16_t status, Py_ssize_t start=0):
         """Answer the waiters from `start` on with an error and its standing text."""
-        cdef bytes text = TEXTS.get(status, b"")
+        cdef bytes text = MESSAGES.get(status, b"")
         cdef Py_ssize_t i
         cdef Waiter* waiter
-        self.begin()
+        self.update_clock()
         for i in range(start, self.count):
             waiter = &self.items[i]
-            (<Sink>waiter.sink).answer(
+            (<Sink>waiter.sink).write_reply(
                 waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                 NULL, 0, <const uint8_t*><char*>text, len(text))
 
@@ -236,17 +236,17 @@ cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
     return count
 
 
-cdef bytes TOO_MANY = (
+cdef bytes TOO_MANY_KEYS_MESSAGE = (
     b"a range or a lease would have more than %d keys, or a range to delete more than %d MiB; nothing was changed,"
     b" take it in parts" % (KEYS_AT_ONCE, BYTES_AT_ONCE >> 20))
-cdef bytes TOO_LARGE = (
+cdef bytes TXN_TOO_LARGE_MESSAGE = (
     b"a transaction has at most %d comparisons and steps, %d levels and %d MiB of answers; nothing was changed"
     % (MAX_STEPS, MAX_DEPTH, LONGEST_ANSWER >> 20))
 
 
 # What a person reads beside the code. The texts of requests that are wrong in themselves stand here as well, so that
 # every face of the node says the same.
-cdef dict TEXTS = {
+cdef dict MESSAGES = {
     Status.INVALID_KEY: b"a key has 1 to %d bytes" % MAX_KEY_BYTES,
     Status.KEY_TOO_LARGE: b"a key has at most %d bytes" % MAX_KEY_BYTES,
     Status.VALUE_TOO_LARGE: b"the value is over limits.value_bytes",
@@ -273,8 +273,8 @@ cdef dict TEXTS = {
     Status.COMPACTED: b"the changes since that revision are not kept any more",
     Status.FUTURE_REVISION: b"the cluster has not come to that revision yet",
     Status.WATCH_ENDED: b"this node cannot go on with the watch; begin it again behind the last revision that came",
-    Status.TRANSACTION_TOO_LARGE: TOO_LARGE,
-    Status.TOO_MANY_KEYS: TOO_MANY,
+    Status.TRANSACTION_TOO_LARGE: TXN_TOO_LARGE_MESSAGE,
+    Status.TOO_MANY_KEYS: TOO_MANY_KEYS_MESSAGE,
     Status.INVALID_TTL: b"a time to live is more than 0 and at most a hundred years",
     Status.TOO_MANY_LEASES: b"the cluster has as many leases as it may; nothing was changed",
     Status.TOO_MANY_WATCHES: b"this node has as many watches as it may",
@@ -283,9 +283,9 @@ cdef dict TEXTS = {
 
 
 # What a request can only be told once it has been applied.
-cdef bytes KEY_REUSED = b"that idempotency key came with another command before; nothing was changed"
+cdef bytes KEY_REUSED_MESSAGE = b"that idempotency key came with another command before; nothing was changed"
 
 
 def status_message(uint16_t status):
     """The standing text of an error status, UTF-8."""
-    return TEXTS.get(status, b"")
+    return MESSAGES.get(status, b"")

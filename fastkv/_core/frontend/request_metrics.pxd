@@ -22,22 +22,22 @@ cdef enum:
 # One clock for all: it is read into `now_us` once for a turn of the loop and once for a batch of answers, never for an
 # operation. It counts microseconds and goes round in 71 minutes, so that it fits beside whoever waits.
 cdef struct Counts:
-    uint64_t[64][64] answered           # by opcode and status
-    uint64_t[64][17] took               # by opcode and bucket
-    uint64_t[64] took_us                # the sums
+    uint64_t[64][64] replies           # by opcode and status
+    uint64_t[64][17] latency_buckets               # by opcode and bucket
+    uint64_t[64] latency_sum_us                # the sums
     uint32_t now_us
     uint32_t last_us                    # the duration counted last, and its bucket: a batch's are often all the same
     uint32_t last_bucket
 
 
-cdef inline void look_at_clock(Counts* counts) noexcept nogil:
+cdef inline void read_clock(Counts* counts) noexcept nogil:
     """What arrives or is answered from here on does so now."""
     cdef timespec now
     clock_gettime(CLOCK_MONOTONIC, &now)
     counts.now_us = <uint32_t>(<uint64_t>now.tv_sec * 1000000 + <uint64_t>now.tv_nsec // 1000)
 
 
-cdef inline void count_answer(Counts* counts, uint8_t opcode, uint16_t status, uint32_t received_us) noexcept nogil:
+cdef inline void record_reply(Counts* counts, uint8_t opcode, uint16_t status, uint32_t received_us) noexcept nogil:
     """One answer, to what was asked when the clock said `received_us`."""
     cdef uint32_t took_us = counts.now_us - received_us
     cdef uint32_t bucket = 0
@@ -54,9 +54,9 @@ cdef inline void count_answer(Counts* counts, uint8_t opcode, uint16_t status, u
             bucket += 1
         counts.last_us = took_us
         counts.last_bucket = bucket
-    counts.answered[opcode][status] += 1
-    counts.took[opcode][bucket] += 1
-    counts.took_us[opcode] += took_us
+    counts.replies[opcode][status] += 1
+    counts.latency_buckets[opcode][bucket] += 1
+    counts.latency_sum_us[opcode] += took_us
 
 
 cdef class RequestStats:

@@ -23,19 +23,19 @@ cdef class RequestStats:
 
     def update_clock(self):
         """Look at the clock: what is counted from here on is answered now."""
-        look_at_clock(&self.counts)
+        read_clock(&self.counts)
 
     def count(self, uint8_t opcode, uint16_t status, uint32_t received_us):
         """Count one answer, to what was asked when `now_us` was `received_us`."""
-        count_answer(&self.counts, opcode, status, received_us)
+        record_reply(&self.counts, opcode, status, received_us)
 
     def totals(self):
         """(opcode, status): how many answers. Opcodes and statuses that no protocol knows are 0 and STATUSES - 1."""
         return {
-            (opcode, status): self.counts.answered[opcode][status]
+            (opcode, status): self.counts.replies[opcode][status]
             for opcode in range(OPCODES)
             for status in range(STATUSES)
-            if self.counts.answered[opcode][status]
+            if self.counts.replies[opcode][status]
         }
 
     def latencies(self, int opcode):
@@ -45,4 +45,4 @@ cdef class RequestStats:
         """
         if not 0 <= opcode < OPCODES:
             raise ValueError(f"opcode {opcode:#x} is not counted by itself")
-        return [self.counts.took[opcode][i] for i in range(BUCKETS)], self.counts.took_us[opcode] / 1e6
+        return [self.counts.latency_buckets[opcode][i] for i in range(BUCKETS)], self.counts.latency_sum_us[opcode] / 1e6

@@ -1,6 +1,6 @@
 from typing import final
 
-from fastkv._core.frontend.recv_buffer import Received
+from fastkv._core.frontend.recv_buffer import RecvBuffer
 
 HTTP_NOT_SUPPORTED: str
 
@@ -8,7 +8,7 @@ class RespProtocolError(ValueError):
     """The bytes are no request: the text is what Redis says then."""
 
 @final
-class RequestReader(Received):
+class RequestReader(RecvBuffer):
     """Cuts requests out of a stream, in the memory that it was received into."""
 
     limit_bytes: int

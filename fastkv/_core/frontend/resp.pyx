@@ -13,12 +13,12 @@ from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, realloc
 from libc.string cimport memchr, memcmp
 
-from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, Received
+from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 
 cdef enum:
-    FIRST_ARGUMENTS = 8
+    INITIAL_ARGUMENTS = 8
     KEPT_ARGUMENTS = 1024           # what had more gives the memory back
-    MOST_DIGITS = 18
+    MAX_DIGITS = 18
     ZERO = 0x30                     # the digit
     LETTER_A = 0x61
     HTTP_VERSION_BYTES = 9          # " HTTP/1.1"
@@ -30,7 +30,7 @@ class RespProtocolError(ValueError):
     """The bytes are no request: the text is what Redis says then."""
 
 
-cdef class RequestReader(Received):
+cdef class RequestReader(RecvBuffer):
     """Cuts requests out of a stream. `limit_bytes` bounds one; a `unauthenticated` has not signed in, and says little."""
 
     def __init__(self, Py_ssize_t limit_bytes):
@@ -41,49 +41,49 @@ cdef class RequestReader(Received):
         free(self.arguments)
 
     cdef int reserve(self) except -1:
-        cdef Py_ssize_t wanted = READ_BYTES
+        cdef Py_ssize_t size_bytes = READ_BYTES
         if self.end - self.start > READ_BYTES and self.capacity - self.end >= READ_BYTES:
             return 0                # moving a long backlog for each read would take quadratic time
         self.compact()
-        if self.awaited > self.end:
-            wanted = max(wanted, min(self.awaited, GROWTH * self.end))
+        if self.needed_bytes > self.end:
+            size_bytes = max(size_bytes, min(self.needed_bytes, GROWTH * self.end))
         elif self.end > READ_BYTES // 2:
-            wanted = 2 * self.end
-        return self.hold(wanted)
+            size_bytes = 2 * self.end
+        return self.ensure_capacity(size_bytes)
 
     cdef int next(self) except -1:
         cdef bint more = True
-        while more and not self.whole and self.start + self.seen < self.end:
+        while more and not self.complete and self.start + self.parsed_bytes < self.end:
             if self.skip_bytes:
                 self.skip()
-            elif self.announced:
+            elif self.expected_count:
                 more = self.read_argument()
             elif self.data[self.start] == b"*":
                 more = self.read_count()
             else:
-                more = self.read_typed()
-        return self.whole
+                more = self.read_inline()
+        return self.complete
 
-    cdef void done(self) noexcept:
+    cdef void advance(self) noexcept:
         """Go on behind the request."""
-        self.start += self.seen
-        self.seen = self.count = self.announced = self.awaited = 0
-        self.whole = self.oversized = False
-        if self.room > KEPT_ARGUMENTS:
+        self.start += self.parsed_bytes
+        self.parsed_bytes = self.count = self.expected_count = self.needed_bytes = 0
+        self.complete = self.oversized = False
+        if self.slots > KEPT_ARGUMENTS:
             free(self.arguments)
             self.arguments = NULL
-            self.room = 0
+            self.slots = 0
 
     cdef int add(self, Py_ssize_t at, Py_ssize_t nbytes) except -1:
-        cdef Py_ssize_t room
+        cdef Py_ssize_t slots
         cdef Argument* grown
-        if self.count == self.room:
-            room = 2 * self.room if self.room else FIRST_ARGUMENTS
-            grown = <Argument*>realloc(self.arguments, room * sizeof(Argument))
+        if self.count == self.slots:
+            slots = 2 * self.slots if self.slots else INITIAL_ARGUMENTS
+            grown = <Argument*>realloc(self.arguments, slots * sizeof(Argument))
             if grown == NULL:
-                raise MemoryError(f"no memory for {room} arguments")
+                raise MemoryError(f"no memory for {slots} arguments")
             self.arguments = grown
-            self.room = room
+            self.slots = slots
         self.arguments[self.count] = Argument(at, nbytes)
         self.count += 1
         return 0
@@ -95,13 +95,13 @@ cdef class RequestReader(Received):
 
         As Redis takes it: no sign but a minus, no leading zero. Where it is none, `number` is -2.
         """
-        cdef const uint8_t* at = self.data + self.start + self.seen + 1
-        cdef Py_ssize_t left = self.end - self.start - self.seen - 1
+        cdef const uint8_t* at = self.data + self.start + self.parsed_bytes + 1
+        cdef Py_ssize_t left = self.end - self.start - self.parsed_bytes - 1
         cdef const uint8_t* end = <const uint8_t*>memchr(at, b"\r", left)
         cdef Py_ssize_t size = 0, digits
         cdef bint negative
         if end == NULL:
-            if left >= LONGEST_LINE:
+            if left >= MAX_LINE_BYTES:
                 raise RespProtocolError(f"too big {what} count string")
             return 0
         if end + 1 == at + left:
@@ -111,7 +111,7 @@ cdef class RequestReader(Received):
         at += negative
         digits = end - at
         number[0] = -2
-        if not 0 < digits <= MOST_DIGITS or at[0] == b"0" and (digits > 1 or negative):
+        if not 0 < digits <= MAX_DIGITS or at[0] == b"0" and (digits > 1 or negative):
             return left
         while at < end:
             if not ZERO <= at[0] <= ZERO + 9:
@@ -126,19 +126,19 @@ cdef class RequestReader(Received):
         cdef Py_ssize_t line = self.read_number(&count, "mbulk")
         if not line:
             return False
-        if count == -2 or count > MOST_ARGUMENTS and not self.skips:
+        if count == -2 or count > MAX_ARGUMENTS and not self.skips:
             raise RespProtocolError("invalid multibulk length")
-        if self.unauthenticated and count > STRANGERS_ARGUMENTS:
+        if self.unauthenticated and count > MAX_UNAUTHENTICATED_ARGUMENTS:
             raise RespProtocolError("unauthenticated multibulk length")
-        self.seen = line
+        self.parsed_bytes = line
         if count > 0:
-            self.announced = count
+            self.expected_count = count
         else:
-            self.done()             # nothing is asked
+            self.advance()             # nothing is asked
         return True
 
     cdef bint read_argument(self) except -1:
-        cdef uint8_t first = self.data[self.start + self.seen]
+        cdef uint8_t first = self.data[self.start + self.parsed_bytes]
         cdef Py_ssize_t nbytes = 0, line
         if first != b"$":
             raise RespProtocolError(f"expected '$', got '{chr(first)}'")
@@ -146,24 +146,24 @@ cdef class RequestReader(Received):
         if not line:
             return False
         if not self.oversized and (
-                self.seen + line + nbytes > self.limit_bytes or self.count and self.announced > MOST_ARGUMENTS):
+                self.parsed_bytes + line + nbytes > self.limit_bytes or self.count and self.expected_count > MAX_ARGUMENTS):
             self.oversized = True
             self.oversized_name = self.argument(0) if self.count else b""
-        if nbytes < 0 or self.oversized and (not self.skips or nbytes > LONGEST_SKIPPED):
+        if nbytes < 0 or self.oversized and (not self.skips or nbytes > MAX_SKIPPED_BYTES):
             raise RespProtocolError("invalid bulk length")
-        if self.unauthenticated and nbytes > STRANGERS_BYTES:
+        if self.unauthenticated and nbytes > MAX_UNAUTHENTICATED_BYTES:
             raise RespProtocolError("unauthenticated bulk length")
         if self.oversized:
-            self.start += self.seen
-            self.seen = self.awaited = 0
+            self.start += self.parsed_bytes
+            self.parsed_bytes = self.needed_bytes = 0
             self.skip_bytes = line + nbytes + 2
             return True
-        self.awaited = self.seen + line + nbytes + 2
-        if self.start + self.awaited > self.end:
+        self.needed_bytes = self.parsed_bytes + line + nbytes + 2
+        if self.start + self.needed_bytes > self.end:
             return False
-        self.add(self.seen + line, nbytes)
-        self.seen = self.awaited
-        self.whole = self.count == self.announced
+        self.add(self.parsed_bytes + line, nbytes)
+        self.parsed_bytes = self.needed_bytes
+        self.complete = self.count == self.expected_count
         return True
 
     cdef void skip(self) noexcept:
@@ -173,28 +173,28 @@ cdef class RequestReader(Received):
         self.skip_bytes -= nbytes
         if not self.skip_bytes:
             self.count += 1
-            self.whole = self.count == self.announced
+            self.complete = self.count == self.expected_count
 
     # -- what somebody types -----------------------------------------------------------------------------------------
 
-    cdef bint read_typed(self) except -1:
+    cdef bint read_inline(self) except -1:
         cdef uint8_t* line = self.data + self.start
         cdef Py_ssize_t left = self.end - self.start
         cdef uint8_t* end = <uint8_t*>memchr(line, b"\n", left)
         cdef uint8_t* nul
         if end == NULL:
-            if left > LONGEST_LINE:
+            if left > MAX_LINE_BYTES:
                 raise RespProtocolError("too big inline request")
             return False
-        if begins_http(line, end - line):
+        if is_http_request_line(line, end - line):
             raise RespProtocolError(HTTP_NOT_SUPPORTED)
-        self.seen = end + 1 - line
+        self.parsed_bytes = end + 1 - line
         nul = <uint8_t*>memchr(line, 0, end - line)
         self.split(line, end if nul == NULL else nul)      # which is where Redis sees the end
         if self.count:
-            self.whole = True
+            self.complete = True
         else:
-            self.done()             # an empty line
+            self.advance()             # an empty line
         return True
 
     cdef int split(self, uint8_t* line, const uint8_t* end) except -1:
@@ -221,7 +221,7 @@ cdef class RequestReader(Received):
 
     # -- from Python -------------------------------------------------------------------------------------------------
 
-    cdef list taken(self):
+    cdef list argument_list(self):
         """The arguments of the whole request, as Python's. Of an oversized request, only the first."""
         cdef Py_ssize_t i
         if self.oversized:
@@ -240,13 +240,13 @@ cdef class RequestReader(Received):
         """
         cdef list requests = []
         while self.next():
-            requests.append(self.taken())
-            self.done()
+            requests.append(self.argument_list())
+            self.advance()
         self.compact()
         return requests
 
 
-cdef bint begins_http(const uint8_t* line, Py_ssize_t nbytes) noexcept nogil:
+cdef bint is_http_request_line(const uint8_t* line, Py_ssize_t nbytes) noexcept nogil:
     """Whether a line ends with a version of HTTP, as the first one of a request does."""
     while nbytes and is_space(line[nbytes - 1]):
         nbytes -= 1
@@ -263,7 +263,7 @@ cdef inline bint ends_word(uint8_t byte) noexcept nogil:
     return byte == b" " or byte == b"\n" or byte == b"\r" or byte == b"\t"
 
 
-cdef inline int digit(uint8_t byte) noexcept nogil:
+cdef inline int hex_digit(uint8_t byte) noexcept nogil:
     """The value of a hexadecimal digit; -1 for what is none."""
     if ZERO <= byte <= ZERO + 9:
         return byte - ZERO
@@ -271,7 +271,7 @@ cdef inline int digit(uint8_t byte) noexcept nogil:
     return byte - LETTER_A + 10 if LETTER_A <= byte < LETTER_A + 6 else -1
 
 
-cdef inline uint8_t escaped(uint8_t byte) noexcept nogil:
+cdef inline uint8_t unescape(uint8_t byte) noexcept nogil:
     """What a letter behind a backslash stands for."""
     if byte == b"n":
         return b"\n"
@@ -293,11 +293,11 @@ cdef const uint8_t* unquote(const uint8_t* at, const uint8_t* end, uint8_t** to)
     at += 1
     while at < end and at[0] != quote:
         if at[0] == b"\\" and quote == b'"' and at + 3 < end and at[1] == b"x" and (
-                digit(at[2]) >= 0 and digit(at[3]) >= 0):
-            to[0][0] = <uint8_t>(16 * digit(at[2]) + digit(at[3]))
+                hex_digit(at[2]) >= 0 and hex_digit(at[3]) >= 0):
+            to[0][0] = <uint8_t>(16 * hex_digit(at[2]) + hex_digit(at[3]))
             at += 4
         elif at[0] == b"\\" and at + 1 < end and (quote == b'"' or at[1] == b"'"):
-            to[0][0] = escaped(at[1]) if quote == b'"' else at[1]
+            to[0][0] = unescape(at[1]) if quote == b'"' else at[1]
             at += 2
         else:
             to[0][0] = at[0]

@@ -6,11 +6,11 @@ from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
 
-cdef class LoneRead:
+cdef class UnbatchedRead:
     cdef Table table
     cdef Sink sink
     cdef uint64_t request_id
     cdef uint64_t revision
     cdef uint32_t received_us
     cdef uint8_t opcode
-    cdef bytes wanted
+    cdef bytes body

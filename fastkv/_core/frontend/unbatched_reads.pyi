@@ -1,9 +1,9 @@
 from fastkv._core.frontend.replies import Sink
 from fastkv._core.state.apply import Table
 
-class LoneRead:
+class UnbatchedRead:
     def __init__(
-        self, table: Table, sink: Sink, request_id: int, opcode: int, wanted: bytes, revision: int
+        self, table: Table, sink: Sink, request_id: int, opcode: int, body: bytes, revision: int
     ) -> None: ...
     def serve(self, patient: bool = False) -> None: ...
     def fail(self, status: int) -> None: ...

@@ -16,21 +16,21 @@ from fastkv._core.frontend.replies import status_message
 from fastkv._core.state.store_lookup import WouldWait
 
 
-cdef class LoneRead:
+cdef class UnbatchedRead:
     """A read of the steps of a transaction, or of a key as of `revision`."""
 
     def __init__(
-        self, Table table not None, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes wanted not None,
+        self, Table table not None, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes body not None,
         uint64_t revision,
     ):
         self.table, self.sink, self.request_id, self.opcode = table, sink, request_id, opcode
-        self.wanted, self.revision = wanted, revision
+        self.body, self.revision = body, revision
         self.received_us = sink.stats.counts.now_us
 
     def serve(self, bint patient=False):
         """Answer from the state as it is now; or, unless `patient`, once what is on the disk has been fetched."""
         cdef uint8_t[8] head
-        cdef bytes answer
+        cdef bytes payload
         cdef uint16_t status
         if getattr(self.sink, "congested", False):      # only connections can be
             self.fail(Status.OVERLOADED)
@@ -38,26 +38,26 @@ cdef class LoneRead:
         self.table.patient = patient
         try:
             if self.opcode == Opcode.GET:
-                status, answer = self.table.get_as_of(self.wanted, self.revision)
+                status, payload = self.table.get_as_of(self.body, self.revision)
             else:
-                status, answer = self.table.read_steps(self.wanted, patient)
-        except WouldWait as away:
-            self.table.put_off(away.args[0], partial(self.serve, True), self.fail)
+                status, payload = self.table.read_steps(self.body, patient)
+        except WouldWait as cold:
+            self.table.put_off(cold.args[0], partial(self.serve, True), self.fail)
             return
         finally:
             self.table.patient = True
         store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
-            self.sink.answer(
+            self.sink.write_reply(
                 self.request_id, self.opcode, status, 0, self.received_us, head, 0 if self.opcode == Opcode.GET else 8,
-                <const uint8_t*><char*>answer, len(answer))
+                <const uint8_t*><char*>payload, len(payload))
         elif status == Status.COMPACTED or status == Status.FUTURE_REVISION:
-            self.sink.answer(self.request_id, self.opcode, status, 0, self.received_us, head, 8, NULL, 0)
+            self.sink.write_reply(self.request_id, self.opcode, status, 0, self.received_us, head, 8, NULL, 0)
         else:
             self.fail(status)
 
     def fail(self, uint16_t status):
         """Answer with an error."""
         cdef bytes text = status_message(status)
-        self.sink.answer(
+        self.sink.write_reply(
             self.request_id, self.opcode, status, 0, self.received_us, NULL, 0, <const uint8_t*><char*>text, len(text))

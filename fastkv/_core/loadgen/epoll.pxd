@@ -18,7 +18,7 @@ cdef extern from "<sys/epoll.h>" nogil:
         epoll_data_t data
     int epoll_create1(int flags)
     int epoll_ctl(int epoll, int operation, int fd, epoll_event* event)
-    int epoll_wait(int epoll, epoll_event* events, int room, int timeout_ms)
+    int epoll_wait(int epoll, epoll_event* events, int buf, int timeout_ms)
 
 cdef extern from "<sys/timerfd.h>" nogil:
     int TFD_NONBLOCK

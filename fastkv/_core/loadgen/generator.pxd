@@ -4,7 +4,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.codes cimport FRAME_HEADER_BYTES
 from fastkv._core.loadgen.histogram cimport Histogram
-from fastkv._core.loadgen.schedule cimport Place, Schedule
+from fastkv._core.loadgen.schedule cimport SlotRef, Schedule
 from fastkv._core.loadgen.workload cimport Workload
 
 cdef enum:
@@ -21,7 +21,7 @@ cdef struct Slot:
 
 cdef struct Link:
     int fd                          # -1 once it is closed
-    void* secured                   # what encrypts it; NULL in clear text
+    void* ssl_handle                   # what encrypts it; NULL in clear text
     bint blocked                    # the kernel took less than all: EPOLLOUT is being waited for
     bint unsent                     # it is in the generator's list of those with something new to send
     uint32_t depth
@@ -41,7 +41,7 @@ cdef class _Generator:
     cdef uint32_t depth
     cdef object on_progress
     # in an open load
-    cdef bint open
+    cdef bint open_loop
     cdef Schedule schedule          # when, and where
     cdef Link** to_send
     cdef int to_send_count
@@ -59,8 +59,8 @@ cdef class _Generator:
     cdef Histogram modifies
     cdef Histogram transactions
     cdef uint64_t[STATUSES] statuses
-    cdef uint64_t asked
-    cdef uint64_t answered
+    cdef uint64_t issued
+    cdef uint64_t completed
     cdef uint64_t in_flight
     cdef uint64_t lost
     cdef uint64_t unsent
@@ -73,22 +73,22 @@ cdef class _Generator:
 
     cdef int open_links(self, list sockets) except -1
     cdef int open_schedule(self, double rate, uint64_t seed) except -1
-    cdef void ask(self, Link* link, uint32_t slot, uint64_t due_ns) noexcept nogil
+    cdef void issue(self, Link* link, uint32_t slot, uint64_t due_ns) noexcept nogil
     cdef void write_frame(self, Link* link, uint32_t slot) noexcept nogil
-    cdef void ask_what_is_due(self, uint64_t now_ns) noexcept nogil
-    cdef bint something_due(self, uint64_t now_ns) noexcept nogil
-    cdef bint free_place(self, Place* place) noexcept nogil
+    cdef void send_due_requests(self, uint64_t now_ns) noexcept nogil
+    cdef bint is_request_due(self, uint64_t now_ns) noexcept nogil
+    cdef bint take_free_slot(self, SlotRef* place) noexcept nogil
     cdef void free_slot(self, Link* link, uint32_t slot, uint64_t now_ns) noexcept nogil
     cdef void send_all(self, Link* link) noexcept nogil
-    cdef void watch(self, Link* link, bint blocked) noexcept nogil
+    cdef void set_blocked(self, Link* link, bint blocked) noexcept nogil
     cdef void drop(self, Link* link) noexcept nogil
     cdef void receive(self, Link* link) noexcept nogil
     cdef void parse(self, Link* link, const uint8_t* at, const uint8_t* end, uint64_t now_ns) noexcept nogil
-    cdef void take_answer(self, Link* link, uint64_t now_ns) noexcept nogil
-    cdef void note(self, uint8_t kind, uint64_t took_ns) noexcept nogil
-    cdef int turn(self) except -1 nogil
+    cdef void handle_response(self, Link* link, uint64_t now_ns) noexcept nogil
+    cdef void record_latency(self, uint8_t kind, uint64_t took_ns) noexcept nogil
+    cdef int poll(self) except -1 nogil
     cdef int begin(self) except -1 nogil
-    cdef bint goes_on(self) noexcept nogil
+    cdef bint has_work(self) noexcept nogil
     cdef int loop(self) except -1 nogil
-    cdef int look_around(self, uint64_t now_ns) except -1 nogil
+    cdef int poll_python(self, uint64_t now_ns) except -1 nogil
     cdef dict result(self)

@@ -28,10 +28,10 @@ from fastkv._core.loadgen.epoll cimport (
     epoll_wait,
 )
 from fastkv._core.loadgen.histogram cimport Histogram
-from fastkv._core.loadgen.openssl cimport holds_more, recv_by, send_by
-from fastkv._core.loadgen.schedule cimport Place, Schedule
+from fastkv._core.loadgen.openssl cimport has_pending, link_recv, link_send
+from fastkv._core.loadgen.schedule cimport SlotRef, Schedule
 from fastkv._core.loadgen.workload cimport (
-    WANT_GET, WANT_INSERT, WANT_MODIFY, WANT_PUT, WANT_SCAN, WANT_TRANSACT, Wanted, Workload,
+    OP_GET, OP_INSERT, OP_MODIFY, OP_PUT, OP_SCAN, OP_TRANSACT, NextOp, Workload,
 )
 
 from fastkv._core import codes
@@ -42,7 +42,7 @@ cdef enum:
     READY_LINKS = 64                # links served for each epoll_wait
     TICK_MS = 100                   # how often signals and the deadline are looked at
     OUTPUT_LIMIT_BYTES = 1073741824     # 1 GiB, of all connections together
-    ANSWER_LIMIT_BYTES = 67108864       # 64 MiB
+    RESPONSE_LIMIT_BYTES = 67108864       # 64 MiB
 
 cdef uint64_t DRAIN_NS = 5_000_000_000      # how long answers are waited for once nothing more is asked
 
@@ -89,7 +89,7 @@ cdef class _Generator:
         for i in range(self.link_count):
             link = &self.links[i]
             link.fd = sockets[i].fileno()
-            link.secured = <void*><uintptr_t>getattr(sockets[i], "secured", 0)
+            link.ssl_handle = <void*><uintptr_t>getattr(sockets[i], "ssl_handle", 0)
             link.depth = self.depth
             link.out = <uint8_t*>malloc(frame_bytes * self.depth)
             link.slots = <Slot*>calloc(self.depth, sizeof(Slot))
@@ -112,27 +112,27 @@ cdef class _Generator:
         event.data.ptr = NULL
         if epoll_ctl(self.epoll, EPOLL_CTL_ADD, self.schedule.timer, &event) < 0:
             raise OSError(errno, "epoll_ctl")
-        self.open = True
+        self.open_loop = True
         return 0
 
     # -- asking ------------------------------------------------------------------------------------------------------
 
-    cdef void ask(self, Link* link, uint32_t slot, uint64_t due_ns) noexcept nogil:
+    cdef void issue(self, Link* link, uint32_t slot, uint64_t due_ns) noexcept nogil:
         """Put the next request behind the link's output."""
-        cdef Wanted wanted
+        cdef NextOp op
         cdef Slot* place = &link.slots[slot]
-        self.workload.draw(&wanted)
+        self.workload.next_op(&op)
         place.started_ns = due_ns
-        place.number = wanted.number
-        place.kind = wanted.kind
-        if wanted.kind == WANT_GET or wanted.kind == WANT_MODIFY:
+        place.number = op.number
+        place.kind = op.kind
+        if op.kind == OP_GET or op.kind == OP_MODIFY:
             place.opcode = Opcode.GET
-        elif wanted.kind == WANT_TRANSACT:
+        elif op.kind == OP_TRANSACT:
             place.opcode = Opcode.TXN
         else:
-            place.opcode = Opcode.SCAN if wanted.kind == WANT_SCAN else Opcode.PUT
+            place.opcode = Opcode.SCAN if op.kind == OP_SCAN else Opcode.PUT
         self.write_frame(link, slot)
-        self.asked = self.asked + 1
+        self.issued = self.issued + 1
         self.in_flight = self.in_flight + 1
 
     cdef void write_frame(self, Link* link, uint32_t slot) noexcept nogil:
@@ -149,34 +149,34 @@ cdef class _Generator:
 
     cdef void free_slot(self, Link* link, uint32_t slot, uint64_t now_ns) noexcept nogil:
         """A request may be put there: in a closed load at once, in an open one when the next is due."""
-        cdef Place place
-        if not self.open:
-            if self.asked < self.count and now_ns < self.deadline_ns:
-                self.ask(link, slot, now_ns)
+        cdef SlotRef place
+        if not self.open_loop:
+            if self.issued < self.count and now_ns < self.deadline_ns:
+                self.issue(link, slot, now_ns)
             return
         place.link = <uint32_t>(link - self.links)
         place.slot = slot
-        self.schedule.give_back(place)
+        self.schedule.release(place)
 
-    cdef bint free_place(self, Place* place) noexcept nogil:
+    cdef bint take_free_slot(self, SlotRef* place) noexcept nogil:
         """Take a free place on an open connection. False if there is none."""
         while self.schedule.take(place):
             if self.links[place.link].fd >= 0:
                 return True
         return False
 
-    cdef bint something_due(self, uint64_t now_ns) noexcept nogil:
+    cdef bint is_request_due(self, uint64_t now_ns) noexcept nogil:
         """Whether, in an open load, another request is due by then."""
-        return self.open and self.schedule.due_ns <= min(now_ns, self.deadline_ns) and self.asked < self.count
+        return self.open_loop and self.schedule.due_ns <= min(now_ns, self.deadline_ns) and self.issued < self.count
 
-    cdef void ask_what_is_due(self, uint64_t now_ns) noexcept nogil:
+    cdef void send_due_requests(self, uint64_t now_ns) noexcept nogil:
         """Send the requests that are due, in an open load. Called once for each turn."""
-        cdef Place place
+        cdef SlotRef place
         cdef Link* link
         cdef int i
-        while self.something_due(now_ns) and self.free_place(&place):
+        while self.is_request_due(now_ns) and self.take_free_slot(&place):
             link = &self.links[place.link]
-            self.ask(link, place.slot, self.schedule.due_ns)
+            self.issue(link, place.slot, self.schedule.due_ns)
             if not link.unsent:
                 link.unsent = True
                 self.to_send[self.to_send_count] = link
@@ -192,7 +192,7 @@ cdef class _Generator:
     cdef void send_all(self, Link* link) noexcept nogil:
         cdef ssize_t sent
         while link.fd >= 0 and link.out_sent < link.out_bytes:
-            sent = send_by(link.secured, link.fd, link.out + link.out_sent, link.out_bytes - link.out_sent)
+            sent = link_send(link.ssl_handle, link.fd, link.out + link.out_sent, link.out_bytes - link.out_sent)
             if sent >= 0:
                 link.out_sent += <size_t>sent
             elif errno == EAGAIN:
@@ -200,15 +200,15 @@ cdef class _Generator:
                 memmove(link.out, link.out + link.out_sent, link.out_bytes - link.out_sent)
                 link.out_bytes -= link.out_sent
                 link.out_sent = 0
-                self.watch(link, True)
+                self.set_blocked(link, True)
                 return
             elif errno != EINTR:
                 self.drop(link)
                 return
         link.out_bytes = link.out_sent = 0
-        self.watch(link, False)
+        self.set_blocked(link, False)
 
-    cdef void watch(self, Link* link, bint blocked) noexcept nogil:
+    cdef void set_blocked(self, Link* link, bint blocked) noexcept nogil:
         cdef epoll_event event
         if link.fd < 0 or blocked == link.blocked:
             return
@@ -238,11 +238,11 @@ cdef class _Generator:
         cdef ssize_t got
         cdef uint64_t now_ns
         while link.fd >= 0:
-            got = recv_by(link.secured, link.fd, self.received, RECEIVE_BYTES)
+            got = link_recv(link.ssl_handle, link.fd, self.received, RECEIVE_BYTES)
             if got > 0:
                 now_ns = clock_ns(CLOCK_MONOTONIC)
                 self.parse(link, self.received, self.received + got, now_ns)
-                if got < RECEIVE_BYTES and not holds_more(link.secured):
+                if got < RECEIVE_BYTES and not has_pending(link.ssl_handle):
                     return
             elif got < 0 and errno == EINTR:
                 continue
@@ -262,7 +262,7 @@ cdef class _Generator:
                 if link.head_have < FRAME_HEADER_BYTES:
                     return
                 link.body_left = load_u32(link.head)
-                if link.body_left > ANSWER_LIMIT_BYTES:
+                if link.body_left > RESPONSE_LIMIT_BYTES:
                     self.unexpected = self.unexpected + 1
                     self.drop(link)
                     return
@@ -272,12 +272,12 @@ cdef class _Generator:
             if link.body_left:
                 return
             link.head_have = 0
-            self.take_answer(link, now_ns)
+            self.handle_response(link, now_ns)
 
-    cdef void take_answer(self, Link* link, uint64_t now_ns) noexcept nogil:
+    cdef void handle_response(self, Link* link, uint64_t now_ns) noexcept nogil:
         cdef uint64_t slot = load_u64(link.head + 8)
         cdef uint16_t status = load_u16(link.head + 6)
-        cdef Slot* asked
+        cdef Slot* request
         if slot >= link.depth or link.slots[slot].started_ns == 0 or link.head[4] != link.slots[slot].opcode:
             # An ERROR frame, or an answer to nothing we asked: no later answer of this connection can be trusted.
             if link.head[4] == Opcode.ERROR and status < STATUSES:
@@ -286,40 +286,40 @@ cdef class _Generator:
                 self.unexpected = self.unexpected + 1
             self.drop(link)
             return
-        asked = &link.slots[slot]
-        if asked.kind == WANT_MODIFY and asked.opcode == Opcode.GET and status in (Status.OK, Status.KEY_NOT_FOUND):
-            asked.opcode = Opcode.PUT
+        request = &link.slots[slot]
+        if request.kind == OP_MODIFY and request.opcode == Opcode.GET and status in (Status.OK, Status.KEY_NOT_FOUND):
+            request.opcode = Opcode.PUT
             self.write_frame(link, <uint32_t>slot)
             return
-        self.note(asked.kind, now_ns - asked.started_ns)
+        self.record_latency(request.kind, now_ns - request.started_ns)
         status = min(status, <uint16_t>(STATUSES - 1))
         self.statuses[status] = self.statuses[status] + 1
         if link.head[5] & <uint8_t>FrameFlag.FORWARDED:
             self.forwarded = self.forwarded + 1
-        asked.started_ns = 0
-        self.answered = self.answered + 1
+        request.started_ns = 0
+        self.completed = self.completed + 1
         self.in_flight = self.in_flight - 1
         self.ended_ns = now_ns
         self.free_slot(link, <uint32_t>slot, now_ns)
 
-    cdef void note(self, uint8_t kind, uint64_t took_ns) noexcept nogil:
-        if kind == WANT_GET:
+    cdef void record_latency(self, uint8_t kind, uint64_t took_ns) noexcept nogil:
+        if kind == OP_GET:
             self.gets.add(took_ns)
-        elif kind == WANT_PUT:
+        elif kind == OP_PUT:
             self.puts.add(took_ns)
-        elif kind == WANT_INSERT:
+        elif kind == OP_INSERT:
             self.inserts.add(took_ns)
-            self.workload.answered_insert()
-        elif kind == WANT_SCAN:
+            self.workload.insert_completed()
+        elif kind == OP_SCAN:
             self.scans.add(took_ns)
-        elif kind == WANT_TRANSACT:
+        elif kind == OP_TRANSACT:
             self.transactions.add(took_ns)
         else:
             self.modifies.add(took_ns)
 
     # -- the loop ----------------------------------------------------------------------------------------------------
 
-    cdef int turn(self) except -1 nogil:
+    cdef int poll(self) except -1 nogil:
         """Wait once and serve every link that is ready."""
         cdef epoll_event[READY_LINKS] events
         cdef Link* link
@@ -331,20 +331,20 @@ cdef class _Generator:
         for i in range(ready):
             link = <Link*>events[i].data.ptr
             if link == NULL:
-                self.schedule.rang()
+                self.schedule.clear_timer()
                 continue
             if events[i].events & ~<uint32_t>EPOLLOUT:      # readable, or an error that recv will tell
                 self.receive(link)
             self.send_all(link)
-        if self.open:
-            self.ask_what_is_due(clock_ns(CLOCK_MONOTONIC))
+        if self.open_loop:
+            self.send_due_requests(clock_ns(CLOCK_MONOTONIC))
         return 0
 
     cdef int begin(self) except -1 nogil:
         cdef int i
         cdef uint32_t slot
-        if self.open:
-            self.ask_what_is_due(self.started_ns)
+        if self.open_loop:
+            self.send_due_requests(self.started_ns)
             return 0
         for i in range(self.link_count):
             for slot in range(self.depth):
@@ -352,35 +352,35 @@ cdef class _Generator:
             self.send_all(&self.links[i])
         return 0
 
-    cdef bint goes_on(self) noexcept nogil:
+    cdef bint has_work(self) noexcept nogil:
         """Whether there is anything to send, or to wait for."""
-        return self.in_flight > 0 or (self.links_open > 0 and self.something_due(self.deadline_ns))
+        return self.in_flight > 0 or (self.links_open > 0 and self.is_request_due(self.deadline_ns))
 
     cdef int loop(self) except -1 nogil:
         cdef uint64_t next_tick_ns = self.started_ns + TICK_MS * 1_000_000
         cdef uint64_t now_ns
         cdef uint64_t cpu_ns = clock_ns(CLOCK_THREAD_CPUTIME_ID)
         self.begin()
-        while self.goes_on():
-            self.turn()
+        while self.has_work():
+            self.poll()
             now_ns = clock_ns(CLOCK_MONOTONIC)
             if now_ns >= next_tick_ns:
                 next_tick_ns = now_ns + TICK_MS * 1_000_000
                 if now_ns > self.deadline_ns + DRAIN_NS:
                     break
-                self.look_around(now_ns)
-        while self.something_due(self.deadline_ns):
-            self.asked = self.asked + 1
+                self.poll_python(now_ns)
+        while self.is_request_due(self.deadline_ns):
+            self.issued = self.issued + 1
             self.unsent = self.unsent + 1
             self.schedule.advance()
         self.cpu_ns = clock_ns(CLOCK_THREAD_CPUTIME_ID) - cpu_ns
         return 0
 
-    cdef int look_around(self, uint64_t now_ns) except -1 nogil:
+    cdef int poll_python(self, uint64_t now_ns) except -1 nogil:
         """Do what needs Python, ten times a second."""
         with gil:
             PyErr_CheckSignals()
-            if self.on_progress is not None and self.on_progress(self.answered) is True:
+            if self.on_progress is not None and self.on_progress(self.completed) is True:
                 self.deadline_ns = min(self.deadline_ns, now_ns)
         return 0
 
@@ -402,7 +402,7 @@ cdef class _Generator:
                 operations[kind] = {"count": len(latency), "latency_us": latency.summary_us()}
                 all_kinds.merge(latency)
         return {
-            "count": self.answered,
+            "count": self.completed,
             "ok": self.statuses[<int>Status.OK],
             "missing": self.statuses[<int>Status.KEY_NOT_FOUND],
             "errors": errors,

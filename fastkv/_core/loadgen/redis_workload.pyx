@@ -16,10 +16,10 @@ from fastkv._core.loadgen.workload cimport Workload
 
 cdef enum:
     MSET_KEYS = 3
-    AROUND_BYTES = 16               # at most: before the first key of a command, and around a key or a value
+    OVERHEAD_BYTES = 16               # at most: before the first key of a command, and around a key or a value
 
 # The statuses that `status_of` counts errors under, and what Redis' clients call them.
-cdef dict WORDS = {
+cdef dict ERROR_CODES = {
     "NO_LEADER": "LOADING", "OVERLOADED": "NOTDONE", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM",
     "INVALID_REQUEST": "ERR",
 }
@@ -41,8 +41,8 @@ cdef class RedisWorkload(Workload):
         return self.consistency == Consistency.STALE_READ
 
     cdef size_t frame_limit_bytes(self) noexcept nogil:
-        cdef size_t pair_bytes = 2 * AROUND_BYTES + <size_t>self.key_bytes + self.value_bytes
-        return AROUND_BYTES + (MSET_KEYS if self.transacts else 1) * pair_bytes
+        cdef size_t pair_bytes = 2 * OVERHEAD_BYTES + <size_t>self.key_bytes + self.value_bytes
+        return OVERHEAD_BYTES + (MSET_KEYS if self.transacts else 1) * pair_bytes
 
     cdef size_t write_get(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
         cdef uint8_t* end = at + 13
@@ -86,8 +86,8 @@ cdef uint8_t* add_argument(uint8_t** end, uint32_t nbytes) noexcept nogil:
 
 cdef struct Ring:
     uint32_t* slots                 # as many as may be in flight
-    uint64_t asked
-    uint64_t answered
+    uint64_t issued
+    uint64_t completed
 
 
 cdef class RedisGenerator(_Generator):
@@ -113,8 +113,8 @@ cdef class RedisGenerator(_Generator):
 
     cdef void write_frame(self, Link* link, uint32_t slot) noexcept nogil:
         cdef Ring* ring = &self.rings[link - self.links]
-        ring.slots[ring.asked % link.depth] = slot
-        ring.asked += 1
+        ring.slots[ring.issued % link.depth] = slot
+        ring.issued += 1
         _Generator.write_frame(self, link, slot)
 
     cdef void parse(self, Link* link, const uint8_t* at, const uint8_t* end, uint64_t now_ns) noexcept nogil:
@@ -126,35 +126,35 @@ cdef class RedisGenerator(_Generator):
                 part = min(<size_t>(end - at), <size_t>link.body_left)
                 link.body_left -= <uint32_t>part
                 if not link.body_left:
-                    self.take_oldest(link, Status.OK, now_ns)
+                    self.complete_oldest(link, Status.OK, now_ns)
             elif at[0] == b"\n":
-                link.body_left = bytes_behind(link.head, link.head_have)
+                link.body_left = body_bytes_after(link.head, link.head_have)
                 link.head_have = 0
                 if not link.body_left:
-                    self.take_oldest(link, status_of(link.head), now_ns)
+                    self.complete_oldest(link, status_of(link.head), now_ns)
             elif link.head_have < FRAME_HEADER_BYTES:
                 link.head[link.head_have] = at[0]
                 link.head_have += 1
             at += part
 
-    cdef void take_oldest(self, Link* link, uint16_t status, uint64_t now_ns) noexcept nogil:
-        """The oldest request of a link is answered. If there is none, its slot is free, which `take_answer` notices."""
+    cdef void complete_oldest(self, Link* link, uint16_t status, uint64_t now_ns) noexcept nogil:
+        """The oldest request of a link is answered. If there is none, its slot is free, which `handle_response` notices."""
         cdef Ring* ring = &self.rings[link - self.links]
-        cdef uint32_t slot = ring.slots[ring.answered % link.depth]
-        ring.answered += 1
+        cdef uint32_t slot = ring.slots[ring.completed % link.depth]
+        ring.completed += 1
         link.head[4] = link.slots[slot].opcode
         link.head[5] = 0
         store_u16(link.head + 6, status)
         store_u64(link.head + 8, slot)
-        self.take_answer(link, now_ns)
+        self.handle_response(link, now_ns)
 
     cdef dict result(self):
         cdef dict result = _Generator.result(self)
-        result["errors"] = {WORDS[name]: count for name, count in result["errors"].items()}
+        result["errors"] = {ERROR_CODES[name]: count for name, count in result["errors"].items()}
         return result
 
 
-cdef uint32_t bytes_behind(const uint8_t* line, uint32_t nbytes) noexcept nogil:
+cdef uint32_t body_bytes_after(const uint8_t* line, uint32_t nbytes) noexcept nogil:
     """How much of an answer follows its first line, which is given with its carriage return."""
     cdef int64_t length = 0
     if nbytes > 2 and line[0] == b"$" and read_decimal(line + 1, nbytes - 2, &length) and length >= 0:

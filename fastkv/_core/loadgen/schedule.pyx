@@ -24,7 +24,7 @@ cdef class Schedule:
     """
 
     def __cinit__(self, double rate, uint32_t links, uint32_t depth, uint64_t seed, uint64_t start_ns):
-        cdef Place place
+        cdef SlotRef place
         self.timer = -1
         if not rate > 0:
             raise ValueError("a rate is above 0")
@@ -32,12 +32,12 @@ cdef class Schedule:
         self.random_state = seed
         self.due_ns = start_ns
         self.place_count = links * <uint64_t>depth
-        self.places = <Place*>calloc(self.place_count, sizeof(Place))
+        self.places = <SlotRef*>calloc(self.place_count, sizeof(SlotRef))
         if self.places == NULL:
             raise MemoryError
         for place.slot in range(depth):
             for place.link in range(links):
-                self.give_back(place)
+                self.release(place)
         self.timer = timerfd_create(CLOCK_MONOTONIC, TFD_NONBLOCK)
         if self.timer < 0:
             raise OSError(errno, "timerfd_create")
@@ -61,16 +61,16 @@ cdef class Schedule:
         when.it_value.tv_nsec = <long>(self.due_ns % 1_000_000_000)
         timerfd_settime(self.timer, TFD_TIMER_ABSTIME, &when, NULL)
 
-    cdef void rang(self) noexcept nogil:
+    cdef void clear_timer(self) noexcept nogil:
         """Read the timer, so that it is not readable until it is armed again."""
         cdef uint64_t expirations
         read_fd(self.timer, &expirations, sizeof(expirations))
 
-    cdef void give_back(self, Place place) noexcept nogil:
+    cdef void release(self, SlotRef place) noexcept nogil:
         self.places[self.places_freed % self.place_count] = place
         self.places_freed = self.places_freed + 1
 
-    cdef bint take(self, Place* place) noexcept nogil:
+    cdef bint take(self, SlotRef* place) noexcept nogil:
         """The place that has been free for longest; False where there is none."""
         if self.places_taken == self.places_freed:
             return False

@@ -3,14 +3,14 @@
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 # The operations a workload mixes.
-cdef enum Want:
-    WANT_GET
-    WANT_PUT                        # of a key that is there
-    WANT_INSERT                     # of the next key that is not
-    WANT_SCAN
-    WANT_MODIFY                     # a GET, and once it is answered a PUT of the same key
-    WANT_TRANSACT                   # puts of three keys at one revision
-    WANTS
+cdef enum OpKind:
+    OP_GET
+    OP_PUT                        # of a key that is there
+    OP_INSERT                     # of the next key that is not
+    OP_SCAN
+    OP_MODIFY                     # a GET, and once it is answered a PUT of the same key
+    OP_TRANSACT                   # puts of three keys at one revision
+    OP_KINDS
 
 cdef enum Distribution:
     UNIFORM
@@ -18,13 +18,13 @@ cdef enum Distribution:
     LATEST                          # the newer a key, the more often
 
 
-cdef struct Wanted:
+cdef struct NextOp:
     uint64_t number                 # of the key
     uint8_t kind
 
 
 cdef class Workload:
-    cdef double[WANTS] up_to        # a random number in [0, 1) below it, and not below the one before, is this kind
+    cdef double[OP_KINDS] cumulative_share        # a random number in [0, 1) below it, and not below the one before, is this kind
     cdef bint transacts
     cdef int distribution
     cdef uint64_t keys              # that are there from the beginning
@@ -46,8 +46,8 @@ cdef class Workload:
     cdef double uniform(self) noexcept nogil
     cdef uint64_t rank(self) noexcept nogil
     cdef void grow(self, uint64_t keys) noexcept nogil
-    cdef void draw(self, Wanted* wanted) noexcept nogil
-    cdef void answered_insert(self) noexcept nogil
+    cdef void next_op(self, NextOp* op) noexcept nogil
+    cdef void insert_completed(self) noexcept nogil
     cdef void write_key(self, uint8_t* at, uint64_t number) noexcept nogil
     cdef size_t write_get(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil
     cdef size_t write_put(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil

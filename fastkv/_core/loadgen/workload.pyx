@@ -21,7 +21,7 @@ cdef enum:
     SCAN_LIMIT = 100                # items of a scan: from 1 to this, uniformly
     SCAN_LIMIT_BYTES = 1048576
     TRANSACTION_KEYS = 3
-    OUTLINE_BYTES = 8               # of a transaction: see txn_json.pyx
+    TXN_HEADER_BYTES = 8               # of a transaction: see txn_json.pyx
     STEP_HEADER_BYTES = 8
 
 cdef double THETA = 0.99            # YCSB's: of 100,000 keys the most popular one gets 8 % of all
@@ -59,9 +59,9 @@ cdef class Workload:
             raise ValueError("keys is above 0 where not all operations are inserts")
         if mix.get("transact", 0) and keys < TRANSACTION_KEYS:
             raise ValueError(f"keys is at least {TRANSACTION_KEYS} where there are transactions")
-        for kind in range(<int>WANTS):
+        for kind in range(<int>OP_KINDS):
             reached += mix.get(KINDS[kind], 0.0) / total
-            self.up_to[kind] = reached
+            self.cumulative_share[kind] = reached
         self.transacts = mix.get("transact", 0) > 0
         self.distribution = DISTRIBUTIONS.index(distribution)
         self.keys = self.visible = keys
@@ -101,27 +101,27 @@ cdef class Workload:
         found = <uint64_t>(<double>self.zipf_keys * pow(self.eta * (drawn - 1) + 1, ALPHA))
         return min(found, self.zipf_keys - 1)
 
-    cdef void draw(self, Wanted* wanted) noexcept nogil:
+    cdef void next_op(self, NextOp* op) noexcept nogil:
         """Choose the next operation and its key."""
         cdef double drawn = self.uniform()
         cdef uint64_t state
-        wanted.kind = 0
-        while wanted.kind < WANTS - 1 and drawn >= self.up_to[wanted.kind]:
-            wanted.kind += 1
-        if wanted.kind == WANT_INSERT:
-            wanted.number = self.keys + self.inserted
+        op.kind = 0
+        while op.kind < OP_KINDS - 1 and drawn >= self.cumulative_share[op.kind]:
+            op.kind += 1
+        if op.kind == OP_INSERT:
+            op.number = self.keys + self.inserted
             self.inserted = self.inserted + 1
         elif self.distribution == UNIFORM:
-            wanted.number = splitmix64(&self.random_state) % self.keys
+            op.number = splitmix64(&self.random_state) % self.keys
         elif self.distribution == ZIPFIAN:
             state = self.rank()
-            wanted.number = splitmix64(&state) % self.keys
+            op.number = splitmix64(&state) % self.keys
         else:
             if self.zipf_keys < self.visible:
                 self.grow(self.visible)
-            wanted.number = self.visible - 1 - self.rank()
+            op.number = self.visible - 1 - self.rank()
 
-    cdef void answered_insert(self) noexcept nogil:
+    cdef void insert_completed(self) noexcept nogil:
         """Note that one more of the inserted keys may be read."""
         self.visible = self.visible + 1
 
@@ -132,7 +132,7 @@ cdef class Workload:
         cdef size_t put_bytes = COMMAND_HEADER_BYTES + self.key_bytes + self.value_bytes
         cdef size_t longest = max(put_bytes, <size_t>(SCAN_HEADER_BYTES + self.key_bytes))
         if self.transacts:
-            longest = COMMAND_HEADER_BYTES + OUTLINE_BYTES + TRANSACTION_KEYS * (STEP_HEADER_BYTES + put_bytes)
+            longest = COMMAND_HEADER_BYTES + TXN_HEADER_BYTES + TRANSACTION_KEYS * (STEP_HEADER_BYTES + put_bytes)
         return FRAME_HEADER_BYTES + longest
 
     cdef void write_key(self, uint8_t* at, uint64_t number) noexcept nogil:
@@ -175,10 +175,10 @@ cdef class Workload:
         """The key, and two that are as far from it and from each other as can be: they are never the same."""
         cdef uint8_t* step = at + FRAME_HEADER_BYTES
         cdef uint8_t* end
-        memset(step, 0, COMMAND_HEADER_BYTES + OUTLINE_BYTES)
+        memset(step, 0, COMMAND_HEADER_BYTES + TXN_HEADER_BYTES)
         step += COMMAND_HEADER_BYTES
         store_u16(step + 2, TRANSACTION_KEYS)
-        step += OUTLINE_BYTES
+        step += TXN_HEADER_BYTES
         for _ in range(TRANSACTION_KEYS):
             end = self.write_put_body(step + STEP_HEADER_BYTES, number)
             number = (number + self.keys // TRANSACTION_KEYS) % self.keys
@@ -204,22 +204,22 @@ cdef class Workload:
 
     def sample(self):
         """The next operation as (kind, number, frame); its request id is the number. An insert counts as answered."""
-        cdef Wanted wanted
+        cdef NextOp op
         cdef size_t nbytes
-        cdef bytearray room = bytearray(self.frame_limit_bytes())
-        cdef uint8_t[::1] view = room
-        self.draw(&wanted)
-        if wanted.kind == WANT_SCAN:
-            nbytes = self.write_scan(&view[0], wanted.number, wanted.number)
-        elif wanted.kind == WANT_GET or wanted.kind == WANT_MODIFY:
-            nbytes = self.write_get(&view[0], wanted.number, wanted.number)
-        elif wanted.kind == WANT_TRANSACT:
-            nbytes = self.write_transaction(&view[0], wanted.number, wanted.number)
+        cdef bytearray buf = bytearray(self.frame_limit_bytes())
+        cdef uint8_t[::1] view = buf
+        self.next_op(&op)
+        if op.kind == OP_SCAN:
+            nbytes = self.write_scan(&view[0], op.number, op.number)
+        elif op.kind == OP_GET or op.kind == OP_MODIFY:
+            nbytes = self.write_get(&view[0], op.number, op.number)
+        elif op.kind == OP_TRANSACT:
+            nbytes = self.write_transaction(&view[0], op.number, op.number)
         else:
-            nbytes = self.write_put(&view[0], wanted.number, wanted.number)
-        if wanted.kind == WANT_INSERT:
-            self.answered_insert()
-        return KINDS[wanted.kind], wanted.number, bytes(room[:nbytes])
+            nbytes = self.write_put(&view[0], op.number, op.number)
+        if op.kind == OP_INSERT:
+            self.insert_completed()
+        return KINDS[op.kind], op.number, bytes(buf[:nbytes])
 
 
 cdef void write_header(uint8_t* at, size_t body_bytes, uint8_t opcode, uint64_t request_id) noexcept nogil:

@@ -12,7 +12,7 @@ cdef int parse_command(
 
 
 # Describes a command that Python asks for; key and argument have to outlive it. ValueError for what is none.
-cdef int describe_command(
+cdef int init_command(
     Command* out, const Operation* operation, bytes key, bytes value, compare, lease, session) except -1
 cdef Py_ssize_t command_bytes(const Command* command) noexcept nogil
 # Writes the body of a command: so many bytes.

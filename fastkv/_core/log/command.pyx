@@ -49,7 +49,7 @@ class InvalidCommand(ValueError):
         self.status = status
 
 
-cdef inline bint takes(const Operation* operation, size_t nbytes) noexcept nogil:
+cdef inline bint is_valid_argument_length(const Operation* operation, size_t nbytes) noexcept nogil:
     """Whether an argument of that length can be one of the operation."""
     if operation.argument == Argument.NOTHING:
         return nbytes == 0
@@ -90,7 +90,7 @@ cdef int parse_command(
         return Status.INVALID_REQUEST
     if cursor_left(&cursor) > longest_argument(operation, value_limit):
         return Status.VALUE_TOO_LARGE
-    if not takes(operation, cursor_left(&cursor)):
+    if not is_valid_argument_length(operation, cursor_left(&cursor)):
         return Status.INVALID_REQUEST
     out.value = cursor.at
     out.value_len = <uint32_t>cursor_left(&cursor)
@@ -135,10 +135,10 @@ def encode_session(uint32_t limit, uint64_t number=0):
     return PyBytes_FromStringAndSize(<char*>body, NUMBERED_SESSION_BYTES if number else SESSION_ENTRY_BYTES)
 
 
-cdef int describe_command(
+cdef int init_command(
         Command* out, const Operation* operation, bytes key, bytes value, compare, lease, session) except -1:
     cdef Py_ssize_t key_len = PyBytes_GET_SIZE(key), value_len = PyBytes_GET_SIZE(value)
-    if operation == NULL or not takes(operation, value_len):
+    if operation == NULL or not is_valid_argument_length(operation, value_len):
         raise ValueError(f"no operation takes an argument of {value_len} bytes in this place")
     if has_key(operation) != bool(key_len) or key_len > MAX_KEY_BYTES:
         raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {key_len}")
@@ -201,7 +201,7 @@ def encode_command(int kind, bytes key not None, bytes value not None=b"", *, co
     cdef Command command
     cdef bytes body
     cdef const Operation* operation = logged_as(<uint8_t>kind) if 0 <= kind < 256 else NULL
-    describe_command(&command, operation, key, value, compare, lease, session)
+    init_command(&command, operation, key, value, compare, lease, session)
     body = PyBytes_FromStringAndSize(NULL, command_bytes(&command))
     write_command(&command, <uint8_t*>PyBytes_AS_STRING(body))
     return body

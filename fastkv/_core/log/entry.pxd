@@ -24,4 +24,4 @@ cdef class BatchBuilder:
 
     cdef int add(self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes) except -1
     # Room for the body of one more entry, which the caller fills before it does anything else.
-    cdef uint8_t* add_room(self, uint8_t kind, Py_ssize_t nbytes) except NULL
+    cdef uint8_t* reserve_entry(self, uint8_t kind, Py_ssize_t nbytes) except NULL

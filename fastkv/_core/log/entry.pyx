@@ -14,7 +14,7 @@ from fastkv._core.codes cimport ENTRY_HEADER_BYTES, Kind, Status
 from fastkv._core.cursor cimport load_u32, store_u16, store_u32
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport parse_session
-from fastkv._core.log.txn_codec cimport Needs, check_command
+from fastkv._core.log.txn_codec cimport Requirements, check_command
 from fastkv._core.operations cimport Command, Operation, logged_as
 
 from typing import NamedTuple
@@ -153,7 +153,7 @@ cdef class EntryBatch:
         cdef const uint8_t* at
         cdef const Operation* operation
         cdef Command command
-        cdef Needs needs
+        cdef Requirements needs
         cdef uint32_t limit
         cdef uint64_t number
         cdef const uint8_t* body
@@ -232,12 +232,12 @@ cdef class BatchBuilder:
         self.needs_time = False
 
     cdef int add(self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes) except -1:
-        cdef uint8_t* at = self.add_room(kind, nbytes)
+        cdef uint8_t* at = self.reserve_entry(kind, nbytes)
         if nbytes:
             memcpy(at, body, nbytes)
         return 0
 
-    cdef uint8_t* add_room(self, uint8_t kind, Py_ssize_t nbytes) except NULL:
+    cdef uint8_t* reserve_entry(self, uint8_t kind, Py_ssize_t nbytes) except NULL:
         cdef uint8_t* at
         if nbytes > MAX_BATCH_BYTES - ENTRY_HEADER_BYTES - self.buffer.length:
             raise OverflowError("a batch has less than 4 GiB")

@@ -44,7 +44,7 @@ cdef struct ScanStep:
 
 
 # What a command needs beside a place in the log.
-cdef struct Needs:
+cdef struct Requirements:
     bint time                       # it counts from when it is proposed: the cluster's time has to be in the log
     bint log                        # not so for a transaction that only reads
     bint deletions                  # it compares when a key was deleted
@@ -62,7 +62,7 @@ cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil
 # Reads a command, as `parse_command` does, and says whether it can succeed at all. Answers a Status. Needs the GIL, as
 # it uses memory of the module's.
 cdef int check_command(
-    const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out, Needs* needs,
+    const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out, Requirements* needs,
 ) noexcept
 # Fills in what stands in an entry and is not the client's to say, so that all nodes apply it alike.
 cdef void complete_command(

@@ -36,12 +36,12 @@ cdef struct Write:
     uint16_t key_len
     uint16_t end_len
     bint is_range
-    uint16_t chained                        # the next single key in its bucket: place + 1
+    uint16_t next_in_bucket                        # the next single key in its bucket: place + 1
     uint16_t depth
     uint16_t[MAX_DEPTH] branches            # where it stands: 2 × the number of a transaction, + 1 in `otherwise`
 
 
-cdef struct Survey:
+cdef struct CheckState:
     Write[MAX_STEPS] writes
     uint16_t[BUCKETS] buckets               # of single keys: place + 1 of the newest
     uint16_t count
@@ -49,13 +49,13 @@ cdef struct Survey:
     uint16_t transactions
     bint has_ranges
     bint writes_any
-    bint times
-    bint asks_deletions
+    bint needs_time
+    bint compares_deletions
     bint names_lease
     size_t value_limit
 
 
-cdef Survey SURVEY
+cdef CheckState STATE
 
 
 cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil:
@@ -111,7 +111,7 @@ cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil:
 # -- what can never succeed --------------------------------------------------------------------------------------------
 
 
-cdef bint exclude(const Write* a, const Write* b) noexcept nogil:
+cdef bint are_exclusive(const Write* a, const Write* b) noexcept nogil:
     """Whether never more than one of the two is done."""
     cdef int i
     for i in range(min(a.depth, b.depth)):
@@ -127,37 +127,37 @@ cdef bint starts_before_end(const Write* a, const Write* b) noexcept nogil:
     return not b.end_len or compare_keys(a.key, a.key_len, b.end, b.end_len) < 0
 
 
-cdef bint meet(const Write* a, const Write* b) noexcept nogil:
+cdef bint overlap(const Write* a, const Write* b) noexcept nogil:
     return starts_before_end(a, b) and starts_before_end(b, a)
 
 
-cdef int note_write(const Write* write) noexcept:
+cdef int add_write(const Write* write) noexcept:
     """Take a write into the survey. WRITTEN_TWICE where it meets another one."""
     cdef Write* other
     cdef uint16_t place, i
-    cdef uint16_t* bucket = &SURVEY.buckets[hash_of(write.key, write.key_len) & (BUCKETS - 1)]
-    if write.is_range or SURVEY.has_ranges:
-        if SURVEY.count >= STEPS_BESIDE_RANGES:
+    cdef uint16_t* bucket = &STATE.buckets[hash_of(write.key, write.key_len) & (BUCKETS - 1)]
+    if write.is_range or STATE.has_ranges:
+        if STATE.count >= STEPS_BESIDE_RANGES:
             return Status.TRANSACTION_TOO_LARGE
-        for i in range(SURVEY.count):
-            other = &SURVEY.writes[i]
-            if (write.is_range or other.is_range) and meet(write, other) and not exclude(write, other):
+        for i in range(STATE.count):
+            other = &STATE.writes[i]
+            if (write.is_range or other.is_range) and overlap(write, other) and not are_exclusive(write, other):
                 return Status.WRITTEN_TWICE
     if not write.is_range:
         place = bucket[0]
         while place:
-            other = &SURVEY.writes[place - 1]
-            if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and not exclude(
+            other = &STATE.writes[place - 1]
+            if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and not are_exclusive(
                     write, other):
                 return Status.WRITTEN_TWICE
-            place = other.chained
-    SURVEY.writes[SURVEY.count] = write[0]
-    SURVEY.count += 1
+            place = other.next_in_bucket
+    STATE.writes[STATE.count] = write[0]
+    STATE.count += 1
     if write.is_range:
-        SURVEY.has_ranges = True
+        STATE.has_ranges = True
     else:
-        SURVEY.writes[SURVEY.count - 1].chained = bucket[0]
-        bucket[0] = SURVEY.count
+        STATE.writes[STATE.count - 1].next_in_bucket = bucket[0]
+        bucket[0] = STATE.count
     return Status.OK
 
 
@@ -194,51 +194,51 @@ cdef int check_step(const Step* step, Write* place) noexcept:
     if operation == NULL or operation.argument == Argument.TERM:
         return Status.INVALID_REQUEST
     if operation.argument == Argument.STEPS:
-        status = parse_command(operation, step.body, step.nbytes, SURVEY.value_limit, &command)
+        status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
         if status == Status.OK and command.flags:
             status = Status.INVALID_REQUEST
         return check_steps(command.value, command.value_len, place) if status == Status.OK else status
-    status = parse_command(operation, step.body, step.nbytes, SURVEY.value_limit, &command)
+    status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
     if status == Status.OK and command.flags & ~CommandFlag.WITH_LEASE:
         status = Status.INVALID_REQUEST     # a transaction has comparisons, and one number for all of it
     if status == Status.OK:
         status = check_lease(operation, &command)
     if status != Status.OK:
         return status
-    SURVEY.writes_any = True
-    SURVEY.times = SURVEY.times or command.lease & OWN_TIME
-    SURVEY.names_lease = SURVEY.names_lease or names_lease(&command)
+    STATE.writes_any = True
+    STATE.needs_time = STATE.needs_time or command.lease & OWN_TIME
+    STATE.names_lease = STATE.names_lease or names_lease(&command)
     place.key, place.key_len = command.key, command.key_len
     place.is_range = operation.argument == Argument.BOUND
     place.end, place.end_len = command.value, <uint16_t>command.value_len if place.is_range else 0
-    return note_write(place)
+    return add_write(place)
 
 
-cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* outside) noexcept:
-    """Check a transaction that stands where `outside` says."""
+cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noexcept:
+    """Check a transaction that stands where `parent` says."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
-    cdef Write place = outside[0]
+    cdef Write place = parent[0]
     cdef int i, _, status = Status.OK
     cursor_init(&cursor, at, nbytes)
     if read_txn_header(&cursor, &txn_header) < 0:
         return Status.INVALID_REQUEST
     if place.depth == MAX_DEPTH or (
-            SURVEY.steps + <int>txn_header.compares + txn_header.then + txn_header.otherwise > MAX_STEPS):
+            STATE.steps + <int>txn_header.compares + txn_header.then + txn_header.otherwise > MAX_STEPS):
         return Status.TRANSACTION_TOO_LARGE
-    SURVEY.steps += txn_header.compares + txn_header.then + txn_header.otherwise
-    place.branches[place.depth] = 2 * SURVEY.transactions
+    STATE.steps += txn_header.compares + txn_header.then + txn_header.otherwise
+    place.branches[place.depth] = 2 * STATE.transactions
     place.depth += 1
-    SURVEY.transactions += 1
+    STATE.transactions += 1
     for _ in range(txn_header.compares):
         if read_compare(&cursor, &compare) < 0:
             return Status.INVALID_REQUEST
         status = check_compare(&compare)
         if status != Status.OK:
             return status
-        SURVEY.asks_deletions = SURVEY.asks_deletions or compare.what == Compared.DELETION_OF
+        STATE.compares_deletions = STATE.compares_deletions or compare.what == Compared.DELETION_OF
     for i in range(txn_header.then + <int>txn_header.otherwise):
         if i == txn_header.then:
             place.branches[place.depth - 1] |= 1
@@ -251,12 +251,12 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* outside) noe
 
 
 cdef int check_lease(const Operation* operation, const Command* command) noexcept nogil:
-    cdef uint8_t deed
+    cdef uint8_t lease_op
     if operation.argument == Argument.TERM:
-        deed = command.value[0]
-        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseDeed.GRANT <= deed <= LeaseDeed.REVOKE:
+        lease_op = command.value[0]
+        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseDeed.GRANT <= lease_op <= LeaseDeed.REVOKE:
             return Status.INVALID_REQUEST
-        if deed == LeaseDeed.GRANT and not is_possible(load_u64(command.value + 16)):
+        if lease_op == LeaseDeed.GRANT and not is_possible(load_u64(command.value + 16)):
             return Status.INVALID_TTL
     elif command.flags & CommandFlag.WITH_LEASE:
         if operation.argument == Argument.NOTHING or operation.argument == Argument.BOUND or not command.lease:
@@ -267,7 +267,7 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
 
 
 cdef int check_command(
-        const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out, Needs* needs,
+        const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out, Requirements* needs,
 ) noexcept:
     cdef Write outermost
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)
@@ -282,14 +282,14 @@ cdef int check_command(
         return check_lease(operation, out)
     if out.flags & CommandFlag.WITH_LEASE:
         return Status.INVALID_REQUEST
-    memset(SURVEY.buckets, 0, sizeof(SURVEY.buckets))
-    SURVEY.count = SURVEY.steps = SURVEY.transactions = 0
-    SURVEY.has_ranges = SURVEY.writes_any = SURVEY.times = SURVEY.asks_deletions = SURVEY.names_lease = False
-    SURVEY.value_limit = value_limit
+    memset(STATE.buckets, 0, sizeof(STATE.buckets))
+    STATE.count = STATE.steps = STATE.transactions = 0
+    STATE.has_ranges = STATE.writes_any = STATE.needs_time = STATE.compares_deletions = STATE.names_lease = False
+    STATE.value_limit = value_limit
     outermost.depth = 0
     status = check_steps(out.value, out.value_len, &outermost)
-    needs.time, needs.deletions, needs.lease = SURVEY.times, SURVEY.asks_deletions, SURVEY.names_lease
-    needs.log = SURVEY.writes_any or needs.deletions        # the first one to ask for them begins their table
+    needs.time, needs.deletions, needs.lease = STATE.needs_time, STATE.compares_deletions, STATE.names_lease
+    needs.log = STATE.writes_any or needs.deletions        # the first one to ask for them begins their table
     return status
 
 
@@ -299,7 +299,7 @@ cdef void complete_command(
     cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
-    cdef Command within
+    cdef Command nested
     cdef int _
     if operation.argument == Argument.ADDITION:
         store_u32(end - command.value_len, <uint32_t>value_limit)
@@ -311,5 +311,5 @@ cdef void complete_command(
         for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
             operation = asked_by(step.opcode)
-            if operation != NULL and parse_command(operation, step.body, step.nbytes, UINT32_MAX, &within) == Status.OK:
-                complete_command(operation, &within, <uint8_t*>step.body + step.nbytes, value_limit)
+            if operation != NULL and parse_command(operation, step.body, step.nbytes, UINT32_MAX, &nested) == Status.OK:
+                complete_command(operation, &nested, <uint8_t*>step.body + step.nbytes, value_limit)

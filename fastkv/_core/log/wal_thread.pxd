@@ -83,7 +83,7 @@ cdef enum:
     BUCKETS = 16            # one bucket more takes all that lies above
     VECTORS = 768           # of one pwritev, three a job; Linux takes 1,024
     MAX_PADDING = 7         # so many zeros there are
-    ROOM_RETRY_NS = 200_000_000     # how often a full disk is asked again
+    DISK_FULL_RETRY_NS = 200_000_000     # how often a full disk is asked again
 
 # One write: header, payload and padding, one after the other, at `offset` of `fd`.
 cdef struct Job:
@@ -219,7 +219,7 @@ cdef inline int write_run(Shared* shared, int fd, iovec* vectors, int count, uin
             error = errno
             if error == EINTR:
                 continue
-            if (error == ENOSPC or error == EDQUOT or error == EFBIG) and wait_for_room(shared):
+            if (error == ENOSPC or error == EDQUOT or error == EFBIG) and wait_for_space(shared):
                 continue
             return error
         if shared.full:         # only this thread sets it
@@ -243,9 +243,9 @@ cdef inline void set_full(Shared* shared, bint full) noexcept nogil:
     pthread_mutex_unlock(&shared.lock)
 
 
-cdef inline bint wait_for_room(Shared* shared) noexcept nogil:
+cdef inline bint wait_for_space(Shared* shared) noexcept nogil:
     """Wait a while before a write that found no room is tried again. False where the writer is to end instead."""
-    cdef uint64_t until_ns = now_ns() + ROOM_RETRY_NS
+    cdef uint64_t until_ns = now_ns() + DISK_FULL_RETRY_NS
     cdef timespec until
     cdef bint stopping
     until.tv_sec = <long>(until_ns // 1_000_000_000)
@@ -277,7 +277,7 @@ cdef inline void publish(Shared* shared, const Jobs* taken, int error, bint sync
     cdef uint64_t one = 1
     cdef uint64_t entries = 0
     cdef size_t i
-    cdef int slowness = fsync_bucket(sync_ns)
+    cdef int latency_bucket = fsync_bucket(sync_ns)
     cdef int size = 0
     cdef bint signal = error != 0
     for i in range(taken.count):
@@ -294,7 +294,7 @@ cdef inline void publish(Shared* shared, const Jobs* taken, int error, bint sync
         if 0 < shared.notify_at <= shared.durable:
             shared.notify_at = 0
             signal = True
-        shared.fsync_counts[slowness] += 1
+        shared.fsync_counts[latency_bucket] += 1
         shared.fsync_total_ns += sync_ns
         if entries:
             shared.batch_counts[size] += 1

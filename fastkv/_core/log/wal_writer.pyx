@@ -81,7 +81,7 @@ cdef class WalWriter:
 
     def __dealloc__(self):
         with nogil:
-            self.shut()
+            self.stop_thread()
         if self.shared.event_fd >= 0:
             close(self.shared.event_fd)
         pthread_cond_destroy(&self.shared.work)
@@ -91,7 +91,7 @@ cdef class WalWriter:
         free(self.shared.writing.items)
         free(self.staged.items)
 
-    cdef int shut(self) noexcept nogil:
+    cdef int stop_thread(self) noexcept nogil:
         """Let the thread finish what is queued, and wait for its end."""
         if not self.running:
             return 0
@@ -165,9 +165,9 @@ cdef class WalWriter:
             raise MemoryError("no memory to queue log records")
         pthread_cond_signal(&shared.work)       # behind the lock, or the thread wakes up to wait for it
         self.staged.count = 0
-        self.let_go(durable)
+        self.release_durable(durable)
 
-    cdef int let_go(self, uint64_t durable) except -1:
+    cdef int release_durable(self, uint64_t durable) except -1:
         """Drop the bytes of what is on the disk."""
         held = self._held
         while held and held[0][0] <= durable:
@@ -206,7 +206,7 @@ cdef class WalWriter:
             if errno != EINTR:
                 raise OSError(errno, os.strerror(errno))
         durable = self.durable_ticket
-        self.let_go(durable)
+        self.release_durable(durable)
         error = self.error
         if error is not None:
             raise error
@@ -307,7 +307,7 @@ cdef class WalWriter:
         Says nothing of success: ask `error` and `durable_ticket`, which stay readable.
         """
         with nogil:
-            self.shut()
+            self.stop_thread()
         if self.shared.event_fd >= 0:
             close(self.shared.event_fd)
             self.shared.event_fd = -1
