@@ -283,5 +283,6 @@ def _say_former(former: Item, as_json: bool) -> None:
 def _not_found(key: str, as_json: bool) -> None:
     data = argument_bytes(key)
     fail(
-        f"key not found: {escape_bytes(data)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json, **as_fields("key", data)
-    )
+        f"key not found: {escape_bytes(data)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json,
+        **as_fields("key", data),
+    )  # fmt: skip

@@ -130,8 +130,9 @@ def elect(
 def _say_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
     if leader.value is None:
         fail(
-            f"nobody leads {escape_bytes(name)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json, **as_fields("name", name)
-        )
+            f"nobody leads {escape_bytes(name)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json,
+            **as_fields("name", name),
+        )  # fmt: skip
     if as_json:
         say_json({**as_fields("name", name), **as_fields("leader", leader.value), "token": leader.revision})
     else:

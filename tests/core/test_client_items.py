@@ -90,7 +90,8 @@ def test_no_byte_is_overlooked_among_plain_ones() -> None:
 def test_an_item_is_a_line(found: list[tuple[bytes, Record]], count: int, keys_only: bool) -> None:
     page = encode_scan_page(1, len(found), b"cursor", b"".join(map(encoded, found)))
     wanted = [
-        escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n" for key, record in found[:count]
+        escape_bytes(key) + ("" if keys_only else f"\t{escape_bytes(record.value)}") + "\n"
+        for key, record in found[:count]
     ]
     assert format_page(page, len(wanted), keys_only).decode() == "".join(wanted)
     with pytest.raises(ValueError, match="ends"):
