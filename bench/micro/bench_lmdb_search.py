@@ -12,7 +12,7 @@ import pytest
 from bench.micro.data import Applied, distinct_numbers, key
 from bench.micro.measure import Measure
 from fastkv._core.state.lmdb_search import LmdbSearch
-from fastkv.storage.lmdb.verify import turn_to
+from fastkv.storage.lmdb.verify import attach_search
 from tests.sim.memory_store import MemoryView
 
 ASKED = 1000
@@ -29,7 +29,7 @@ def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
         with store.begin() as reader:
             fd = os.open(directory / "data.mdb", os.O_RDONLY)
             search = LmdbSearch()
-            turn_to(search, fd, reader.id())
+            attach_search(search, fd, reader.id())
             os.close(fd)
             yield search
             search.close()

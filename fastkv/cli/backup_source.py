@@ -36,7 +36,7 @@ def fetch(
 ) -> dict[str, Any]:
     """Save a backup of one of the nodes to the file in `directory` that `name` says; a description of it.
 
-    Unavailable where no node can make one; WrongCluster; and what `backup_files.take_in` raises.
+    Unavailable where no node can make one; WrongCluster; and what `backup_files.receive_backup` raises.
     """
     settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=encryption())
     settings = replace(settings, credentials=credentials())
@@ -48,7 +48,7 @@ def fetch(
             failures[str(address)] = error
             continue
         try:
-            return backup_files.take_in(download.offer, download.pieces, directory, name, on_progress, lag_ms)
+            return backup_files.receive_backup(download.offer, download.pieces, directory, name, on_progress, lag_ms)
         except (Unavailable, Timeout) as error:
             failures[str(address)] = error
         finally:

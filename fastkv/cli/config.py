@@ -41,12 +41,12 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
       fastkv config check --data-dir /srv/fastkv --json
     """
     require_server()
-    from fastkv.offline.bootstrap_check import look_for_data
+    from fastkv.offline.bootstrap_check import check_first_start
 
     with reported(as_json=as_json):
         understood, origins = load_with_origins(config, os.environ, flags)
         try:
-            first = look_for_data(understood)
+            first = check_first_start(understood)
         except OSError as error:
             fail(f"cannot start: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
     settings = _settings(understood)

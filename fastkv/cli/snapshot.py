@@ -21,7 +21,7 @@ from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
 
 if TYPE_CHECKING:
-    from fastkv.offline.surviving_node import Remains
+    from fastkv.offline.surviving_node import SurvivingNode
 
 file_argument = click.argument("file", type=GivenPath(dir_okay=False))
 NICE = 10
@@ -112,7 +112,7 @@ def save(
         _give_way()
 
         def name(backup: Any) -> Path:
-            return file if file is not None else backup_files.dated(place, backup)
+            return file if file is not None else backup_files.timestamped_path(place, backup)
 
         saved = fetch(endpoints, place, name, cluster, stale, timeout_s, on_progress)
         if directory is not None and keep:
@@ -240,7 +240,7 @@ def restore(
     require_server()
     from fastkv.config import load_config
     from fastkv.config.postgres import may_contain_password
-    from fastkv.offline.restore import Plan, Schema, Target, restore
+    from fastkv.offline.restore import RestorePlan, RestoreTarget, Schema, restore
 
     source = Schema(schema) if schema else file
     if source is None or (schema and file):
@@ -253,8 +253,8 @@ def restore(
         raise click.UsageError("to go on from the backup, --archive is needed")
     with _reported(as_json):
         settings = load_config(config, os.environ, {"node_id": node_id, "data_dir": data_dir})
-        target = Target(to_index, to_revision, to_time)
-        plan = Plan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
+        target = RestoreTarget(to_index, to_revision, to_time)
+        plan = RestorePlan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
         with contextlib.ExitStack() as shown:
             bar = cache(lambda: shown.enter_context(progress("restore", quiet=as_json)))     # not before the question
             done = restore(
@@ -271,7 +271,7 @@ def restore(
     click.echo(f"goes on with revision {done['first_revision']}; members {', '.join(done['members'])}")
 
 
-def _confirm(remains: Remains, *, yes: bool, as_json: bool) -> None:
+def _confirm(remains: SurvivingNode, *, yes: bool, as_json: bool) -> None:
     """Say what it costs to go on with what one node has, and end where nobody agrees to it."""
     others = ", ".join(remains.others) or "nobody else"
     unsure = remains.last_index - remains.committed

@@ -42,7 +42,7 @@ class Refusals:
         error = machine.checkpoint_error
         if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreAway):
             self._log.shrink()
-        full = (machine.over_limit and store_full) or not self._log.has_room(ingress.open_limit_bytes)
+        full = (machine.over_limit and store_full) or not self._log.has_space(ingress.open_limit_bytes)
         self._followed = self._audit.alarm
         ingress.refuse_reads = Status.CORRUPT_STATE if self._followed else Status.OK
         if refuse := ingress.refuse_reads or (Status.NO_SPACE if full else Status.OK):

@@ -11,7 +11,7 @@ from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.node.peer_identities import PeerIdentities
 from fastkv.node.versions import check_speaks
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
-from fastkv.storage.fsync import lacks_space
+from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.members import DescribedMember, Role
 
 
@@ -98,7 +98,7 @@ class Members:
         try:
             self._on_disowned()
         except OSError as error:
-            if not lacks_space(error):
+            if not is_disk_full(error):
                 raise
         else:
             self._unnoted = False

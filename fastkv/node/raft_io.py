@@ -31,7 +31,7 @@ class Inbox:
                 return
             if message.kind == READ_INDEX:
                 message.reject = True
-        if message.segments and not self._log.has_room(sum(segment.nbytes for segment in message.segments)):
+        if message.segments and not self._log.has_space(sum(segment.nbytes for segment in message.segments)):
             return      # not acknowledged, so the leader sends it again; its heartbeats still count as contact
         if message.kind in (APPEND, HEARTBEAT) and message.term >= self._raft.term:
             self._staleness.heard()

@@ -85,7 +85,7 @@ class Installation:
         known = raft.applied_index if raft.restoring else raft.commit_index
         if snapshot.applied_index <= known or raft.role == LEADER:
             self._snapshot = None
-        elif self._log.has_room(RESTART_ROOM_BYTES):
+        elif self._log.has_space(RESTART_ROOM_BYTES):
             index, term = snapshot.applied_index, snapshot.applied_term
             self._log_kept = raft.log.matches(index, term)
             self._ticket = self._log.restart(index, term)
@@ -108,9 +108,9 @@ class Installation:
             return
         if raft.low_water < durable:
             kept = self._keep_bytes
-            if raft.someone_lags and log.has_room(0):
+            if raft.someone_lags and log.has_space(0):
                 kept = max(LAGGARD_FACTOR * kept, STORE_FACTOR * self._store.bytes_on_disk)
-            durable = min(durable, max(raft.low_water, log.index_behind(kept)))
+            durable = min(durable, max(raft.low_water, log.retention_index(kept)))
         log.compact(durable)
         base_index = log.first_index - 1
         if raft.log.base_index < base_index:

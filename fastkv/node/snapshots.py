@@ -15,7 +15,7 @@ from fastkv._core.codes import Status
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Incoming, Snapshot, SnapshotInfo, SnapshotRefused, Store, StoreFull
 from fastkv.node.interfaces import NodeParameters
-from fastkv.storage.fsync import lacks_space
+from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.peer import (
     SnapshotAsk,
     SnapshotChunk,
@@ -303,7 +303,7 @@ class SnapshotFetch:
 
     def _lacks_space(self, error: OSError) -> None:
         """If the disk is full, `tick` tries again later, and goes on from here. Any other error stops the node."""
-        if not lacks_space(error):
+        if not is_disk_full(error):
             raise error
         self._silent_ticks = 0
         self.problem = f"the snapshot cannot be written: {error}"

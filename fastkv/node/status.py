@@ -173,7 +173,7 @@ class StatusMaker:
             commit_index=raft.commit_index,
             applied_index=raft.applied_index,
             log_bytes=log.bytes_on_disk,
-            log_has_room=log.has_room(self._ingress.open_limit_bytes),
+            log_has_room=log.has_space(self._ingress.open_limit_bytes),
             revision=machine.revision,
             keys=machine.key_count,
             state_hash=machine.state_hash,

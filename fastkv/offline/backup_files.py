@@ -24,7 +24,7 @@ else:
     from fastkv.storage.portable_backup import PortableBackupWriter as BackupWriter
 
 SUFFIX = ".fkvbackup"
-Room = Callable[[], memoryview]
+GetBuffer = Callable[[], memoryview]
 """Gives memory for what comes next."""
 _NAME = re.compile(r".+-\d{8}T\d{6}Z-\d+\.fkvbackup")
 
@@ -41,9 +41,9 @@ def status(path: Path, progress: Progress = no_progress) -> dict[str, Any]:
     return describe(path, verify_backup(path, progress))
 
 
-def take_in(
+def receive_backup(
     offer: BackupOffer,
-    pieces: Callable[[Room], Iterator[int]],
+    chunks: Callable[[GetBuffer], Iterator[int]],
     directory: Path,
     name: Callable[[Backup], Path],
     progress: Progress = no_progress,
@@ -51,22 +51,22 @@ def take_in(
 ) -> dict[str, Any]:
     """Receive a backup piece by piece into a file of `directory`, verify it, and give it its name.
 
-    `pieces` puts each into the room that it is given, and yields its length. BadBackup, BackupExists and NoSpace leave
+    `chunks` puts each into the room that it is given, and yields its length. BadBackup, BackupExists and NoSpace leave
     nothing, as does whatever ends the pieces.
     """
     info = StreamInfo(offer.index, offer.term, offer.nbytes, offer.state_hash, offer.kind, time_lag_ms)
     made_at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     writer = BackupWriter(directory, info)
     try:
-        for nbytes in pieces(writer.room):
-            writer.filled(nbytes)
+        for nbytes in chunks(writer.get_buffer):
+            writer.buffer_updated(nbytes)
             progress(writer.nbytes, info.nbytes)
         return describe(*writer.finish(made_at, name))
     finally:
         writer.abort()
 
 
-def dated(directory: Path, backup: Backup) -> Path:
+def timestamped_path(directory: Path, backup: Backup) -> Path:
     """The name of a backup among others in a directory."""
     when = re.sub(r"[-:]", "", backup.made_at)
     cluster = re.sub(r"[^A-Za-z0-9._-]", "_", backup.cluster)

@@ -17,7 +17,7 @@ from fastkv.storage.identity import IDENTITY_FILE, read_identity
 PARTS = (IDENTITY_FILE, "wal", "store")
 
 
-class _Found(NamedTuple):
+class _NodeData(NamedTuple):
     """Data of some node."""
 
     path: Path
@@ -25,17 +25,17 @@ class _Found(NamedTuple):
     node_id: str
 
 
-def look_for_data(config: NodeConfig) -> str:
+def check_first_start(config: NodeConfig) -> str:
     """What to say about a node without data; empty where there is some.
 
     DataElsewhere where data nearby shows that the directory, or the configuration, is the wrong one. OSError where it
     may not be looked at.
     """
-    path, above, cluster = config.data_dir, config.cluster.data_dir, config.cluster
-    if _has_begun(path):
+    path, parent, cluster = config.data_dir, config.cluster.data_dir, config.cluster
+    if _has_any_data(path):
         return ""
-    refuse_within_a_node(path)
-    for found in _below(above, config.node_id):
+    check_not_nested(path)
+    for found in _find_nested_data(parent, config.node_id):
         if (found.cluster, found.node_id) == (cluster.name, config.node_id):
             raise DataElsewhere(
                 f"there is no data in {path}, but {found.path} has that of {found.node_id} of cluster {found.cluster}: "
@@ -43,40 +43,40 @@ def look_for_data(config: NodeConfig) -> str:
             )
     if cluster.join:
         return f"there is no data in {path} yet: the node waits to be added to its cluster"
-    _refuse_to_found_beside(config)
+    _check_no_other_cluster(config)
     if config.storage.engine == "postgres":
         from fastkv.offline import postgres  # imports the store, which `cluster up` does not need otherwise
 
-        if postgres.must_join(config, postgres.copy_of(config, disk=0)):
+        if postgres.must_join(config, postgres.create_mirror(config, disk=0)):
             return f"there is no data in {path}, but there is in PostgreSQL: the node waits to be added to its cluster"
     others = ", ".join(name for name in cluster.nodes if name != config.node_id)
     role = f"as a founder of cluster {cluster.name!r}, with {others}" if others else f"cluster {cluster.name!r} alone"
     return f"there is no data in {path} yet: {config.node_id} begins {role}"
 
 
-def refuse_within_a_node(path: Path) -> None:
+def check_not_nested(path: Path) -> None:
     """DataElsewhere where a directory without data, which is to be a node's, would lie within that of a node."""
-    above = path.parent
-    if _holds_data(above) and not _has_begun(path):
-        found = _whose(above)
+    parent = path.parent
+    if _is_data_directory(parent) and not _has_any_data(path):
+        found = _identify(parent)
         raise DataElsewhere(
-            f"{above} has the data of {found.node_id} itself, and a node's data is looked for in a directory below, "
-            f"{path}: to use it, give {above.absolute().parent} as the data directory"
+            f"{parent} has the data of {found.node_id} itself, and a node's data is looked for in a directory below, "
+            f"{path}: to use it, give {parent.absolute().parent} as the data directory"
         )
 
 
-def _refuse_to_found_beside(config: NodeConfig) -> None:
+def _check_no_other_cluster(config: NodeConfig) -> None:
     """DataElsewhere where the other nodes' data here says that there is a cluster already, without this node.
 
     Nodes that are founders too are what a first start on one machine finds. A cluster of one has no other founders.
     """
     cluster = config.cluster
-    beside = [_whose(path) for path in _directories(cluster.data_dir) if _holds_data(path)]
-    if any(found.node_id in cluster.nodes for found in beside):
+    siblings = [_identify(path) for path in _directories(cluster.data_dir) if _is_data_directory(path)]
+    if any(found.node_id in cluster.nodes for found in siblings):
         return
-    strangers = [found for found in beside if found.cluster == cluster.name or len(cluster.nodes) == 1]
-    if strangers:
-        found = strangers[0]
+    conflicting = [found for found in siblings if found.cluster == cluster.name or len(cluster.nodes) == 1]
+    if conflicting:
+        found = conflicting[0]
         raise DataElsewhere(
             f"{config.node_id} would found a new cluster {cluster.name!r} in {config.data_dir}, beside the data of "
             f"{found.node_id} of cluster {found.cluster!r}: start it as {found.node_id}, with --join, or with a "
@@ -84,9 +84,9 @@ def _refuse_to_found_beside(config: NodeConfig) -> None:
         )
 
 
-def _below(above: Path, node_id: str) -> list[_Found]:
+def _find_nested_data(parent: Path, node_id: str) -> list[_NodeData]:
     """Data under this node's name, one directory further down than expected."""
-    return [_whose(path / node_id) for path in _directories(above) if _holds_data(path / node_id)]
+    return [_identify(path / node_id) for path in _directories(parent) if _is_data_directory(path / node_id)]
 
 
 def _directories(path: Path) -> list[Path]:
@@ -96,20 +96,20 @@ def _directories(path: Path) -> list[Path]:
         return []
 
 
-def _has_begun(path: Path) -> bool:
+def _has_any_data(path: Path) -> bool:
     """Whether there is any of a node's data. OSError where that cannot be said."""
-    return any(_is_there(path / name) for name in PARTS)
+    return any(_exists(path / name) for name in PARTS)
 
 
-def _holds_data(path: Path) -> bool:
+def _is_data_directory(path: Path) -> bool:
     """Whether it is a node's. One that is closed to us is not ours, such as the lost+found of a file system."""
     try:
-        return all(_is_there(path / name) for name in PARTS)
+        return all(_exists(path / name) for name in PARTS)
     except PermissionError:
         return False
 
 
-def _is_there(path: Path) -> bool:
+def _exists(path: Path) -> bool:
     """OSError where that cannot be said."""
     try:
         path.lstat()
@@ -118,9 +118,9 @@ def _is_there(path: Path) -> bool:
     return True
 
 
-def _whose(path: Path) -> _Found:
+def _identify(path: Path) -> _NodeData:
     try:
         said = read_identity(path / IDENTITY_FILE)
     except (OSError, StorageError):
-        return _Found(path, "", path.name)      # whoever uses that directory will say what is wrong with it
-    return _Found(path, str(said["cluster"]), str(said["node_id"]))
+        return _NodeData(path, "", path.name)      # whoever uses that directory will say what is wrong with it
+    return _NodeData(path, str(said["cluster"]), str(said["node_id"]))

@@ -18,20 +18,20 @@ from pathlib import Path
 from fastkv._core.log.wal_writer import WalWriter
 from fastkv.storage.fsync import sync_file
 from fastkv.storage.wal.segments import fill_with_zeros, reserve_space
-from fastkv.storage.write_back import PIECE_BYTES, Pace, write_back
+from fastkv.storage.write_back import CHUNK_BYTES, Throttle, write_back
 
 LOG_BYTES = 16 << 20
 CHECKPOINT_BYTES = 64 << 20
 """As much as a memtable holds."""
 APPEND = bytes(4096)
-SYNCS_IN_A_TIMEOUT = 3
+SYNCS_PER_TIMEOUT = 3
 """An election timeout that is so many times the slowest sync leaves room for one that is slower still."""
 TIMEOUTS_MS = (100, 150, 200, 300, 500, 750, 1000, 1500, 2000, 3000, 5000, 10_000)
-HEARTBEATS_IN_A_TIMEOUT = 4
+HEARTBEATS_PER_TIMEOUT = 4
 
 
 @dataclass(frozen=True, slots=True)
-class Syncs:
+class SyncLatency:
     """How long appends and their syncs took, in milliseconds."""
 
     count: int
@@ -41,27 +41,27 @@ class Syncs:
 
 
 @dataclass(frozen=True, slots=True)
-class Trial:
+class DiskBenchmark:
     """The results of a trial."""
 
-    alone: Syncs
-    beside_writes: Syncs
+    alone: SyncLatency
+    beside_writes: SyncLatency
     written_bytes_per_second: float
     """What was written beside the log."""
 
     @property
     def election_timeout_ms(self) -> int:
         """The election timeout that suits this disk, at most ten seconds: a slower disk is too slow for any."""
-        wanted = SYNCS_IN_A_TIMEOUT * max(self.alone.slowest_ms, self.beside_writes.slowest_ms)
+        wanted = SYNCS_PER_TIMEOUT * max(self.alone.slowest_ms, self.beside_writes.slowest_ms)
         return next((each for each in TIMEOUTS_MS if each >= wanted), TIMEOUTS_MS[-1])
 
     @property
     def heartbeat_timeout_ms(self) -> int:
         """The heartbeat timeout that suits the election timeout."""
-        return self.election_timeout_ms // HEARTBEATS_IN_A_TIMEOUT
+        return self.election_timeout_ms // HEARTBEATS_PER_TIMEOUT
 
 
-def try_disk(directory: Path, seconds: float) -> Trial:
+def benchmark_disk(directory: Path, seconds: float) -> DiskBenchmark:
     """Measure for so long, in files that are removed afterwards. OSError if the disk is full or fails."""
     with tempfile.TemporaryDirectory(prefix="fastkv-disk-", dir=directory) as place:
         segment = Path(place) / "log"
@@ -71,22 +71,22 @@ def try_disk(directory: Path, seconds: float) -> Trial:
         try:
             with WalWriter() as log:
                 tickets = itertools.count(1)
-                alone = _append(log, fd, tickets, _for(seconds / 2))
+                alone = _append(log, fd, tickets, _time_limit(seconds / 2))
                 with _Checkpoints(Path(place) / "store", log) as beside:
-                    busy = _append(log, fd, tickets, _for(seconds / 2))
-            return Trial(alone, busy, beside.nbytes / beside.seconds)
+                    busy = _append(log, fd, tickets, _time_limit(seconds / 2))
+            return DiskBenchmark(alone, busy, beside.nbytes / beside.seconds)
         finally:
             os.close(fd)
 
 
-def _for(seconds: float) -> Callable[[], bool]:
+def _time_limit(seconds: float) -> Callable[[], bool]:
     until = time.monotonic() + seconds
     return lambda: time.monotonic() < until
 
 
-def _append(log: WalWriter, fd: int, tickets: itertools.count[int], go_on: Callable[[], bool]) -> Syncs:
+def _append(log: WalWriter, fd: int, tickets: itertools.count[int], should_continue: Callable[[], bool]) -> SyncLatency:
     took_ms: list[float] = []
-    while not took_ms or go_on():
+    while not took_ms or should_continue():
         ticket = next(tickets)
         began = time.monotonic()
         log.submit(fd, ticket * len(APPEND) % LOG_BYTES, b"", APPEND, 0, ticket)
@@ -95,7 +95,7 @@ def _append(log: WalWriter, fd: int, tickets: itertools.count[int], go_on: Calla
         took_ms.append((time.monotonic() - began) * 1000)
     took_ms.sort()
     count = len(took_ms)
-    return Syncs(count, took_ms[count // 2], took_ms[count * 99 // 100], took_ms[-1])
+    return SyncLatency(count, took_ms[count // 2], took_ms[count * 99 // 100], took_ms[-1])
 
 
 class _Checkpoints:
@@ -105,7 +105,7 @@ class _Checkpoints:
         self.nbytes = 0
         self.seconds = 0.0
         self._path = path
-        self._pace = Pace(lambda: log)
+        self._throttle = Throttle(lambda: log)
         self._ended = False
         self._failure: OSError | None = None
         self._thread = threading.Thread(target=self._run, name="checkpoints", daemon=True)
@@ -122,13 +122,13 @@ class _Checkpoints:
 
     def _run(self) -> None:
         began = time.monotonic()
-        piece = os.urandom(PIECE_BYTES)
+        chunk = os.urandom(CHUNK_BYTES)
         fd = os.open(self._path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             while not self._ended:
-                for offset in range(0, CHECKPOINT_BYTES, PIECE_BYTES):
-                    self.nbytes += os.pwrite(fd, piece, offset)
-                write_back(fd, self._pace)
+                for offset in range(0, CHECKPOINT_BYTES, CHUNK_BYTES):
+                    self.nbytes += os.pwrite(fd, chunk, offset)
+                write_back(fd, self._throttle)
                 sync_file(fd, data_only=True)
         except OSError as failure:
             self._failure = failure

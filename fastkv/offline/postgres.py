@@ -18,7 +18,7 @@ from fastkv.storage.restore_origin import read_origin
 from fastkv.storage.wal.recovery import find_segments
 
 if TYPE_CHECKING:
-    from fastkv.storage.postgres.mirror import PostgresCopy
+    from fastkv.storage.postgres.mirror import PostgresMirror
 
 log = logging.getLogger(__name__)
 
@@ -35,20 +35,20 @@ def importing_psycopg() -> Iterator[None]:
         raise ConfigError(missing) from None
 
 
-def copy_of(config: NodeConfig, disk: int) -> PostgresCopy:
+def create_mirror(config: NodeConfig, disk: int) -> PostgresMirror:
     """The schema of a node with that data directory. ConfigError where psycopg is not installed."""
     with importing_psycopg():
-        from fastkv.storage.postgres.mirror import PostgresCopy
-    return PostgresCopy(config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=disk)
+        from fastkv.storage.postgres.mirror import PostgresMirror
+    return PostgresMirror(config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=disk)
 
 
-def must_join(config: NodeConfig, copy: PostgresCopy) -> bool:
+def must_join(config: NodeConfig, mirror: PostgresMirror) -> bool:
     """Return whether a node without data has to get it from the other members, because its tables have rows.
 
     Raises DataElsewhere if no other member is running: then the rows may be the only copy.
     """
     try:
-        copy.check_at_start(StoreMeta(), last_index=0, joins=config.cluster.join, origin=None)
+        mirror.check_at_start(StoreMeta(), last_index=0, joins=config.cluster.join, origin=None)
     except DataElsewhere:
         if not _any_peer_listens(config):
             raise
@@ -68,18 +68,18 @@ def _any_peer_listens(config: NodeConfig) -> bool:
 
 
 def check_at_start(
-    config: NodeConfig, copy: PostgresCopy, directory: DataDirectory, meta: StoreMeta, last_index: int
+    config: NodeConfig, mirror: PostgresMirror, directory: DataDirectory, meta: StoreMeta, last_index: int
 ) -> None:
     """Raise DataElsewhere if the tables have data that the node lacks, and cannot get from other members.
 
     `meta` is that of the store, with the newest membership in the log. `last_index` is the log's last entry.
     """
     if not last_index and not directory.joins:
-        if not must_join(config, copy):
+        if not must_join(config, mirror):
             return
-        directory.note_joins()      # it must never bootstrap an empty cluster in the place of the old one
+        directory.record_join()      # it must never bootstrap an empty cluster in the place of the old one
     joins = config.cluster.join or directory.joins
-    copy.check_at_start(meta, last_index=last_index, joins=joins, origin=read_origin(directory.path))
+    mirror.check_at_start(meta, last_index=last_index, joins=joins, origin=read_origin(directory.path))
 
 
 def discard(config: NodeConfig) -> bool:
@@ -90,13 +90,13 @@ def discard(config: NodeConfig) -> bool:
     identity = config.data_dir / IDENTITY_FILE
     if config.storage.engine != "postgres" or not identity.exists():
         return False
-    copy = copy_of(config, int(str(read_identity(identity).get("disk", 0))))
+    mirror = create_mirror(config, int(str(read_identity(identity).get("disk", 0))))
     try:
-        return copy.discard()
-    except StoreAway as away:
-        raise StorageError(f"cannot delete the rows of {config.node_id}: {away}") from None
+        return mirror.discard()
+    except StoreAway as error:
+        raise StorageError(f"cannot delete the rows of {config.node_id}: {error}") from None
     finally:
-        copy.close()
+        mirror.close()
 
 
 def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
@@ -104,10 +104,10 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     settings = config.storage.postgres
     schema = settings.schema_of(config.node_id)
     try:
-        meta, damage = copy_of(config, disk).survey()
-        problem = damage and f"{damage}. After `DELETE FROM {schema}.about`, the node writes them anew from its store"
-    except StoreAway as away:
-        meta, problem = None, str(away)
+        meta, corruption = create_mirror(config, disk).verify()
+        problem = corruption and f"{corruption}. After `DELETE FROM {schema}.about`, the node writes them anew from its store"
+    except StoreAway as error:
+        meta, problem = None, str(error)
     return {
         "place": settings.place,
         "schema": schema,
@@ -117,18 +117,18 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     }
 
 
-def fill_if_lost(store: LmdbStore, copy: PostgresCopy, directory: DataDirectory) -> None:
+def rebuild_store_if_lost(store: LmdbStore, mirror: PostgresMirror, directory: DataDirectory) -> None:
     """Give an empty store what the tables have, unless the log has it all. StorageError where that cannot be done."""
     segments = find_segments(directory.wal_path)
     if store.meta.applied_index or directory.awaits_snapshot or not segments or segments[0][0] == 1:
         return
     gone = f"the store in {directory.store_path} is gone, and cannot be made anew"
     try:
-        meta, damage = copy.survey()
-        if damage:
-            raise StorageError(f"{gone}: {damage}. After `fastkv repair`, the node gets it from the other members")
+        meta, corruption = mirror.verify()
+        if corruption:
+            raise StorageError(f"{gone}: {corruption}. After `fastkv repair`, the node gets it from the other members")
         if meta is not None:
             log.info("making the store in %s anew from PostgreSQL, %d keys", directory.store_path, meta.key_count)
-            copy.read(store.fill)
-    except StoreAway as away:
-        raise StorageError(f"{gone} now: {away}") from None
+            mirror.read(store.fill)
+    except StoreAway as error:
+        raise StorageError(f"{gone} now: {error}") from None

@@ -15,7 +15,7 @@ from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import member_disks
 
 if TYPE_CHECKING:
-    from fastkv.storage.postgres.tables import About, Tables
+    from fastkv.storage.postgres.tables import AboutRow, Tables
 
 
 class PostgresSource:
@@ -24,7 +24,7 @@ class PostgresSource:
     time_lag_ms = 0
     """The tables do not record the lag of the cluster's time."""
 
-    def __init__(self, tables: Tables, about: About, config: NodeConfig) -> None:
+    def __init__(self, tables: Tables, about: AboutRow, config: NodeConfig) -> None:
         self._tables, self._meta, self._config = tables, about.meta, config
         self.cluster, self.disk = about.cluster, about.disk
         self.index, self.revision = about.meta.applied_index, about.meta.revision
@@ -37,7 +37,7 @@ class PostgresSource:
             cluster=config.cluster.name,
             node_id=config.node_id,
             map_bytes=config.storage.lmdb_map_bytes,
-            poster=lambda callback, *arguments: None,
+            post_to_loop=lambda callback, *arguments: None,
         )
         try:
             store.fill(self._tables.content, self._meta)
@@ -68,17 +68,17 @@ def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
                 )
             if tables.is_in_use():      # each node would be restored from a different checkpoint
                 raise RestoreRefused(f"{name} is in use by a running node: stop it, or restore from a dump of it")
-            _refuse_if_outdated(config, schema, about)
+            _check_not_outdated(config, schema, about)
             if not tables.is_intact(about.meta):
                 raise RestoreRefused(
                     f"{name} is corrupt or incomplete: its rows do not match their hash. Use another node's schema"
                 )
             yield PostgresSource(tables, about, config)
-    except StoreAway as away:
-        raise StorageError(f"cannot restore from schema {schema}: {away}") from None
+    except StoreAway as error:
+        raise StorageError(f"cannot restore from schema {schema}: {error}") from None
 
 
-def _refuse_if_outdated(config: NodeConfig, schema: str, source: About) -> None:
+def _check_not_outdated(config: NodeConfig, schema: str, source: AboutRow) -> None:
     """Raise RestoreRefused if a node of the new cluster would find newer data in its own schema, and not start."""
     from fastkv.storage.postgres.tables import read_tables
 

@@ -18,89 +18,89 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from fastkv.offline.check import COPY, IDENTITY, LOG, STORE, Report
-from fastkv.storage.directory import AWAITS_FILE
-from fastkv.storage.file_permissions import give_to_owner
+from fastkv.offline.check import COPY, IDENTITY, LOG, STORE, CheckReport
+from fastkv.storage.directory import AWAITS_SNAPSHOT_FILE
+from fastkv.storage.file_permissions import chown_to_owner
 from fastkv.storage.fsync import sync_directory
-from fastkv.storage.identity import FORMAT, IDENTITY_FILE, draw_disk, write_identity
+from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, write_identity
 
 NOTHING, COPIES, REPLAY, FETCH, NEW_MEMBER = "nothing", "copies", "replay", "fetch", "new member"
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RepairPlan:
     """What is to be done, and what the node will do then."""
 
     kind: str
-    set_aside: tuple[Path, ...]
+    quarantine: tuple[Path, ...]
     """In the order in which they go."""
     then: str
 
 
-def plan(report: Report) -> Plan:
+def plan_repair(report: CheckReport) -> RepairPlan:
     """What the damages of a directory ask for."""
-    path, parts = report.path, report.damaged_parts
-    copies = tuple(sorted({_copy_of(path, damage.path) for damage in report.damages if damage.part == COPY}))
+    path, parts = report.path, report.corrupt_parts
+    snapshots = tuple(sorted({_top_level_entry(path, corruption.path) for corruption in report.corruptions if corruption.part == COPY}))
     if parts & {LOG, IDENTITY}:
         # First what says whose data it is: without that, a node refuses what is still there.
         names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
         there = tuple(path / name for name in names if (path / name).exists())
-        return Plan(NEW_MEMBER, there, "the node has to be removed from the cluster, and added as a new member")
+        return RepairPlan(NEW_MEMBER, there, "the node has to be removed from the cluster, and added as a new member")
     if STORE in parts and report.log.base_index == 0:
-        return Plan(REPLAY, (*copies, path / "store"), "the node makes its state anew from its log")
+        return RepairPlan(REPLAY, (*snapshots, path / "store"), "the node makes its state anew from its log")
     if STORE in parts:
         index = report.log.base_index
         then = f"the node keeps its log and its vote, and fetches a snapshot of entry {index} or later from the others"
-        return Plan(FETCH, (*copies, path / "store"), then)
-    if copies:
-        return Plan(COPIES, copies, "the node goes on as it was; another snapshot is made or fetched where need be")
-    return Plan(NOTHING, (), "there is nothing to repair")
+        return RepairPlan(FETCH, (*snapshots, path / "store"), then)
+    if snapshots:
+        return RepairPlan(COPIES, snapshots, "the node goes on as it was; another snapshot is made or fetched where need be")
+    return RepairPlan(NOTHING, (), "there is nothing to repair")
 
 
-def _copy_of(path: Path, damaged: Path) -> Path:
+def _top_level_entry(path: Path, corrupt: Path) -> Path:
     """What is moved as a whole: a directory of the data directory."""
-    return path / damaged.relative_to(path).parts[0]
+    return path / corrupt.relative_to(path).parts[0]
 
 
-def carry_out(report: Report, chosen: Plan) -> Path | None:
+def execute_repair(report: CheckReport, plan: RepairPlan) -> Path | None:
     """Set aside what the plan names, durably; where it is now. OSError where the disk fails or is full."""
     path = report.path
-    if chosen.kind == NOTHING:
+    if plan.kind == NOTHING:
         return None
-    aside = _new_directory(path)
-    for one in chosen.set_aside:
-        one.rename(aside / one.name)
-        sync_directory(aside)
+    destination = _create_quarantine_directory(path)
+    for one in plan.quarantine:
+        one.rename(destination / one.name)
+        sync_directory(destination)
         sync_directory(path)
-    if chosen.kind in (REPLAY, FETCH):
+    if plan.kind in (REPLAY, FETCH):
         (path / "store").mkdir()
-        give_to_owner(path, path / "store")
-        if chosen.kind == FETCH:
-            (path / "store" / AWAITS_FILE).touch()
-            give_to_owner(path, path / "store" / AWAITS_FILE)
+        chown_to_owner(path, path / "store")
+        if plan.kind == FETCH:
+            (path / "store" / AWAITS_SNAPSHOT_FILE).touch()
+            chown_to_owner(path, path / "store" / AWAITS_SNAPSHOT_FILE)
             sync_directory(path / "store")
         sync_directory(path)
-    elif chosen.kind == NEW_MEMBER:
-        known = report.identity or _identity_of_the_store(report)
+    elif plan.kind == NEW_MEMBER:
+        known = report.identity or _store_identity(report)
         if known:
             names = {name: known[name] for name in ("cluster", "node_id")}
-            write_identity(path / IDENTITY_FILE, {"format": FORMAT, **names, "disk": draw_disk(), "joins": True})
-            give_to_owner(path, path / IDENTITY_FILE)
-    return aside
+            write_identity(path / IDENTITY_FILE, {"format": FORMAT, **names, "disk": generate_disk_id(), "joins": True})
+            chown_to_owner(path, path / IDENTITY_FILE)
+    return destination
 
 
-def _new_directory(path: Path) -> Path:
+def _create_quarantine_directory(path: Path) -> Path:
     stamp = time.strftime("damaged-%Y-%m-%d-%H%M%S", time.gmtime())
     number = 1
-    while (aside := path / (stamp if number == 1 else f"{stamp}-{number}")).exists():
+    while (destination := path / (stamp if number == 1 else f"{stamp}-{number}")).exists():
         number += 1
-    aside.mkdir()
-    give_to_owner(path, aside)
+    destination.mkdir()
+    chown_to_owner(path, destination)
     sync_directory(path)
-    return aside
+    return destination
 
 
-def _identity_of_the_store(report: Report) -> dict[str, object]:
+def _store_identity(report: CheckReport) -> dict[str, object]:
     """Cluster and node as the store knows them; empty where it does not."""
     cluster, _, node_id = report.store.identity.decode(errors="replace").partition("\0")
     return {"cluster": cluster, "node_id": node_id} if node_id else {}

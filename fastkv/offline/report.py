@@ -7,18 +7,18 @@ from pathlib import Path
 from typing import Any
 
 from fastkv.node.members import describe as describe_member
-from fastkv.offline.check import LOG, STORE, Copy, Damage, Report, check, locked
-from fastkv.offline.repair import NEW_MEMBER, Plan, carry_out, plan
+from fastkv.offline.check import LOG, STORE, CheckReport, Corruption, SnapshotFile, check, locked
+from fastkv.offline.repair import NEW_MEMBER, RepairPlan, execute_repair, plan_repair
 from fastkv.raft import Membership
 from fastkv.storage.lmdb.format import DATA_FILE
-from fastkv.storage.wal.check import LogSurvey
+from fastkv.storage.wal.check import LogReport
 from fastkv.wire.members import MemberOnDisk
 
 Description = dict[str, Any]
 
 
 def examine(path: Path) -> Description:
-    """Everything that is in the directory, as plain values; `damages` is empty if all is whole.
+    """Everything that is in the directory, as plain values; `corruptions` is empty if all is whole.
 
     NoDataDirectory where it is none, DirectoryInUse where a node runs. Nothing is changed.
     """
@@ -35,29 +35,29 @@ def repair(path: Path, decide: Callable[[Description], bool]) -> Description:
         report = check(path)
         described = describe(report)
         if described["damages"] and decide(described):
-            aside = carry_out(report, plan(report))
-            described["set_aside_in"] = str(aside) if aside else None
+            destination = execute_repair(report, plan_repair(report))
+            described["set_aside_in"] = str(destination) if destination else None
         return described
 
 
-def describe(report: Report) -> Description:
+def describe(report: CheckReport) -> Description:
     """A report as plain values."""
-    chosen = plan(report)
+    plan = plan_repair(report)
     members = _members(report)
     return {
         "path": str(report.path),
-        "whole": not report.damages,
+        "whole": not report.corruptions,
         "identity": report.identity or None,
         "members": members,
         "log": _log(report.log, report.path),
         "store": _store(report),
-        "snapshots": [_copy(copy, report.path) for copy in report.copies],
-        "damages": [_damage(damage, report.path) for damage in report.damages],
-        "repair": _repair(chosen, report, members),
+        "snapshots": [_snapshot(snapshot, report.path) for snapshot in report.snapshots],
+        "damages": [_corruption(corruption, report.path) for corruption in report.corruptions],
+        "repair": _repair(plan, report, members),
     }
 
 
-def _members(report: Report) -> list[MemberOnDisk]:
+def _members(report: CheckReport) -> list[MemberOnDisk]:
     try:
         membership = Membership.decode(report.membership)
     except ValueError:
@@ -65,7 +65,7 @@ def _members(report: Report) -> list[MemberOnDisk]:
     return [{**describe_member(member, membership), "disk": member.disk} for member in membership.members]
 
 
-def _log(log: LogSurvey, path: Path) -> Description:
+def _log(log: LogReport, path: Path) -> Description:
     segments = [
         {
             "file": _name(segment.path, path),
@@ -92,7 +92,7 @@ def _log(log: LogSurvey, path: Path) -> Description:
     }
 
 
-def _store(report: Report) -> Description:
+def _store(report: CheckReport) -> Description:
     store = report.store
     meta = store.meta
     return {
@@ -111,37 +111,37 @@ def _store(report: Report) -> Description:
     }
 
 
-def _copy(copy: Copy, path: Path) -> Description:
+def _snapshot(snapshot: SnapshotFile, path: Path) -> Description:
     return {
-        "file": _name(copy.path, path),
-        "bytes": copy.nbytes,
-        "applied_index": copy.applied_index,
-        "state": copy.state,
+        "file": _name(snapshot.path, path),
+        "bytes": snapshot.nbytes,
+        "applied_index": snapshot.applied_index,
+        "state": snapshot.state,
     }
 
 
-def _damage(damage: Damage, path: Path) -> Description:
+def _corruption(corruption: Corruption, path: Path) -> Description:
     return {
-        "part": damage.part,
-        "file": _name(damage.path, path),
-        "offset": damage.offset,
-        "what": damage.what,
-        "means": damage.means,
+        "part": corruption.part,
+        "file": _name(corruption.path, path),
+        "offset": corruption.offset,
+        "what": corruption.what,
+        "means": corruption.means,
     }
 
 
-def _repair(chosen: Plan, report: Report, members: list[MemberOnDisk]) -> Description:
+def _repair(plan: RepairPlan, report: CheckReport, members: list[MemberOnDisk]) -> Description:
     """What a repair would do, or why it cannot: no other member has the data."""
     own = report.identity.get("node_id")
     alone = bool(members) and {member["id"] for member in members} == {own}
-    from_others = chosen.kind == NEW_MEMBER or (report.damaged_parts & {STORE, LOG} and report.log.base_index > 0)
+    from_others = plan.kind == NEW_MEMBER or (report.corrupt_parts & {STORE, LOG} and report.log.base_index > 0)
     refused = "this node is its cluster's only member: nobody else has what is damaged; restore a backup"
     return {
-        "kind": chosen.kind,
-        "set_aside": [_name(path, report.path) for path in chosen.set_aside],
-        "then": chosen.then,
+        "kind": plan.kind,
+        "set_aside": [_name(path, report.path) for path in plan.quarantine],
+        "then": plan.then,
         "refused": refused if alone and from_others else "",
-        "new_member": chosen.kind == NEW_MEMBER,
+        "new_member": plan.kind == NEW_MEMBER,
     }
 
 

@@ -10,7 +10,7 @@ a word. The new cluster has the old one's keys and a life of its own:
   one. Sessions and idempotency keys that are in the backup are restored: a write that is in it is not carried out anew.
 
 With an archive of the log (`storage.archive`), committed entries are replayed over the backup by the state machine that
-every node has, up to an entry, a revision, or a time. Over a stopped node's store, so is all of its log (`remains`).
+every node has, up to an entry, a revision, or a time. Over a stopped node's store, so is all of its log (`survivor`).
 
 The directory is made under another name, and takes its own when all of it is durable: a restore that is cut short
 leaves nothing that a node would start from.
@@ -35,17 +35,17 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
 from fastkv.node.members import founders
-from fastkv.offline.bootstrap_check import refuse_within_a_node
+from fastkv.offline.bootstrap_check import check_not_nested
 from fastkv.offline.check import locked
 from fastkv.offline.postgres_source import PostgresSource, open_source
-from fastkv.offline.surviving_node import Remains
+from fastkv.offline.surviving_node import SurvivingNode
 from fastkv.raft import Membership
 from fastkv.storage.archive_read import ArchivedLog, find_runs
 from fastkv.storage.backup_file import Backup, Progress, copy_state, no_progress, read_backup, verify_state
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.fsync import sync_directory, sync_file
-from fastkv.storage.lmdb.errors import has_room, is_input_output, is_no_space
-from fastkv.storage.lmdb.format import DATA_FILE, identity_of
+from fastkv.storage.lmdb.errors import can_grow, is_io_error, is_no_space
+from fastkv.storage.lmdb.format import DATA_FILE, encode_identity
 from fastkv.storage.lmdb.snapshot import READERS, read_meta, reserve_lock_file, set_meta
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks, write_origin
@@ -57,7 +57,7 @@ BUMP = 1_000_000_000
 
 
 @dataclass(frozen=True, slots=True)
-class Target:
+class RestoreTarget:
     """How far to go: at most one of these; by default as far as what there is goes."""
 
     index: int | None = None
@@ -83,25 +83,25 @@ class Schema:
         return f"schema {self.name}"
 
 
-Source = Backup | Remains | PostgresSource
+Source = Backup | SurvivingNode | PostgresSource
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RestorePlan:
     """What to restore, and how."""
 
     file: Path | Schema
     """A backup, the data directory of a stopped node, or a node's schema."""
     config: NodeConfig
     archive: Path | None = None
-    target: Target = Target()
+    target: RestoreTarget = RestoreTarget()
     bump: int = BUMP
     keep_name: bool = False
     from_cluster: str = ""
 
 
 def restore(
-    plan: Plan, progress: Progress = no_progress, confirm: Callable[[Remains], object] = lambda remains: None
+    plan: RestorePlan, progress: Progress = no_progress, confirm: Callable[[SurvivingNode], object] = lambda survivor: None
 ) -> dict[str, Any]:
     """Make the node's data directory; what is in it, as plain values.
 
@@ -118,15 +118,15 @@ def restore(
     if plan.file.resolve() == plan.config.data_dir.resolve():
         raise RestoreRefused(f"{plan.file} stays as it is: give the new cluster another data directory")
     with locked(plan.file):
-        remains = Remains(plan.file)
-        _check(plan, remains, plan.config.data_dir)
-        confirm(remains)
-        return _restore(plan, remains, progress)
+        survivor = SurvivingNode(plan.file)
+        _validate(plan, survivor, plan.config.data_dir)
+        confirm(survivor)
+        return _restore(plan, survivor, progress)
 
 
-def _restore(plan: Plan, source: Source, progress: Progress) -> dict[str, Any]:
+def _restore(plan: RestorePlan, source: Source, progress: Progress) -> dict[str, Any]:
     target = plan.config.data_dir
-    _check(plan, source, target)
+    _validate(plan, source, target)
     unfinished = target.with_name(f".{target.name}.restoring")
     try:
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -134,9 +134,9 @@ def _restore(plan: Plan, source: Source, progress: Progress) -> dict[str, Any]:
         directory = DataDirectory.open(unfinished, cluster=plan.config.cluster.name, node_id=plan.config.node_id)
         try:
             with directory:     # nobody else touches it until it has its name
-                return _make(plan, source, directory, target, progress)
+                return _build_directory(plan, source, directory, target, progress)
         except lmdb.Error as error:
-            if is_input_output(error) and not has_room(directory.store_path / DATA_FILE):
+            if is_io_error(error) and not can_grow(directory.store_path / DATA_FILE):
                 raise StoreFull(f"no room for the store: {error}") from error     # a write that fell short
             raise
         finally:
@@ -149,10 +149,10 @@ def _restore(plan: Plan, source: Source, progress: Progress) -> dict[str, Any]:
         raise
 
 
-def _check(plan: Plan, source: Source, target: Path) -> None:
+def _validate(plan: RestorePlan, source: Source, target: Path) -> None:
     old, new = source.cluster, plan.config.cluster.name
     what = "is a backup" if isinstance(source, Backup) else "has the data"
-    if isinstance(source, Remains) and plan.archive is not None:
+    if isinstance(source, SurvivingNode) and plan.archive is not None:
         raise RestoreRefused(f"{plan.file} has its own log: an archive goes on from a backup")
     if isinstance(source, PostgresSource) and plan.archive is not None:
         raise RestoreRefused(f"an archive continues a backup, and cannot be applied to {plan.file}")
@@ -166,8 +166,8 @@ def _check(plan: Plan, source: Source, target: Path) -> None:
             "nodes of the old one could talk to it. Set another cluster.name, or say --keep-name where none is left"
         )
     _check_empty(target)
-    refuse_within_a_node(target)
-    if plan.target != Target() and plan.archive is None:
+    check_not_nested(target)
+    if plan.target != RestoreTarget() and plan.archive is None:
         raise RestoreRefused(f"to go on to {plan.target}, the archive of the log is needed")
 
 
@@ -175,11 +175,11 @@ def _check_empty(target: Path) -> None:
     if not target.exists():
         return
     if not target.is_dir() or any(target.iterdir()):
-        _refuse_used(target, f"a node runs on {target}")
+        _check_not_in_use(target, f"a node runs on {target}")
         raise RestoreRefused(f"{target} is not empty: restore into a directory that is not there yet")
 
 
-def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, progress: Progress) -> dict[str, Any]:
+def _build_directory(plan: RestorePlan, source: Source, directory: DataDirectory, target: Path, progress: Progress) -> dict[str, Any]:
     config, store = plan.config, directory.store_path
     cluster, node_id = config.cluster.name, config.node_id
     if isinstance(source, Backup):
@@ -188,8 +188,8 @@ def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, pr
     else:
         source.copy_store(store)
     meta, _ = read_meta(store / DATA_FILE)
-    set_meta(store, meta, identity_of(cluster, node_id))
-    if isinstance(source, Remains):
+    set_meta(store, meta, encode_identity(cluster, node_id))
+    if isinstance(source, SurvivingNode):
         meta = _Replay(plan, store).run(source, meta.applied_index + 1, source.last_index, None, progress)
     elif isinstance(source, Backup) and plan.archive is not None:
         meta = _replay(plan, source, meta, store, progress)
@@ -201,7 +201,7 @@ def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, pr
     meta = replace(
         meta, applied_index=index + plan.bump, revision=revision + plan.bump, membership=members.encode()
     )
-    set_meta(store, meta, identity_of(cluster, node_id))
+    set_meta(store, meta, encode_identity(cluster, node_id))
     reserve_lock_file(store, READERS)
     sync_directory(store)
     Wal(
@@ -210,7 +210,7 @@ def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, pr
     ).close()  # fmt: skip
     if source.time_lag_ms > LAG_MARGIN_MS:      # a node without a record assumes that much
         write_lag(directory.path, source.time_lag_ms)
-    directory.note_restored(_fingerprint(cluster, meta))
+    directory.record_restore(_fingerprint(cluster, meta))
     _check_empty(target)
     directory.path.rename(target)
     sync_directory(target.parent)
@@ -234,11 +234,11 @@ def _make(plan: Plan, source: Source, directory: DataDirectory, target: Path, pr
 def _remove_leftover(unfinished: Path) -> None:
     """Remove what a restore has left that was killed. RestoreRefused where one is under way."""
     if unfinished.exists():
-        _refuse_used(unfinished, "another restore is under way")
+        _check_not_in_use(unfinished, "another restore is under way")
         shutil.rmtree(unfinished)
 
 
-def _refuse_used(directory: Path, what: str) -> None:
+def _check_not_in_use(directory: Path, what: str) -> None:
     """RestoreRefused where a process has the directory; one without even a lock is nobody's."""
     try:
         with locked(directory):
@@ -249,12 +249,12 @@ def _refuse_used(directory: Path, what: str) -> None:
         pass
 
 
-def _members(config: NodeConfig, former: Membership) -> Membership:
+def _members(config: NodeConfig, previous: Membership) -> Membership:
     """The configuration's nodes, all of which vote. Their disks become known when they meet.
 
     Those of the old cluster's members are known as removed: also where it had the same name, nobody lets them in.
     """
-    return replace(founders(config.cluster), removed=former.without(former.members).removed)
+    return replace(founders(config.cluster), removed=previous.without(previous.members).removed)
 
 
 def _fingerprint(cluster: str, meta: StoreMeta) -> str:
@@ -278,17 +278,17 @@ def _copy_store(file: Path, backup: Backup, store: Path, progress: Progress) -> 
 # -- on to a later moment ------------------------------------------------------------------------------------------
 
 
-def _replay(plan: Plan, backup: Backup, meta: StoreMeta, store: Path, progress: Progress) -> StoreMeta:
+def _replay(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: Path, progress: Progress) -> StoreMeta:
     """Apply what the archive has behind the backup, up to the target; what the store has then."""
     assert plan.archive is not None
-    archive = _choose(plan.archive, backup, plan.target)
+    archive = _choose_archive(plan.archive, backup, plan.target)
     last = _last_index(archive, backup, plan.target)
     if last == backup.index and plan.target.revision in (None, backup.revision):
         return meta
     return _Replay(plan, store).run(archive, backup.index + 1, last, plan.target.revision, progress)
 
 
-def _choose(directory: Path, backup: Backup, target: Target) -> ArchivedLog:
+def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> ArchivedLog:
     """The run that goes on where the backup ends, and farthest. BadArchive where there is none."""
     runs = find_runs(directory)
     if not runs:
@@ -317,7 +317,7 @@ def _choose(directory: Path, backup: Backup, target: Target) -> ArchivedLog:
     return max(found, key=lambda archive: archive.last)
 
 
-def _last_index(archive: ArchivedLog, backup: Backup, target: Target) -> int:
+def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> int:
     """The entry to stop at. RestoreRefused for a target before the backup, BadArchive for one behind the archive."""
     last = archive.last
     if target.index is not None:
@@ -336,7 +336,7 @@ def _last_index(archive: ArchivedLog, backup: Backup, target: Target) -> int:
 class _Replay:
     """The state machine over a store that nobody else has, without a loop: what others post to it waits in a queue."""
 
-    def __init__(self, plan: Plan, path: Path) -> None:
+    def __init__(self, plan: RestorePlan, path: Path) -> None:
         config = plan.config
         self._posted: queue.SimpleQueue[tuple[Callable[..., object], tuple[object, ...]]] = queue.SimpleQueue()
         self._store = LmdbStore(
@@ -344,7 +344,7 @@ class _Replay:
             cluster=config.cluster.name,
             node_id=config.node_id,
             map_bytes=config.storage.lmdb_map_bytes,
-            poster=lambda callback, *arguments: self._posted.put((callback, arguments)),
+            post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),
             verify_bytes=0,
         )
         self._machine = StateMachine(
@@ -359,7 +359,7 @@ class _Replay:
         )
 
     def run(
-        self, log: ArchivedLog | Remains, first: int, last: int, revision: int | None, progress: Progress
+        self, log: ArchivedLog | SurvivingNode, first: int, last: int, revision: int | None, progress: Progress
     ) -> StoreMeta:
         """Apply the entries, as far as the revision where one is given. BadArchive where they do not go so far."""
         machine = self._machine
@@ -371,7 +371,7 @@ class _Replay:
                     count = segment.last_index - at + 1 if revision is None else revision - machine.revision
                     stop = min(segment.last_index, at + count - 1)
                     at = machine.apply(segment, at, stop, None) + 1
-                self._checkpoint_where_due()
+                self._maybe_checkpoint()
                 progress(machine.applied_index - first + 1, last - first + 1)
                 if machine.revision == revision:
                     break
@@ -379,20 +379,20 @@ class _Replay:
                 raise BadArchive(f"the archive in {log.path} ends with revision {machine.revision}")
             while machine.durable_applied_index < machine.applied_index:
                 machine.checkpoint_soon(_raise)
-                self._checkpoint_where_due()
-                self._take_posted()
+                self._maybe_checkpoint()
+                self._run_next_callback()
             return self._store.meta
         finally:
             machine.close()
             self._store.close()
 
-    def _checkpoint_where_due(self) -> None:
+    def _maybe_checkpoint(self) -> None:
         if self._machine.checkpoint_due:
             self._machine.start_checkpoint()
         while self._machine.over_limit:
-            self._take_posted()
+            self._run_next_callback()
 
-    def _take_posted(self) -> None:
+    def _run_next_callback(self) -> None:
         callback, arguments = self._posted.get()
         callback(*arguments)
         error = self._machine.checkpoint_error

@@ -22,14 +22,14 @@ from fastkv.storage.wal.read import read_entries
 from fastkv.storage.wal.recovery import scan
 
 
-class Remains:
+class SurvivingNode:
     """A data directory that is `locked`, whole, and left as it is. RestoreRefused for one that is not whole."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
         report = check(path)
-        if report.damages:
-            first = report.damages[0]
+        if report.corruptions:
+            first = report.corruptions[0]
             raise RestoreRefused(f"{path} is damaged: {first.path}: {first.what}. `fastkv check` shows all of it")
         meta = report.store.meta
         is_behind = meta is None or meta.applied_index < report.log.base_index

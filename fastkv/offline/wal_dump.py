@@ -9,12 +9,12 @@ from fastkv._core.log.append_entries import fill
 from fastkv.errors import NoDataDirectory
 from fastkv.node.log_inspect import PAGE_BYTES, described, first_of_page
 from fastkv.offline.check import locked
-from fastkv.storage.format_versions import refuse_newer
+from fastkv.storage.format_versions import check_format_versions
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.wal.format import log_identity
 from fastkv.storage.wal.recovery import scan
 
-EVERYTHING = 1 << 62
+NO_LIMIT = 1 << 62
 
 
 def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
@@ -25,14 +25,14 @@ def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
     NewerVersion for the data of a newer release.
     """
     with locked(path):
-        refuse_newer(path)
+        check_format_versions(path)
         identity = read_identity(path / IDENTITY_FILE)
         cluster, node_id = str(identity["cluster"]), str(identity["node_id"])
         found = scan(
             path / "wal",
             log_identity(cluster, node_id),
             keep_above=max(first - 1, 0),
-            keep_bytes=EVERYTHING if first else PAGE_BYTES,
+            keep_bytes=NO_LIMIT if first else PAGE_BYTES,
         )
     if found is None:
         raise NoDataDirectory(f"{path} has no log yet")
@@ -40,7 +40,7 @@ def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
     start = first_of_page(first, limit, index.base_index, index.last_index)
     if found.tail:
         start = max(start, found.tail[0].first_index)
-    behind = [segment for segment in found.tail if segment.last_index >= start]
+    following = [segment for segment in found.tail if segment.last_index >= start]
     return {
         "node": node_id,
         "directory": str(path),
@@ -51,5 +51,5 @@ def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
         "durable_index": index.last_index,
         "commit_index": state.commit,
         "applied_index": None,
-        "entries": described(fill(behind, start, PAGE_BYTES, limit) if behind else []),
+        "entries": described(fill(following, start, PAGE_BYTES, limit) if following else []),
     }

@@ -30,7 +30,7 @@ from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.time_lag import LagFile
 from fastkv.storage.wal.wal import Wal
-from fastkv.storage.write_back import Pace
+from fastkv.storage.write_back import Throttle
 
 log = logging.getLogger(__name__)
 
@@ -67,14 +67,14 @@ run out.
 
 
 class Assembly:
-    """One node's parts. `poster(callback, *arguments)` brings a call onto the loop from another thread."""
+    """One node's parts. `post_to_loop(callback, *arguments)` brings a call onto the loop from another thread."""
 
     def __init__(
         self,
         config: NodeConfig,
         directory: DataDirectory,
         *,
-        poster: Callable[..., object],
+        post_to_loop: Callable[..., object],
         on_checkpoint: Callable[[float], None],
     ) -> None:
         self._config = config
@@ -86,21 +86,21 @@ class Assembly:
             # A crash has interrupted the installation of a snapshot. The log restarts behind it first, then the store.
             log.info("completing the installation of a snapshot that ends with entry %d", pending[0])
             self._open_log(pending[0], lambda: storage.checkpoint_wal_bytes, restart_at=pending).close()
-        copy = postgres.copy_of(config, directory.disk) if storage.engine == "postgres" else None
+        copy = postgres.create_mirror(config, directory.disk) if storage.engine == "postgres" else None
         self.store = LmdbStore(
             directory.store_path,
             cluster=config.cluster.name,
             node_id=config.node_id,
             map_bytes=storage.lmdb_map_bytes,
-            poster=poster,
+            post_to_loop=post_to_loop,
             max_views=limits.snapshots,
             verify_bytes=storage.verify_bytes,
             on_checkpoint=on_checkpoint,
-            pace=Pace(lambda: self.log),
+            throttle=Throttle(lambda: self.log),
             copy=copy,
         )
         if copy is not None:
-            postgres.fill_if_lost(self.store, copy, directory)
+            postgres.rebuild_store_if_lost(self.store, copy, directory)
         memory_bytes = usable_bytes()
         self.machine = StateMachine(
             self.store,
@@ -152,7 +152,7 @@ class Assembly:
             interval_s=backup.archive_interval_s,
         )
         archive.begin(self._directory.wal_path, self.log.first_segment)
-        self.log.kept_from = lambda: archive.next_segment
+        self.log.first_retained_segment = lambda: archive.next_segment
         return archive
 
     def _ticks(self, milliseconds: float) -> int:
@@ -239,7 +239,7 @@ class Assembly:
             count_time=count_time,
             on_members=on_members,
             on_removed=on_removed,
-            on_disowned=self._directory.note_joins,
+            on_disowned=self._directory.record_join,
             report=report,
             value_limit_bytes=limits.value_bytes,
             open_limit_bytes=self._config.raft.open_limit_bytes,

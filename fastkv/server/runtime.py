@@ -27,7 +27,7 @@ from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
 from fastkv.logging_setup import lost_lines, set_node_context, setup_logging, write_last_words
 from fastkv.node import Addresses, Transport
-from fastkv.offline.bootstrap_check import look_for_data
+from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import LEADER
 from fastkv.server import fd_limit, malloc_tuning, signals, systemd
 from fastkv.server.builder import Assembly, tick_s
@@ -68,7 +68,7 @@ def run(config: NodeConfig) -> int:
     malloc_tuning.keep_freed()
     setup_logging(config.logging, config.node_id)
     try:
-        if begins := look_for_data(config):
+        if begins := check_first_start(config):
             log.warning("%s", begins)
         connections = fd_limit.provide(config.limits.connections)
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
@@ -130,7 +130,7 @@ class Runtime:
         parts = Assembly(
             config,
             directory,
-            poster=self._post,
+            post_to_loop=self._post,
             on_checkpoint=self._checkpoint_seconds.observe,
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive

@@ -1,7 +1,7 @@
 """The archive of the log, from which a restore goes on after a backup.
 
 A thread copies the log, as far as it is durable, into a directory elsewhere: whole segments, and every few seconds what
-has been added to the newest one. A segment leaves the log only once all of it is in the archive (`Wal.kept_from`).
+has been added to the newest one. A segment leaves the log only once all of it is in the archive (`Wal.first_retained_segment`).
 Copies have the names and the bytes of their segments, so that the same code reads and judges them (`archive_read`).
 
 ```
@@ -31,16 +31,16 @@ from fastkv.storage.wal.recovery import find_segments, segment_path
 
 log = logging.getLogger(__name__)
 
-ABOUT_FILE = "archive.json"
+METADATA_FILE = "archive.json"
 TIMES_FILE = "times"
 RUN_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})")
 COPY_BYTES = 1 << 20
 WRITEBACK_BYTES = 8 << 20
-CLOSE_PATIENCE_S = 20.0
+CLOSE_TIMEOUT_S = 20.0
 """How long a stop waits for the last of the log to be archived. What is missing then comes after the next start."""
 
 
-class _Seen(NamedTuple):
+class _LogState(NamedTuple):
     """How far the log was durable and committed, and when."""
 
     position: int
@@ -49,25 +49,25 @@ class _Seen(NamedTuple):
 
 
 class LogArchive:
-    """Copies one node's log. The methods but `_work`'s belong to the log's thread, and return at once."""
+    """Copies one node's log. The methods but `_run_worker`'s belong to the log's thread, and return at once."""
 
     def __init__(self, directory: Path, *, cluster: str, node_id: str, disk: int, interval_s: float) -> None:
         self._root = directory / node_id
-        self._about = {"cluster": cluster, "node_id": node_id, "disk": disk}
+        self._metadata = {"cluster": cluster, "node_id": node_id, "disk": disk}
         self._disk = disk
         self._interval_s = interval_s
         self._changed = threading.Condition()
-        self._seen = _Seen(0, 0, 0.0)
+        self._offered = _LogState(0, 0, 0.0)
         self._closing = False
         self._log = Path()
         self._run = Path()
-        self._copy: _Copy | None = None
-        self._done = _Seen(0, 0, 0.0)
+        self._copy: _SegmentCopy | None = None
+        self._archived = _LogState(0, 0, 0.0)
         self.next_segment = 0
         """Segments with a lower number are archived, whole."""
         self.problem = ""
         """Why the archive cannot be written; empty while it can."""
-        self._thread = threading.Thread(target=self._work, name="fastkv-archive", daemon=True)
+        self._thread = threading.Thread(target=self._run_worker, name="fastkv-archive", daemon=True)
 
     def begin(self, log_directory: Path, first_segment: int) -> None:
         """The log in that directory begins with this segment. OSError where the archive cannot be written."""
@@ -77,7 +77,7 @@ class LogArchive:
 
     def offer(self, position: int, commit: int) -> None:
         """Offer the log for archiving: durable up to `position`, committed up to entry `commit`."""
-        before, self._seen = self._seen, _Seen(position, commit, time.time())
+        before, self._offered = self._offered, _LogState(position, commit, time.time())
         if before.position >> 32 != position >> 32:
             with self._changed:
                 self._changed.notify_all()
@@ -87,7 +87,7 @@ class LogArchive:
         with self._changed:
             self._closing = True
             self._changed.notify_all()
-        self._thread.join(CLOSE_PATIENCE_S)
+        self._thread.join(CLOSE_TIMEOUT_S)
 
     # -- where -------------------------------------------------------------------------------------------------------
 
@@ -101,26 +101,26 @@ class LogArchive:
             if following >= first_segment or following + 1 == first_segment:
                 return runs[-1], max(following, first_segment)
         run = self._root / f"{self._disk:016x}-{first_segment:016x}"
-        _make(run)
-        about = run / ABOUT_FILE
-        write_durably(about, json.dumps({**self._about, "first_segment": first_segment}).encode() + b"\n")
+        _mkdir_durably(run)
+        metadata = run / METADATA_FILE
+        write_durably(metadata, json.dumps({**self._metadata, "first_segment": first_segment}).encode() + b"\n")
         return run, first_segment
 
     # -- the thread --------------------------------------------------------------------------------------------------
 
-    def _work(self) -> None:
+    def _run_worker(self) -> None:
         closing = False
         while not closing:
             with self._changed:
-                self._changed.wait_for(self._is_due, self._interval_s)
+                self._changed.wait_for(self._has_work, self._interval_s)
                 closing = self._closing
-            seen = self._seen
-            if seen.position <= self._done.position and seen.commit <= self._done.commit:
+            state = self._offered
+            if state.position <= self._archived.position and state.commit <= self._archived.commit:
                 continue
             try:
-                self._archive(seen)
+                self._archive(state)
             except OSError as error:
-                self._failed(error)
+                self._handle_failure(error)
                 if not closing:
                     with self._changed:
                         self._changed.wait_for(lambda: self._closing, self._interval_s)
@@ -131,10 +131,10 @@ class LogArchive:
         if self._copy is not None:
             self._copy.close()
 
-    def _is_due(self) -> bool:
-        return self._closing or self._seen.position >> 32 > self.next_segment
+    def _has_work(self) -> bool:
+        return self._closing or self._offered.position >> 32 > self.next_segment
 
-    def _failed(self, error: OSError) -> None:
+    def _handle_failure(self, error: OSError) -> None:
         problem = f"the log cannot be archived in {self._run}, and is kept until it can: {error.strerror or error}"
         if problem != self.problem:
             log.error("%s", problem)
@@ -143,24 +143,24 @@ class LogArchive:
             self._copy.close()      # what failed is copied anew
             self._copy = None
 
-    def _archive(self, seen: _Seen) -> None:
-        last = seen.position >> 32
+    def _archive(self, state: _LogState) -> None:
+        last = state.position >> 32
         while self.next_segment <= last:
             if self._copy is None:
-                self._copy = _Copy(segment_path(self._log, self.next_segment), self._run)
-            stop = seen.position & 0xFFFF_FFFF if self.next_segment == last else self._copy.capacity
-            self._copy.up_to(stop)
+                self._copy = _SegmentCopy(segment_path(self._log, self.next_segment), self._run)
+            stop = state.position & 0xFFFF_FFFF if self.next_segment == last else self._copy.capacity
+            self._copy.copy_up_to(stop)
             if self.next_segment == last:
                 break
             self._copy.close()
             self._copy = None
             self.next_segment += 1
-        if seen.commit > self._done.commit:
-            _append_durably(self._run / TIMES_FILE, f"{seen.at:.3f} {seen.commit}\n".encode())
-        self._done = seen
+        if state.commit > self._archived.commit:
+            _append_durably(self._run / TIMES_FILE, f"{state.at:.3f} {state.commit}\n".encode())
+        self._archived = state
 
 
-class _Copy:
+class _SegmentCopy:
     """A segment on its way into a run. Its file takes its name with the first bytes, and grows from then on."""
 
     def __init__(self, source: Path, run: Path) -> None:
@@ -179,7 +179,7 @@ class _Copy:
             self.close()
             raise
 
-    def up_to(self, stop: int) -> None:
+    def copy_up_to(self, stop: int) -> None:
         """Have the segment's bytes up to `stop` in the archive, durably."""
         unsynced = 0
         while self._offset < stop:
@@ -204,10 +204,10 @@ class _Copy:
         self._source = self._target = -1
 
 
-def _make(directory: Path) -> None:
+def _mkdir_durably(directory: Path) -> None:
     """Make a directory and those above it, durably."""
     if not directory.is_dir():
-        _make(directory.parent)
+        _mkdir_durably(directory.parent)
         directory.mkdir(mode=0o700, exist_ok=True)
         sync_directory(directory.parent)
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from fastkv.errors import BadArchive, DamagedLog, StorageError
 from fastkv.raft_log_types import Segment
-from fastkv.storage.archive import ABOUT_FILE, TIMES_FILE
+from fastkv.storage.archive import METADATA_FILE, TIMES_FILE
 from fastkv.storage.wal.format import (
     SEGMENT_HEADER_BYTES,
     WAL_RECORD_HEADER_BYTES,
@@ -24,7 +24,7 @@ from fastkv.storage.wal.format import (
     record_bytes,
 )
 from fastkv.storage.wal.read import read_entries
-from fastkv.storage.wal.recovery import advice, find_segments, scan
+from fastkv.storage.wal.recovery import find_segments, scan, with_repair_hint
 
 HEAD_BYTES = SEGMENT_HEADER_BYTES + record_bytes(0x1_0100)
 """Of a segment: its header and the record of the state, which is the first."""
@@ -32,12 +32,12 @@ HEAD_BYTES = SEGMENT_HEADER_BYTES + record_bytes(0x1_0100)
 
 def find_runs(directory: Path) -> list[Path]:
     """Every run of segments in the directory, or the directory itself where it is one."""
-    if (directory / ABOUT_FILE).exists():
+    if (directory / METADATA_FILE).exists():
         return [directory]
-    return sorted(path.parent for pattern in ("*", "*/*") for path in directory.glob(f"{pattern}/{ABOUT_FILE}"))
+    return sorted(path.parent for pattern in ("*", "*/*") for path in directory.glob(f"{pattern}/{METADATA_FILE}"))
 
 
-def base_of(path: Path, segment_id: int) -> int:
+def read_base_index(path: Path, segment_id: int) -> int:
     """The entry before which a segment begins. BadArchive where it cannot be read."""
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
@@ -49,10 +49,10 @@ def base_of(path: Path, segment_id: int) -> int:
     return parse_state(head[SEGMENT_HEADER_BYTES + WAL_RECORD_HEADER_BYTES :][: record.length]).end_index
 
 
-def first_needed(segments: list[tuple[int, Path]], index: int) -> int:
+def first_needed_segment(segments: list[tuple[int, Path]], index: int) -> int:
     """The segment from which on everything behind entry `index` is there; the first one where that is too late."""
     for segment_id, path in reversed(segments):
-        if base_of(path, segment_id) <= index:
+        if read_base_index(path, segment_id) <= index:
             return segment_id
     return segments[0][0] if segments else 0
 
@@ -62,7 +62,7 @@ def prune(directory: Path, index: int) -> list[Path]:
     removed = []
     for run in find_runs(directory):
         segments = find_segments(run)
-        needed = first_needed(segments, index)
+        needed = first_needed_segment(segments, index)
         for segment_id, path in segments:
             if segment_id < needed:
                 path.unlink()
@@ -75,15 +75,15 @@ class ArchivedLog:
 
     def __init__(self, run: Path, after: int) -> None:
         self.path = run
-        about = _read_about(run)
-        self.cluster, self.node_id = about["cluster"], about["node_id"]
+        metadata = _read_metadata(run)
+        self.cluster, self.node_id = metadata["cluster"], metadata["node_id"]
         try:
             segments = find_segments(run)
             found = scan(
-                run, log_identity(self.cluster, self.node_id), first_segment=first_needed(segments, after)
+                run, log_identity(self.cluster, self.node_id), first_segment=first_needed_segment(segments, after)
             ) if segments else None
         except DamagedLog as error:
-            what = str(error).removesuffix(advice(""))
+            what = str(error).removesuffix(with_repair_hint(""))
             raise BadArchive(f"the archive in {run} is not whole: {what}") from error
         except StorageError as error:
             raise BadArchive(str(error)) from error
@@ -109,19 +109,19 @@ class ArchivedLog:
         try:
             yield from read_entries(self.path, self._index, self._salt, first, last)
         except DamagedLog as error:
-            raise BadArchive(str(error).removesuffix(advice(""))) from error
+            raise BadArchive(str(error).removesuffix(with_repair_hint(""))) from error
 
     def term_at(self, index: int) -> int:
         """An entry's term."""
         return self._index.term_at(index)
 
 
-def _read_about(run: Path) -> dict[str, str]:
+def _read_metadata(run: Path) -> dict[str, str]:
     try:
-        about = json.loads((run / ABOUT_FILE).read_bytes())
-        return {"cluster": str(about["cluster"]), "node_id": str(about["node_id"])}
+        metadata = json.loads((run / METADATA_FILE).read_bytes())
+        return {"cluster": str(metadata["cluster"]), "node_id": str(metadata["node_id"])}
     except (OSError, ValueError, LookupError, TypeError) as error:
-        raise BadArchive(f"{run / ABOUT_FILE} does not say whose log it is: {error}") from error
+        raise BadArchive(f"{run / METADATA_FILE} does not say whose log it is: {error}") from error
 
 
 def _read_times(run: Path) -> list[tuple[float, int]]:

@@ -32,13 +32,13 @@ from fastkv.storage.backup_format import (
     check_kind,
     describe_state,
     encode_trailer,
-    give_name,
     no_progress,
     read_backup,
+    rename_no_replace,
 )
-from fastkv.storage.direct_io import PIECE_BYTES, PieceWriter, open_for_reading
-from fastkv.storage.fsync import lacks_space, sync_directory, sync_file
-from fastkv.storage.lmdb.verify import EVERYTHING, verify
+from fastkv.storage.direct_io import CHUNK_BYTES, DirectWriter, open_for_reading
+from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
+from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 
 __all__ = [
     "MAGIC", "PART_SUFFIX", "TRAILER_BYTES", "VERSION", "WRITEBACK_BYTES", "Backup", "BackupWriter", "Progress",
@@ -65,15 +65,15 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
     checksum, done = xxh3_64(), 0
     source = open_for_reading(path)
     try:
-        with mmap.mmap(-1, PIECE_BYTES) as memory, memoryview(memory) as whole:
+        with mmap.mmap(-1, CHUNK_BYTES) as memory, memoryview(memory) as whole:
             while done < backup.image_bytes:
                 got = min(os.preadv(source, [whole], done), backup.image_bytes - done)
                 if not got:
                     raise BadBackup(f"{path} has ended after {done} bytes while it was read")
-                with whole[:got] as piece:
-                    checksum.update(piece)
+                with whole[:got] as chunk:
+                    checksum.update(chunk)
                     if target >= 0:
-                        write_all(target, piece)
+                        write_all(target, chunk)
                 if target >= 0 and done // WRITEBACK_BYTES != (done + got) // WRITEBACK_BYTES:
                     sync_file(target, data_only=True)
                 done += got
@@ -86,17 +86,17 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
 
 def verify_state(path: Path, backup: Backup) -> None:
     """Hold the state at the beginning of a file against what is said of it: pages, content, and how far it goes."""
-    meta, cluster, node = _look_into(path)
+    meta, cluster, node = _verify_store(path)
     said = (backup.index, backup.term, backup.revision, backup.keys, backup.state_hash, backup.cluster, backup.node)
     found = (meta.applied_index, meta.applied_term, meta.revision, meta.key_count, f"{meta.state_hash:016x}")
     if said != (*found, cluster, node):
         raise BadBackup(f"{path} is not what it says that it is")
 
 
-def _look_into(path: Path) -> tuple[StoreMeta, str, str]:
+def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
     """How far the state goes, the cluster, and the node that it is of; all of it is read. BadBackup, OSError."""
     try:
-        found = verify(path, content_limit_bytes=EVERYTHING, is_compacted=True)
+        found = verify(path, content_limit_bytes=NO_LIMIT, is_compacted=True)
     except StorageError as error:
         raise BadBackup(f"{path} is not whole: {error}") from error
     if found.meta is None:
@@ -136,43 +136,43 @@ class BackupWriter:
         self._checksum = xxh3_64()
         self._fd = os.open(self._unfinished, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
         fcntl.flock(self._fd, fcntl.LOCK_EX)
-        self._pieces = PieceWriter(self._fd)
+        self._writer = DirectWriter(self._fd)
 
     @property
     def nbytes(self) -> int:
         """Bytes of the stream that are here."""
-        return self._pieces.nbytes
+        return self._writer.nbytes
 
-    def room(self) -> memoryview:
-        """Memory for the next bytes: put some there, and say how many to `filled`."""
-        return self._pieces.room()
+    def get_buffer(self) -> memoryview:
+        """Memory for the next bytes: put some there, and say how many to `buffer_updated`."""
+        return self._writer.get_buffer()
 
-    def filled(self, nbytes: int) -> None:
-        """So many bytes of `room` are the next ones."""
-        self._checksum.update(self._pieces.room()[:nbytes])
+    def buffer_updated(self, nbytes: int) -> None:
+        """So many bytes of `get_buffer` are the next ones."""
+        self._checksum.update(self._writer.get_buffer()[:nbytes])
         try:
-            self._pieces.filled(nbytes)
+            self._writer.buffer_updated(nbytes)
         except OSError as error:
-            self._failed(error)
+            self._handle_failure(error)
             raise
 
     def finish(self, made_at: str, name: Callable[[Backup], Path]) -> tuple[Path, Backup]:
         """All is here: verify it, and give it the name that is asked for. BadBackup; BackupExists."""
         info, path = self._info, self._unfinished
         try:
-            self._pieces.flush()
+            self._writer.flush()
             if self.nbytes != info.nbytes:
                 raise BadBackup(f"{self.nbytes} bytes were received, and {info.nbytes} announced")
-            meta, cluster, node = _look_into(path)
+            meta, cluster, node = _verify_store(path)
             backup = describe_state(info, meta, cluster, node, self._checksum.intdigest(), made_at)
-            self._pieces.write(encode_trailer(backup))
-            self._pieces.flush()
+            self._writer.write(encode_trailer(backup))
+            self._writer.flush()
             sync_file(self._fd)
             final = name(backup)
-            give_name(path, final)
+            rename_no_replace(path, final)
             sync_directory(self._directory)
         except OSError as error:
-            self._failed(error)
+            self._handle_failure(error)
             raise
         finally:
             self.abort()
@@ -181,12 +181,12 @@ class BackupWriter:
     def abort(self) -> None:
         """Remove the unfinished file. Idempotent."""
         if self._fd >= 0:
-            self._pieces.close()
+            self._writer.close()
             os.close(self._fd)
             self._fd = -1
             self._unfinished.unlink(missing_ok=True)
 
-    def _failed(self, error: OSError) -> None:
+    def _handle_failure(self, error: OSError) -> None:
         self.abort()
-        if lacks_space(error):
+        if is_disk_full(error):
             raise NoSpace(f"there is no room for the backup in {self._directory}: nothing was kept") from error

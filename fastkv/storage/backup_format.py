@@ -129,7 +129,7 @@ def describe_state(info: StreamInfo, meta: StoreMeta, cluster: str, node: str, c
     )  # fmt: skip
 
 
-def give_name(unfinished: Path, final: Path) -> None:
+def rename_no_replace(unfinished: Path, final: Path) -> None:
     """Give a file its name, where no other file has it. BackupExists."""
     try:
         os.link(unfinished, final)      # unlike a rename, it takes no other file's place

@@ -20,7 +20,7 @@ from fastkv.storage.fsync import sync_file
 
 ALIGNMENT = 4096
 """Of every read and write, in memory and in the file: at least what any disk has for a sector."""
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 """What is written or read at a time."""
 
 
@@ -29,8 +29,8 @@ def open_for_reading(path: Path) -> int:
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         _set_direct(fd, True)
-        with mmap.mmap(-1, ALIGNMENT) as piece:
-            os.preadv(fd, [piece], 0)
+        with mmap.mmap(-1, ALIGNMENT) as chunk:
+            os.preadv(fd, [chunk], 0)
     except OSError as error:
         if error.errno != errno.EINVAL:
             os.close(fd)
@@ -44,7 +44,7 @@ def _set_direct(fd: int, on: bool) -> None:
     fcntl.fcntl(fd, fcntl.F_SETFL, flags | os.O_DIRECT if on else flags & ~os.O_DIRECT)
 
 
-class PieceWriter:
+class DirectWriter:
     """Appends to an open, empty file; a thread writes one piece while the next is gathered.
 
     OSError where the disk is full or fails, from whichever call comes next. Whoever makes it calls `close`.
@@ -56,66 +56,66 @@ class PieceWriter:
         self._fd = fd
         self._offset = 0
         self._direct = True
-        self._gathered = 0
+        self._buffered = 0
         # Memory of its own pages: aligned.
-        self._piece, self._other = (memoryview(mmap.mmap(-1, PIECE_BYTES)) for _ in range(2))
+        self._chunk, self._other = (memoryview(mmap.mmap(-1, CHUNK_BYTES)) for _ in range(2))
         self._thread = ThreadPoolExecutor(1, "piece")
         self._writing: Future[None] | None = None
 
-    def room(self) -> memoryview:
-        """Memory for the next bytes: put some there, and say how many to `filled`."""
-        return self._piece[self._gathered :]
+    def get_buffer(self) -> memoryview:
+        """Memory for the next bytes: put some there, and say how many to `buffer_updated`."""
+        return self._chunk[self._buffered :]
 
-    def filled(self, nbytes: int) -> None:
-        """Append that many bytes of `room`."""
+    def buffer_updated(self, nbytes: int) -> None:
+        """Append that many bytes of `get_buffer`."""
         self.nbytes += nbytes
-        self._gathered += nbytes
-        if self._gathered == PIECE_BYTES:
-            self._hand_over()
+        self._buffered += nbytes
+        if self._buffered == CHUNK_BYTES:
+            self._submit_chunk()
 
     def write(self, data: bytes | memoryview) -> None:
         """Append these bytes."""
         left = memoryview(data)
         while left:
-            room = self.room()
-            some, left = left[: len(room)], left[len(room) :]
-            room[: len(some)] = some
-            self.filled(len(some))
+            buffer = self.get_buffer()
+            some, left = left[: len(buffer)], left[len(buffer) :]
+            buffer[: len(some)] = some
+            self.buffer_updated(len(some))
 
     def flush(self) -> None:
         """Write everything into the file, without a sync."""
-        self._hand_over()
+        self._submit_chunk()
         self._wait()
 
     def close(self) -> None:
         """Stop. Bytes that were not flushed may be missing. Idempotent; the descriptor stays open."""
         self._thread.shutdown(cancel_futures=True)
 
-    def _hand_over(self) -> None:
+    def _submit_chunk(self) -> None:
         self._wait()
-        piece, self._gathered = self._piece[: self._gathered], 0
-        self._piece, self._other = self._other, self._piece
-        if piece:
-            self._writing = self._thread.submit(self._write_piece, piece)
+        chunk, self._buffered = self._chunk[: self._buffered], 0
+        self._chunk, self._other = self._other, self._chunk
+        if chunk:
+            self._writing = self._thread.submit(self._write_chunk, chunk)
 
     def _wait(self) -> None:
         if self._writing is not None:
             writing, self._writing = self._writing, None
             writing.result()
 
-    def _write_piece(self, piece: memoryview) -> None:
+    def _write_chunk(self, chunk: memoryview) -> None:
         """Write one piece; runs on the thread."""
         if self._direct:
-            self._set_direct(len(piece) % ALIGNMENT == 0 and self._offset % ALIGNMENT == 0)
-        while piece:
+            self._set_direct(len(chunk) % ALIGNMENT == 0 and self._offset % ALIGNMENT == 0)
+        while chunk:
             try:
-                written = os.pwrite(self._fd, piece, self._offset)
+                written = os.pwrite(self._fd, chunk, self._offset)
             except OSError as error:
                 if not self._direct or error.errno != errno.EINVAL:
                     raise
                 self._set_direct(False)
                 continue
-            piece, self._offset = piece[written:], self._offset + written
+            chunk, self._offset = chunk[written:], self._offset + written
         if not self._direct:
             sync_file(self._fd, data_only=True)
 

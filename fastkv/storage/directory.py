@@ -27,14 +27,14 @@ from types import TracebackType
 from typing import Self
 
 from fastkv.errors import DirectoryInUse, StorageError, WrongDirectory
-from fastkv.storage.file_permissions import refuse_unreadable
-from fastkv.storage.format_versions import refuse_newer
+from fastkv.storage.file_permissions import check_readable
+from fastkv.storage.format_versions import check_format_versions
 from fastkv.storage.fsync import NO_SPACE, sync_directory
-from fastkv.storage.identity import FORMAT, IDENTITY_FILE, draw_disk, read_identity, write_identity
-from fastkv.storage.lmdb.prepare import refuse_unfit
+from fastkv.storage.identity import FORMAT, IDENTITY_FILE, generate_disk_id, read_identity, write_identity
+from fastkv.storage.lmdb.prepare import check_lmdb_version
 
 LOCK_NAME = "LOCK"
-AWAITS_FILE = "awaits_snapshot"
+AWAITS_SNAPSHOT_FILE = "awaits_snapshot"
 """In the directory of a store: it takes the place of a damaged one, and goes with the log only once a snapshot is here.
 
 It goes with this directory, when the snapshot's takes its place."""
@@ -52,7 +52,7 @@ class DataDirectory:
         self.restored = ""
         """Which restore it was made by, the same for all nodes of a cluster; empty where by none."""
         self.joins = False
-        """Whether its node was told that it is none of a cluster's founders: see `note_joins`."""
+        """Whether its node was told that it is none of a cluster's founders: see `record_join`."""
         self._lock_fd = lock_fd
 
     @classmethod
@@ -64,17 +64,17 @@ class DataDirectory:
         nothing is changed then but the process id in LOCK. Other StorageErrors for one that cannot be used. OSError
         where the disk fails or is full.
         """
-        refuse_unfit()
-        _make(path)
+        check_lmdb_version()
+        _mkdir_durably(path)
         directory = cls(path, _lock(path / LOCK_NAME))
         try:
-            refuse_unreadable(path)
-            refuse_newer(path)
-            _sync_names_above(path)
+            check_readable(path)
+            check_format_versions(path)
+            _sync_parents(path)
             directory._remove_leftovers()
             directory._check_identity(cluster, node_id)
-            _make(directory.wal_path)
-            _make(directory.store_path)
+            _mkdir_durably(directory.wal_path)
+            _mkdir_durably(directory.store_path)
         except BaseException:
             directory.close()
             raise
@@ -83,7 +83,7 @@ class DataDirectory:
     @property
     def awaits_snapshot(self) -> bool:
         """Whether a repair has set the store aside, and none has taken its place yet."""
-        return (self.store_path / AWAITS_FILE).exists()
+        return (self.store_path / AWAITS_SNAPSHOT_FILE).exists()
 
     def close(self) -> None:
         """Release the directory. Idempotent."""
@@ -107,7 +107,7 @@ class DataDirectory:
 
     def _check_identity(self, cluster: str, node_id: str) -> None:
         path = self.path / IDENTITY_FILE
-        drawn = draw_disk()
+        drawn = generate_disk_id()
         ours: dict[str, object] = {"format": FORMAT, "cluster": cluster, "node_id": node_id, "disk": drawn}
         if not path.exists():
             if self.wal_path.exists() or self.store_path.exists():
@@ -129,36 +129,36 @@ class DataDirectory:
         self.joins = theirs.get("joins") is True
         self.restored = str(theirs.get("restored", ""))
 
-    def note_restored(self, restored: str) -> None:
+    def record_restore(self, restored: str) -> None:
         """Remember which restore has made this directory."""
         path = self.path / IDENTITY_FILE
         write_identity(path, {**read_identity(path), "restored": restored})
         self.restored = restored
 
-    def note_joins(self) -> None:
+    def record_join(self) -> None:
         """Remember that this directory's node founds no cluster: others have told it that it is no founder."""
         path = self.path / IDENTITY_FILE
         write_identity(path, {**read_identity(path), "joins": True})
         self.joins = True
 
 
-def _make(path: Path) -> None:
+def _mkdir_durably(path: Path) -> None:
     """Make a directory, durably, and those above it."""
     if path.is_dir():
         return
-    _make(path.parent)
+    _mkdir_durably(path.parent)
     path.mkdir(exist_ok=True)
     sync_directory(path.parent)
 
 
-def _sync_names_above(path: Path) -> None:
+def _sync_parents(path: Path) -> None:
     """Make the directory's own name durable, and those of the directories above it that a node can have made."""
     path = path.resolve()
     device = path.stat().st_dev
-    for above in path.parents:
-        if above.stat().st_dev != device or not os.access(above, os.R_OK | os.W_OK):
+    for parent in path.parents:
+        if parent.stat().st_dev != device or not os.access(parent, os.R_OK | os.W_OK):
             return
-        sync_directory(above)
+        sync_directory(parent)
 
 
 def _lock(path: Path) -> int:

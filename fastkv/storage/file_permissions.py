@@ -14,11 +14,11 @@ from pathlib import Path
 from fastkv.errors import NotReadable
 
 DIRECTORIES = ("", "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
-DISK_FAILS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
+DISK_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
 """What a file that is damaged answers: whoever reads it says what that means."""
 
 
-def refuse_unreadable(path: Path) -> None:
+def check_readable(path: Path) -> None:
     """NotReadable where any file of a data directory cannot be opened, and its disk is not to blame."""
     for name in DIRECTORIES:
         directory = path / name
@@ -28,7 +28,7 @@ def refuse_unreadable(path: Path) -> None:
         except (FileNotFoundError, NotADirectoryError):
             continue
         except OSError as error:
-            _refuse(directory, error)
+            _raise_unless_disk_error(directory, error)
             continue
         for file in files:
             try:
@@ -36,15 +36,15 @@ def refuse_unreadable(path: Path) -> None:
             except FileNotFoundError:
                 continue
             except OSError as error:
-                _refuse(file, error)
+                _raise_unless_disk_error(file, error)
 
 
-def _refuse(path: Path, error: OSError) -> None:
-    if error.errno not in DISK_FAILS:
-        raise NotReadable(f"{path} may not be read: {error.strerror}. {whose(path)}") from None
+def _raise_unless_disk_error(path: Path, error: OSError) -> None:
+    if error.errno not in DISK_ERRORS:
+        raise NotReadable(f"{path} may not be read: {error.strerror}. {owner_hint(path)}") from None
 
 
-def whose(path: Path) -> str:
+def owner_hint(path: Path) -> str:
     """A sentence for an error: which user may read the file."""
     try:
         owner = path.stat().st_uid
@@ -53,7 +53,7 @@ def whose(path: Path) -> str:
         return "Run this as the user to whom the directory belongs"
 
 
-def give_to_owner(path: Path, *made: Path) -> None:
+def chown_to_owner(path: Path, *made: Path) -> None:
     """Give files that root has made in a data directory to its owner, who runs the node."""
     if os.geteuid() == 0:
         owner = path.stat()

@@ -22,13 +22,13 @@ from pathlib import Path
 from fastkv.errors import NewerVersion
 from fastkv.storage import identity
 from fastkv.storage.lmdb import format as lmdb_format
-from fastkv.storage.lmdb import verify as lmdb_pages
+from fastkv.storage.lmdb import verify as lmdb_verify
 from fastkv.storage.wal import format as wal_format
 from fastkv.storage.wal import seal as wal_seal
 from fastkv.version import __version__
 
 
-def refuse_newer(path: Path) -> None:
+def check_format_versions(path: Path) -> None:
     """Raise NewerVersion if a newer release wrote a file of a data directory. Changes nothing.
 
     A file that cannot be read is passed over here: whoever needs it says what that means.
@@ -47,14 +47,14 @@ def refuse_newer(path: Path) -> None:
 def _files(path: Path) -> Iterator[tuple[Path, str, Callable[[Path], int], int]]:
     yield path / identity.IDENTITY_FILE, "format", identity.newer_format, identity.FORMAT
     for segment in sorted((path / "wal").glob("*.wal")):
-        yield segment, "format", wal_format.newer_segment, wal_format.VERSION
-    yield path / "wal" / wal_seal.FILE, "format", wal_seal.newer_seal, wal_seal.VERSION
+        yield segment, "format", wal_format.newer_segment_format, wal_format.VERSION
+    yield path / "wal" / wal_seal.FILE, "format", wal_seal.newer_seal_format, wal_seal.VERSION
     snapshots = sorted((path / "snapshots").glob("*.image"))
     for store in (path / "store" / lmdb_format.DATA_FILE, path / "store.ready" / lmdb_format.DATA_FILE, *snapshots):
         if store.exists():
-            yield store, "LMDB's format", lmdb_pages.newer_lmdb, lmdb_pages.VERSION
+            yield store, "LMDB's format", lmdb_verify.newer_lmdb_format, lmdb_verify.VERSION
             yield store, "format", _newer_store, lmdb_format.FORMAT
 
 
 def _newer_store(path: Path) -> int:
-    return lmdb_format.newer_record(lmdb_pages.stored_meta(path))
+    return lmdb_format.newer_meta_format(lmdb_verify.read_raw_meta(path))

@@ -48,6 +48,6 @@ def write_durably(path: Path, content: bytes) -> None:
     sync_directory(path.parent)
 
 
-def lacks_space(error: BaseException) -> bool:
+def is_disk_full(error: BaseException) -> bool:
     """Whether an error of the system means a full disk, and not a failed sync."""
     return isinstance(error, OSError) and not isinstance(error, SyncFailed) and error.errno in NO_SPACE

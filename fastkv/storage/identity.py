@@ -21,7 +21,7 @@ IDENTITY_FILE = "identity.json"
 MAX_IDENTITY_BYTES = 64 * 1024
 
 
-def draw_disk() -> int:
+def generate_disk_id() -> int:
     """A number for a new data directory."""
     return secrets.randbits(63) | 1
 
@@ -33,13 +33,13 @@ def read_identity(path: Path) -> dict[str, object]:
     try:
         identity = json.loads(raw)
     except ValueError as error:
-        raise StorageError(f"{path} cannot be read: {error}{_ADVICE}") from error
+        raise StorageError(f"{path} cannot be read: {error}{_REPAIR_HINT}") from error
     if not isinstance(identity, dict) or not identity.keys() >= {"format", "cluster", "node_id"}:
-        raise StorageError(f"{path} does not say whose data this is{_ADVICE}")
+        raise StorageError(f"{path} does not say whose data this is{_REPAIR_HINT}")
     said = identity.pop("checksum", None)      # one of an older version has none
     as_written = said in (None, _checksum(identity)) and identity.keys() <= _KEYS
     if identity["format"] != FORMAT or not as_written:
-        raise StorageError(f"{path} is damaged: it is not what was written{_ADVICE}")
+        raise StorageError(f"{path} is damaged: it is not what was written{_REPAIR_HINT}")
     return identity
 
 
@@ -55,7 +55,7 @@ def newer_format(path: Path) -> int:
 
 
 _KEYS = {"format", "cluster", "node_id", "disk", "joins", "restored"}
-_ADVICE = ". `fastkv check` with the directory says more; to go on from the other nodes, use `fastkv repair`"
+_REPAIR_HINT = ". `fastkv check` with the directory says more; to go on from the other nodes, use `fastkv repair`"
 
 
 def write_identity(path: Path, identity: dict[str, object]) -> None:

@@ -54,7 +54,7 @@ class LogStore(Protocol):
         A segment that begins at or before the log's end replaces that end, in the same durable step.
         """
 
-    def has_room(self, nbytes: int) -> bool:
+    def has_space(self, nbytes: int) -> bool:
         """Whether entries of so many bytes can be written: False while the disk is full."""
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
@@ -74,10 +74,10 @@ class LogStore(Protocol):
 
         Nothing is dropped where the log has that entry. Otherwise every entry goes, and the next one is `index` + 1;
         the hard state stays, but for a term that is earlier than the snapshot's. Until that is durable, a crash leaves
-        the old log. `has_room` has to be asked before.
+        the old log. `has_space` has to be asked before.
         """
 
-    def index_behind(self, nbytes: int) -> int:
+    def retention_index(self, nbytes: int) -> int:
         """The largest index with `nbytes` of log behind it on the disk, roughly; that of the base for a shorter log."""
 
     def poll(self, passed: int = 1) -> None:

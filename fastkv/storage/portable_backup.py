@@ -18,13 +18,20 @@ from xxhash import xxh3_64
 
 from fastkv.errors import BadBackup, NoSpace, StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.backup_format import Backup, StreamInfo, check_kind, describe_state, encode_trailer, give_name
-from fastkv.storage.fsync import lacks_space, sync_directory, sync_file
+from fastkv.storage.backup_format import (
+    Backup,
+    StreamInfo,
+    check_kind,
+    describe_state,
+    encode_trailer,
+    rename_no_replace,
+)
+from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
 
 PART_SUFFIX = ".fkvtmp"
 """Differs from `BackupWriter`'s suffix, because that class removes unfinished files that are not locked."""
-PIECE_BYTES = 1 << 18
+CHUNK_BYTES = 1 << 18
 
 # LMDB 0.9's layout; `lmdb/verify.py` has the complete reader.
 _PAGE_HEADER_BYTES = 16
@@ -47,21 +54,21 @@ class PortableBackupWriter:
         self._info = info
         self._directory = directory
         self._checksum = xxh3_64()
-        self._piece = memoryview(bytearray(PIECE_BYTES))
+        self._chunk = memoryview(bytearray(CHUNK_BYTES))
         descriptor, name = tempfile.mkstemp(PART_SUFFIX, ".", directory)
         self._unfinished = Path(name)
         self._file = open(descriptor, "r+b", buffering=0)  # noqa: SIM115 -- closed by `abort`
 
-    def room(self) -> memoryview:
+    def get_buffer(self) -> memoryview:
         """Return memory for the next bytes."""
-        return self._piece
+        return self._chunk
 
-    def filled(self, nbytes: int) -> None:
+    def buffer_updated(self, nbytes: int) -> None:
         """Append the first `nbytes` of that memory."""
-        self._checksum.update(self._piece[:nbytes])
+        self._checksum.update(self._chunk[:nbytes])
         self.nbytes += nbytes
         try:
-            self._write(self._piece[:nbytes])
+            self._write(self._chunk[:nbytes])
         except OSError as error:
             self._raise_if_full(error)
             raise
@@ -78,7 +85,7 @@ class PortableBackupWriter:
             sync_file(self._file.fileno())
             self._file.close()  # Windows cannot rename an open file
             final = name(backup)
-            give_name(self._unfinished, final)
+            rename_no_replace(self._unfinished, final)
             if hasattr(os, "O_DIRECTORY"):  # Windows cannot sync a directory
                 sync_directory(self._directory)
         except OSError as error:
@@ -98,7 +105,7 @@ class PortableBackupWriter:
             data = data[self._file.write(data) :]
 
     def _raise_if_full(self, error: OSError) -> None:
-        if lacks_space(error):
+        if is_disk_full(error):
             self.abort()
             raise NoSpace(f"there is no room for the backup in {self._directory}: nothing was kept") from error
 

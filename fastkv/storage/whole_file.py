@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 
-def read_whole(path: Path) -> memoryview:
+def read_into_memory(path: Path) -> memoryview:
     """All bytes of a file that does not grow. OSError."""
     with path.open("rb") as file:
         memory = mmap.mmap(-1, os.fstat(file.fileno()).st_size or 1, flags=mmap.MAP_PRIVATE)

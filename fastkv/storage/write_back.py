@@ -17,11 +17,11 @@ from typing import Protocol
 
 from fastkv.storage.fsync import SyncFailed
 
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 """What is given to the disk at a time."""
 CLEAN_S = 0.0003
 """A piece that took no longer had nothing to write."""
-LONGEST_REST_S = 0.05
+MAX_PAUSE_S = 0.05
 
 WAIT_BEFORE, WRITE, WAIT_AFTER = 1, 2, 4
 """Flags of sync_file_range(2)."""
@@ -29,7 +29,7 @@ WAIT_BEFORE, WRITE, WAIT_AFTER = 1, 2, 4
 IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())
 """The number of ioprio_set(2), for which the C library has no function."""
 THIS_THREAD = (1, 0)
-LOWEST_CLAIM = 2 << 13 | 7
+LOWEST_PRIORITY = 2 << 13 | 7
 """The last of eight best-effort levels. *Idle* would be too low: the file system's journal, and the log with it, may
 have to wait for such a write."""
 
@@ -37,7 +37,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 
 
-class Syncing(Protocol):
+class SyncStats(Protocol):
     """The log's figures of its syncs, for any thread."""
 
     @property
@@ -48,47 +48,47 @@ class Syncing(Protocol):
         """How long the one under way has taken so far."""
 
 
-class Pace:
+class Throttle:
     """How long to rest after a piece: as long as the log has waited for its disk meanwhile. So it gets half of it."""
 
-    def __init__(self, log: Callable[[], Syncing] | None = None) -> None:
+    def __init__(self, log: Callable[[], SyncStats] | None = None) -> None:
         """Without a log, nobody needs a rest."""
         self._log = log
         self._before_s = 0.0
 
-    def rest_s(self) -> float:
+    def pause_s(self) -> float:
         """Seconds to rest now; it counts from the last call."""
         if self._log is None:
             return 0.0
         log = self._log()
         busy_s = log.fsync_seconds[1] + log.stalled_ns() / 1e9
         waited_s, self._before_s = busy_s - self._before_s, busy_s
-        return min(max(waited_s, 0.0), LONGEST_REST_S)
+        return min(max(waited_s, 0.0), MAX_PAUSE_S)
 
 
-def yield_disk() -> None:
+def lower_io_priority() -> None:
     """Have what this thread writes come after what others do, where the disk's scheduler (BFQ) tells them apart."""
     if IOPRIO_SET is not None:
-        _libc.syscall(IOPRIO_SET, *THIS_THREAD, LOWEST_CLAIM)       # a wish: it may be refused
+        _libc.syscall(IOPRIO_SET, *THIS_THREAD, LOWEST_PRIORITY)       # a wish: it may be refused
 
 
-def begin_write_back(fd: int) -> None:
+def start_write_back(fd: int) -> None:
     """Have the disk begin with what a later sync of the file will wait for. That sync is told if it fails."""
     _libc.sync_file_range(fd, 0, 0, WRITE)
 
 
-def write_back(fd: int, pace: Pace, urgent: Callable[[], bool] = lambda: False) -> None:
+def write_back(fd: int, throttle: Throttle, urgent: Callable[[], bool] = lambda: False) -> None:
     """Have all of a file written to the disk, piece by piece; without rests while it is `urgent`. SyncFailed.
 
     That makes nothing durable, but leaves next to nothing to a sync that follows.
     """
-    for offset in range(0, os.fstat(fd).st_size, PIECE_BYTES):
+    for offset in range(0, os.fstat(fd).st_size, CHUNK_BYTES):
         began = time.monotonic()
-        if _libc.sync_file_range(fd, offset, PIECE_BYTES, WAIT_BEFORE | WRITE | WAIT_AFTER):
+        if _libc.sync_file_range(fd, offset, CHUNK_BYTES, WAIT_BEFORE | WRITE | WAIT_AFTER):
             number = ctypes.get_errno()
             if number == errno.ENOSYS:
                 return          # some sandboxes have no such call
             # The kernel tells a failure once: the sync that follows would not hear of it.
             raise SyncFailed(number, f"writing a file back has failed: {os.strerror(number)}")
-        if time.monotonic() - began > CLEAN_S and not urgent() and (rest_s := pace.rest_s()):
-            time.sleep(rest_s)
+        if time.monotonic() - began > CLEAN_S and not urgent() and (pause_s := throttle.pause_s()):
+            time.sleep(pause_s)

@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.offline.disk_benchmark import Syncs, Trial
+from fastkv.offline.disk_benchmark import DiskBenchmark, SyncLatency
 
 
 def run(*arguments: str) -> tuple[int, str]:
@@ -40,6 +40,6 @@ def test_it_says_so_in_words(tmp_path: Path) -> None:
     ("slowest_ms", "timeouts_ms"), [(1.0, (100, 25)), (33.0, (100, 25)), (34.0, (150, 37)), (1e6, (10_000, 2500))]
 )
 def test_timeouts_are_several_times_the_slowest_sync(slowest_ms: float, timeouts_ms: tuple[int, int]) -> None:
-    quick, slow = Syncs(10, 0.1, 0.2, 0.3), Syncs(10, 0.1, 0.2, slowest_ms)
-    for found in (Trial(quick, slow, 1.0), Trial(slow, quick, 1.0)):
+    quick, slow = SyncLatency(10, 0.1, 0.2, 0.3), SyncLatency(10, 0.1, 0.2, slowest_ms)
+    for found in (DiskBenchmark(quick, slow, 1.0), DiskBenchmark(slow, quick, 1.0)):
         assert (found.election_timeout_ms, found.heartbeat_timeout_ms) == timeouts_ms

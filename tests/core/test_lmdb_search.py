@@ -14,7 +14,7 @@ import pytest
 
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.store_lookup import Span
-from fastkv.storage.lmdb.verify import MetaPage, newer_lmdb, read_metas, turn_to
+from fastkv.storage.lmdb.verify import MetaPage, attach_search, newer_lmdb_format, read_metas
 
 
 class Opened(NamedTuple):
@@ -42,7 +42,7 @@ def agree(opened: Opened, keys: set[bytes]) -> int:
     found = 0
     data = opened.environment.open_db(b"data")
     with opened.environment.begin(db=data) as reader:
-        turn_to(opened.search, opened.fd, reader.id())
+        attach_search(opened.search, opened.fd, reader.id())
         for key in keys:
             for asked in (key, key + b"\0", key[:-1] or b"\0", bytes([*key[:-1], key[-1] ^ 1])):
                 expected = reader.get(asked)
@@ -74,7 +74,7 @@ def test_a_damaged_page_ends_the_search(opened: Opened) -> None:
         for number in range(1000):
             writer.put(b"%06d" % number, b"v" * 100)
     with opened.environment.begin(db=data) as reader:
-        turn_to(opened.search, opened.fd, reader.id())
+        attach_search(opened.search, opened.fd, reader.id())
     assert opened.search(b"000500") == b"v" * 100
     for page in range(2, os.fstat(opened.fd).st_size // 4096):
         os.pwrite(opened.fd, b"\xff" * 16, page * 4096)
@@ -121,7 +121,7 @@ def test_a_fetch_brings_records_into_memory_at_any_page_size(tmp_path: Path, pag
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         with lmdb.open(str(tmp_path), max_dbs=3, readahead=False) as environment, environment.begin() as reader:
             search = LmdbSearch()
-            turn_to(search, file.fileno(), reader.id())
+            attach_search(search, file.fileno(), reader.id())
             search.fetch([span] if as_span else list(RECORDS))
             assert search.is_warm(span)
             assert {key: search(key) for key in RECORDS} == RECORDS
@@ -135,4 +135,4 @@ def test_the_second_meta_page_is_found_if_the_first_is_corrupt(tmp_path: Path, p
         first, second = read_metas(file.fileno(), path.stat().st_size)
     assert isinstance(first, str)
     assert isinstance(second, MetaPage)
-    assert newer_lmdb(path) == 0
+    assert newer_lmdb_format(path) == 0

@@ -59,7 +59,7 @@ class Posted:
 
 def opened(config: NodeConfig, directory: DataDirectory, posted: Posted) -> Assembly:
     """What a start makes of the directory."""
-    return Assembly(config, directory, poster=posted, on_checkpoint=lambda seconds: None)
+    return Assembly(config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None)
 
 
 def closed(parts: Assembly) -> None:

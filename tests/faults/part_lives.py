@@ -41,7 +41,7 @@ class _Store:
             cluster="fastkv",
             node_id=NODE_ID,
             map_bytes=16 << 20,
-            poster=lambda callback, *arguments: self._posted.put((callback, arguments)),
+            post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),
         )
 
     def until(self, outcome: list[BaseException | None]) -> None:
@@ -92,14 +92,14 @@ def pending(path: Path, pipe: Connection) -> None:
 
 def roll(path: Path, pipe: Connection) -> None:
     """Write entries until the log goes on in its second segment; a third is never prepared."""
-    make = SegmentPreparer._make
+    make = SegmentPreparer._create_segment
 
     def make_only_the_second(self: SegmentPreparer, segment_id: int, nbytes: int) -> None:
         if segment_id > 2:
             threading.Event().wait()
         make(self, segment_id, nbytes)
 
-    SegmentPreparer._make = make_only_the_second  # type: ignore[method-assign]
+    SegmentPreparer._create_segment = make_only_the_second  # type: ignore[method-assign]
     wal = Wal(path, cluster=CLUSTER, node_id=NODE_ID, segment_bytes=SEGMENT_BYTES)
     while wal._current.segment_id < 2:
         index = wal.last_index + 1

@@ -102,7 +102,7 @@ class SmallNode:
         parts = Assembly(
             config,
             self.directory,
-            poster=lambda callback, *arguments: self._posted.put((callback, arguments)),
+            post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),
             on_checkpoint=lambda seconds: None,
         )
         self.log, self.store, self.machine = parts.log, parts.store, parts.machine
@@ -195,7 +195,7 @@ def _live(path: Path, pipe: Connection, plan: Plan) -> None:
     say(term=node.hard_state.term)
     for step in range(plan.steps):
         if step == plan.joins_at:
-            node.directory.note_joins()
+            node.directory.record_join()
             say(joins=True)
         if step == plan.snapshot_at:
             node.install(*load_snapshot(Path(plan.snapshot)))

@@ -35,7 +35,7 @@ def one(pristine: Path, acknowledged: State, scratch: Path, seed: int) -> tuple[
     store = [file for file in files if file.suffix == ".mdb"]
     mutation = mutate(path, rng, store if rng.random() < 0.4 else files)
     with locked(path / NODE):
-        damaged = check(path / NODE).damaged_parts - {COPY}
+        damaged = check(path / NODE).corrupt_parts - {COPY}
     try:
         found = start(path)
     except StorageError as error:

@@ -48,7 +48,7 @@ def test_every_cut_of_the_last_records_is_seen(pristine: Path, tmp_path: Path) -
     for at in [*range(end - 600, end + 20, 7), len(data) - 1]:
         last.write_bytes(data[:at])
         with locked(path):
-            damages = check(path).damages
+            damages = check(path).corruptions
         assert (damages[0].path, damages[0].part, damages[0].offset) == (last, "log", at)
 
 
@@ -60,7 +60,7 @@ def test_every_damage_of_a_log_is_told_and_not_only_the_first(pristine: Path, tm
         data[at] ^= 1
         file.write_bytes(data)
     with locked(path):
-        damages = check(path).damages
+        damages = check(path).corruptions
     first, second = (damage.offset for damage in damages if damage.path == segments[0])
     assert 0 <= 3000 - first < 7000
     assert 0 <= 30_000 - second < 7000
@@ -77,7 +77,7 @@ def test_every_damage_of_a_store_is_told_and_not_only_the_first(pristine: Path, 
         data[at] ^= 1
     file.write_bytes(data)
     with locked(path):
-        damages = check(path).damages
+        damages = check(path).corruptions
     assert {damage.part for damage in damages} == {"store"}
     assert len(damages) >= 2
     assert {damage.offset for damage in damages} & set(used)

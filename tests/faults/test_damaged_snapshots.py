@@ -18,7 +18,7 @@ from fastkv.node.hash_check import Audit
 from fastkv.node.snapshots import SnapshotServer
 from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode_meta, encode_meta
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
-from fastkv.storage.lmdb.verify import EVERYTHING, survey
+from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
 from fastkv.wire.peer import SnapshotAsk, encode_snapshot_ask
 from tests.node.test_snapshot_fetch import parameters
 from tests.storage.stores import Opened
@@ -155,13 +155,13 @@ def test_a_store_longer_than_what_is_verified_is_looked_at_all_the_same(full: Op
     """Its content is not, but its pages are: LMDB must never follow one that leads nowhere."""
     full.store.close()
     file = tmp_path / "one" / "store" / "data.mdb"
-    assert not survey(file, content_limit_bytes=0).content_checked
-    assert survey(file, content_limit_bytes=EVERYTHING).content_checked
+    assert not check_store(file, content_limit_bytes=0).content_checked
+    assert check_store(file, content_limit_bytes=NO_LIMIT).content_checked
     data = bytearray(file.read_bytes())
     for leaf in (at for at in range(2 * PAGE, len(data), PAGE) if data[at + 10] == 2):
         data[leaf + 17] ^= 0x40         # where the leaf's first node is
     file.write_bytes(data)
-    assert survey(file, content_limit_bytes=0).damages
+    assert check_store(file, content_limit_bytes=0).corruptions
 
 
 def test_the_store_of_the_format_before_is_read(tmp_path: Path) -> None:

@@ -56,7 +56,7 @@ from fastkv.service.authentication import name_and_password
 from fastkv.service.scan_forwarding import sign, signed_by
 from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
-from fastkv.storage.lmdb.verify import EVERYTHING, NAMES, survey
+from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
 from fastkv.storage.wal import format as wal
 from fastkv.wire import backup, client, counter, peer, transactions, watches
 from fastkv.wire.client import HelloReply, Record, ScanRequest
@@ -186,7 +186,7 @@ def survey_store(data: bytes) -> object:
     file = bytearray(small_store())
     for where, byte in struct.iter_unpack("<HB", data[: len(data) - len(data) % 3]):
         file[where % len(file)] = byte
-    return survey(as_file(bytes(file)), content_limit_bytes=EVERYTHING)
+    return check_store(as_file(bytes(file)), content_limit_bytes=NO_LIMIT)
 
 
 def stored_sessions(data: bytes) -> object:

@@ -19,7 +19,7 @@ class Log:
     def __init__(self) -> None:
         self.restarted: list[tuple[int, int]] = []
 
-    def has_room(self, nbytes: int) -> bool:
+    def has_space(self, nbytes: int) -> bool:
         return True
 
     def restart(self, index: int, term: int) -> int:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from fastkv.offline.backup_files import dated, retain
+from fastkv.offline.backup_files import retain, timestamped_path
 from fastkv.storage.backup_file import Backup, encode_trailer
 
 
 def make(directory: Path, made_at: str, revision: int, cluster: str = "shop") -> Path:
     backup = Backup(cluster, "node-1", revision + 10, 3, revision, 0, "0" * 16, 0, "0" * 16, "lmdb", made_at)
-    path = dated(directory, backup)
+    path = timestamped_path(directory, backup)
     path.write_bytes(encode_trailer(backup))
     return path
 

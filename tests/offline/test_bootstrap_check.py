@@ -11,7 +11,7 @@ import pytest
 
 from fastkv.config import load_config
 from fastkv.errors import DataElsewhere
-from fastkv.offline.bootstrap_check import look_for_data
+from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.storage.directory import DataDirectory
 from tests.cli.test_check import CLOSED_TO_ROOT
 
@@ -27,7 +27,7 @@ def look(data_dir: Path, node_id: str, text: str = "", **flags: str) -> str:
     if text:
         file = data_dir.parent / "c.yaml"
         file.write_text(text)
-    return look_for_data(load_config(file, {}, {"data_dir": data_dir, "node_id": node_id, **flags}))
+    return check_first_start(load_config(file, {}, {"data_dir": data_dir, "node_id": node_id, **flags}))
 
 
 def test_a_first_start_says_what_begins_and_a_later_one_nothing(tmp_path: Path) -> None:

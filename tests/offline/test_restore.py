@@ -16,7 +16,7 @@ from fastkv.config import ClusterSettings, HostPort, NodeAddress, NodeConfig, St
 from fastkv.errors import BadArchive, DataElsewhere, RestoreRefused
 from fastkv.kv.store import StoreMeta
 from fastkv.offline.check import check
-from fastkv.offline.restore import Plan, Target, restore
+from fastkv.offline.restore import RestorePlan, RestoreTarget, restore
 from fastkv.raft import Membership
 from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.archive import TIMES_FILE
@@ -97,8 +97,8 @@ def old(tmp_path_factory: pytest.TempPathFactory) -> Old:
 
 
 @pytest.fixture
-def plan(old: Old, tmp_path: Path) -> Plan:
-    return Plan(old.backup, config_in(tmp_path), bump=BUMP)
+def plan(old: Old, tmp_path: Path) -> RestorePlan:
+    return RestorePlan(old.backup, config_in(tmp_path), bump=BUMP)
 
 
 def config_in(directory: Path, name: str = "new", node_id: str = NODE) -> NodeConfig:
@@ -113,24 +113,24 @@ def config_in(directory: Path, name: str = "new", node_id: str = NODE) -> NodeCo
     )
 
 
-def meta_of(plan: Plan) -> StoreMeta:
+def meta_of(plan: RestorePlan) -> StoreMeta:
     with reopened(plan) as opened:
         return opened.store.meta
 
 
-def reopened(plan: Plan) -> Opened:
+def reopened(plan: RestorePlan) -> Opened:
     config = plan.config
     return Opened(config.data_dir / "store", cluster=config.cluster.name, node_id=config.node_id)
 
 
-def restored(plan: Plan) -> tuple[int, list[tuple[bytes, bytes]], int]:
+def restored(plan: RestorePlan) -> tuple[int, list[tuple[bytes, bytes]], int]:
     """Restore, and look: revision before the bump, content and state hash; all else is checked here."""
     said = restore(plan)
     config = plan.config
     with DataDirectory.open(config.data_dir, cluster=config.cluster.name, node_id=config.node_id) as directory:
         assert f"{directory.disk:016x}" == said["disk"]
         assert directory.restored == said["restored"]
-    assert not check(config.data_dir).damages
+    assert not check(config.data_dir).corruptions
     with reopened(plan) as opened:
         meta, contents = opened.store.meta, sorted(opened.contents().items())
     assert Membership.decode(meta.membership).voters == (NODE, "node-2", "node-3")
@@ -146,40 +146,40 @@ def restored(plan: Plan) -> tuple[int, list[tuple[bytes, bytes]], int]:
     return meta.revision - BUMP, contents, meta.state_hash
 
 
-def test_a_backup_alone(old: Old, plan: Plan) -> None:
+def test_a_backup_alone(old: Old, plan: RestorePlan) -> None:
     assert restored(plan) == old.states[BACKUP_AT]
 
 
-def test_on_to_the_end_of_the_archive(old: Old, plan: Plan) -> None:
+def test_on_to_the_end_of_the_archive(old: Old, plan: RestorePlan) -> None:
     assert restored(replace(plan, archive=old.archive)) == old.states[LAST]
     assert meta_of(plan).applied_term == 1 + LAST // 50
 
 
 @pytest.mark.parametrize("index", [BACKUP_AT, BACKUP_AT + 1, 49, 50, 77, LAST - 1, LAST])
-def test_on_to_an_entry(old: Old, plan: Plan, index: int) -> None:
-    assert restored(replace(plan, archive=old.archive, target=Target(index=index))) == old.states[index]
+def test_on_to_an_entry(old: Old, plan: RestorePlan, index: int) -> None:
+    assert restored(replace(plan, archive=old.archive, target=RestoreTarget(index=index))) == old.states[index]
 
 
-def test_on_to_a_revision(old: Old, plan: Plan) -> None:
+def test_on_to_a_revision(old: Old, plan: RestorePlan) -> None:
     first, last = old.states[BACKUP_AT][0], old.states[LAST][0]
     for number, revision in enumerate((first, first + 1, first + 20, last)):
         one = replace(plan, config=config_in(plan.config.data_dir / str(number)))
-        found = restored(replace(one, archive=old.archive, target=Target(revision=revision)))
+        found = restored(replace(one, archive=old.archive, target=RestoreTarget(revision=revision)))
         assert found in old.states.values()
         assert found[0] == revision
 
 
-def test_on_to_a_time(old: Old, plan: Plan, tmp_path: Path) -> None:
+def test_on_to_a_time(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
     times = the_run(old.archive) / TIMES_FILE
     before = times.read_text()
     times.write_text("100.000 20\n200.000 40\n300.000 60\n")
     try:
         plan = replace(plan, archive=old.archive)
         for at, index in ((200.0, 40), (299.0, 40), (300.5, 60)):
-            one = replace(plan, config=config_in(tmp_path / str(at)), target=Target(time=at))
+            one = replace(plan, config=config_in(tmp_path / str(at)), target=RestoreTarget(time=at))
             assert restored(one) == old.states[index]
         with pytest.raises(RestoreRefused, match="that time is before; take an older one"):
-            restore(replace(plan, target=Target(time=150.0)))
+            restore(replace(plan, target=RestoreTarget(time=150.0)))
     finally:
         times.write_text(before)
 
@@ -187,14 +187,14 @@ def test_on_to_a_time(old: Old, plan: Plan, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("target", "error", "says"),
     [
-        (Target(index=BACKUP_AT - 1), RestoreRefused, "take an older one"),
-        (Target(index=LAST + 1), BadArchive, f"ends with entry {LAST}, before entry {LAST + 1}"),
-        (Target(revision=3), RestoreRefused, "take an older one"),
-        (Target(revision=10_000), BadArchive, "ends with revision"),
+        (RestoreTarget(index=BACKUP_AT - 1), RestoreRefused, "take an older one"),
+        (RestoreTarget(index=LAST + 1), BadArchive, f"ends with entry {LAST}, before entry {LAST + 1}"),
+        (RestoreTarget(revision=3), RestoreRefused, "take an older one"),
+        (RestoreTarget(revision=10_000), BadArchive, "ends with revision"),
     ],
 )
 def test_a_target_that_cannot_be_reached(
-    old: Old, plan: Plan, target: Target, error: type[Exception], says: str
+    old: Old, plan: RestorePlan, target: RestoreTarget, error: type[Exception], says: str
 ) -> None:
     with pytest.raises(error, match=says):
         restore(replace(plan, archive=old.archive, target=target))
@@ -203,7 +203,7 @@ def test_a_target_that_cannot_be_reached(
         restore(replace(plan, target=target))
 
 
-def test_archives_that_do_not_go_on_where_the_backup_ends(old: Old, plan: Plan, tmp_path: Path) -> None:
+def test_archives_that_do_not_go_on_where_the_backup_ends(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
     with pytest.raises(BadArchive, match="is no archive"):
         restore(replace(plan, archive=tmp_path))
     with archived(tmp_path / "wal", tmp_path / "short") as kept:
@@ -217,7 +217,7 @@ def test_archives_that_do_not_go_on_where_the_backup_ends(old: Old, plan: Plan, 
     assert_nothing_left(plan)
 
 
-def test_what_is_wrong_with_one_run_does_not_keep_from_another(old: Old, plan: Plan, tmp_path: Path) -> None:
+def test_what_is_wrong_with_one_run_does_not_keep_from_another(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
     both = tmp_path / "archive"
     with archived(tmp_path / "wal", both, disk=1) as kept:
         kept.fill(5)
@@ -226,14 +226,14 @@ def test_what_is_wrong_with_one_run_does_not_keep_from_another(old: Old, plan: P
     assert restored(replace(plan, archive=both)) == old.states[LAST]
 
 
-def test_what_was_done_once_in_a_session_is_remembered(old: Old, plan: Plan) -> None:
+def test_what_was_done_once_in_a_session_is_remembered(old: Old, plan: RestorePlan) -> None:
     restore(replace(plan, archive=old.archive))
     with reopened(plan) as opened:
         (key, _), = opened.store.sessions()
     assert int.from_bytes(key, "big") == 1
 
 
-def test_nodes_of_one_restore_bear_the_same_mark_and_those_of_another_another(old: Old, plan: Plan) -> None:
+def test_nodes_of_one_restore_bear_the_same_mark_and_those_of_another_another(old: Old, plan: RestorePlan) -> None:
     def said(node_id: str, where: str, **changed: Any) -> dict[str, Any]:
         config = config_in(plan.config.data_dir / where, node_id=node_id)
         return restore(replace(plan, config=config, **changed))
@@ -245,7 +245,7 @@ def test_nodes_of_one_restore_bear_the_same_mark_and_those_of_another_another(ol
     assert said(NODE, "d", archive=old.archive)["restored"] != first["restored"]
 
 
-def test_a_directory_that_is_not_empty_is_left_as_it_is(plan: Plan) -> None:
+def test_a_directory_that_is_not_empty_is_left_as_it_is(plan: RestorePlan) -> None:
     plan.config.data_dir.mkdir(parents=True)
     (plan.config.data_dir / "mine").write_text("mine")
     with pytest.raises(RestoreRefused, match="is not empty"):
@@ -253,7 +253,7 @@ def test_a_directory_that_is_not_empty_is_left_as_it_is(plan: Plan) -> None:
     assert [path.read_text() for path in plan.config.data_dir.iterdir()] == ["mine"]
 
 
-def test_there_is_no_node_within_a_node_s_directory(plan: Plan) -> None:
+def test_there_is_no_node_within_a_node_s_directory(plan: RestorePlan) -> None:
     restore(plan)
     there = plan.config.data_dir
     with pytest.raises(DataElsewhere, match=f"has the data of {NODE} itself"):
@@ -261,7 +261,7 @@ def test_there_is_no_node_within_a_node_s_directory(plan: Plan) -> None:
     assert not (there / NODE).exists()
 
 
-def test_what_a_killed_restore_has_left_is_removed(old: Old, plan: Plan) -> None:
+def test_what_a_killed_restore_has_left_is_removed(old: Old, plan: RestorePlan) -> None:
     left = plan.config.data_dir.with_name(f".{NODE}.restoring")
     with DataDirectory.open(left, cluster="new", node_id=NODE):
         with pytest.raises(RestoreRefused, match="another restore is under way"):
@@ -270,6 +270,6 @@ def test_what_a_killed_restore_has_left_is_removed(old: Old, plan: Plan) -> None
     assert restored(plan) == old.states[BACKUP_AT]
 
 
-def assert_nothing_left(plan: Plan) -> None:
+def assert_nothing_left(plan: RestorePlan) -> None:
     parent = plan.config.data_dir.parent
     assert not parent.exists() or list(parent.iterdir()) == []

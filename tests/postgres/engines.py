@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import StoreAway, StoreMeta
-from fastkv.storage.postgres.mirror import PostgresCopy
+from fastkv.storage.postgres.mirror import PostgresMirror
 from tests.e2e.cluster import eventually
 
 Whole = tuple[StoreMeta, dict[bytes, bytes | None]]
@@ -18,9 +18,9 @@ class Engine:
 
     postgres: PostgresSettings | None = None
 
-    def copy(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> PostgresCopy | None:
+    def copy(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> PostgresMirror | None:
         """What has the checkpoints of a node before its file; None with LMDB alone."""
-        return self.postgres and PostgresCopy(self.postgres, cluster=cluster, node_id=node_id, disk=disk)
+        return self.postgres and PostgresMirror(self.postgres, cluster=cluster, node_id=node_id, disk=disk)
 
     def contents(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> Whole:
         """What PostgreSQL has of a node that does not run, once it has noticed that."""

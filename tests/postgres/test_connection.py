@@ -16,7 +16,7 @@ from fastkv.cli.local_cluster.postgres import in_postgres
 from fastkv.config import load_config
 from fastkv.errors import ConfigError
 from fastkv.kv.store import Changes, StoreAway, StoreMeta
-from fastkv.storage.postgres.connection import connect, explained, transaction
+from fastkv.storage.postgres.connection import connect, transaction, translate_errors
 from fastkv.storage.postgres.rows import OWN_TIME
 from tests.postgres.server import Server
 from tests.postgres.test_mirror import NOTHING, opened, settings
@@ -45,7 +45,7 @@ def test_session_settings_do_not_change_rows(
     copy = opened(server, "sessions")
     try:
         copy.write(StoreMeta(), NOTHING, Changes(records.items), meta)
-        assert copy.survey() == (meta, "")
+        assert copy.verify() == (meta, "")
     finally:
         copy.close()
 
@@ -58,7 +58,7 @@ def test_required_encryption_is_not_dropped(
     monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
     monkeypatch.setenv(variable, "verify-full")
     default = settings(server, "s")
-    with pytest.raises(StoreAway, match="SSL was required"), explained(default):
+    with pytest.raises(StoreAway, match="SSL was required"), translate_errors(default):
         connect(default, "n")
     connect(replace(default, ssl_mode="disable"), "n").close()
 
@@ -153,6 +153,6 @@ def test_an_unusable_password_is_not_quoted(server: Server, tmp_path: Path, pass
     files = ({"password_file": str(tmp_path / name)} for name in ("password", "hidd3n"))
     for source in (*files, {"password": from_environment}):
         wrong = replace(settings(server, "s"), **source)  # type: ignore[arg-type]
-        with pytest.raises(StoreAway, match="password") as raised, explained(wrong):
+        with pytest.raises(StoreAway, match="password") as raised, translate_errors(wrong):
             connect(wrong, "n")
         assert_hides_password(raised.value)

@@ -18,7 +18,7 @@ from fastkv.kv.store import Changes, StoreAway, StoreMeta
 from fastkv.raft import Member, Membership
 from fastkv.storage.postgres import connection as postgres_connection
 from fastkv.storage.postgres import schema
-from fastkv.storage.postgres.mirror import PostgresCopy
+from fastkv.storage.postgres.mirror import PostgresMirror
 from fastkv.storage.restore_origin import RestoreOrigin
 from tests.e2e.cluster import eventually
 from tests.postgres.server import PASSWORD, Server
@@ -41,17 +41,17 @@ def schema_name(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def copy(server: Server, schema_name: str) -> Iterator[PostgresCopy]:
+def copy(server: Server, schema_name: str) -> Iterator[PostgresMirror]:
     made = opened(server, schema_name)
     yield made
     made.close()
 
 
-def opened(server: Server, name: str, *, node_id: str = "node-1", disk: int = 7, **more: object) -> PostgresCopy:
-    return PostgresCopy(settings(server, name, **more), cluster="c", node_id=node_id, disk=disk)
+def opened(server: Server, name: str, *, node_id: str = "node-1", disk: int = 7, **more: object) -> PostgresMirror:
+    return PostgresMirror(settings(server, name, **more), cluster="c", node_id=node_id, disk=disk)
 
 
-def write(copy: PostgresCopy, before: int, after: int, changes: Items, whole: Items | None = None) -> None:
+def write(copy: PostgresMirror, before: int, after: int, changes: Items, whole: Items | None = None) -> None:
     meta = StoreMeta(after, 1, after, 0, (1 << 64) - after, b"members")
     had = Changes(lambda: (whole or {}).items())
     copy.write(replace(meta, applied_index=before), had, Changes(lambda: changes.items()), meta)
@@ -61,7 +61,7 @@ def rows(server: Server, name: str) -> dict[str, str]:
     return dict(server.ask(f"SELECT key, value FROM {name}.kv"))  # type: ignore[arg-type]
 
 
-def test_changes_and_progress_are_one_transaction(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+def test_changes_and_progress_are_one_transaction(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 5, {b"a": record(1), b"b": record(2, "größer".encode()), b"c": record(3, b"\xff")})
     write(copy, 5, 9, {b"a": None, b"missing": None, b"b": record(7, b'{"n": 1}')})
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
@@ -72,20 +72,20 @@ def test_changes_and_progress_are_one_transaction(server: Server, copy: Postgres
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
 
 
-def test_what_is_missing_is_written_whole(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+def test_what_is_missing_is_written_whole(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 5, {b"old": record(1)})
     whole: Items = {b"a": record(6), b"b": record(7)}
     write(copy, 8, 9, {b"b": record(9, b"new")}, whole)         # 6 to 8 never came here
     assert rows(server, schema_name) == {"a": "v", "b": "new"}
 
 
-def test_what_is_there_already_is_not_written_again(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+def test_what_is_there_already_is_not_written_again(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 9, {b"a": record(9, b"newer")})
     write(copy, 0, 5, {b"a": record(5, b"older")})              # a crash came before the node's own file had entry 9
     assert rows(server, schema_name) == {"a": "newer"}
 
 
-def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     old, brief = (b"old", b"1"), (b"brief", b"2")
     copy.write(StoreMeta(), NOTHING, Changes(tuple, lambda: [old, brief]), StoreMeta(9))
     # A crash left the file at entry 5. The node applies the beginning of the lease again, and then its end.
@@ -93,12 +93,12 @@ def test_a_lease_that_the_file_never_had_does_not_stay(server: Server, copy: Pos
     assert server.ask(f"SELECT key, record FROM {schema_name}.state") == [old]
 
 
-def test_a_survey_makes_no_tables(server: Server, copy: PostgresCopy, schema_name: str) -> None:
-    assert copy.survey() == (None, "")
+def test_a_survey_makes_no_tables(server: Server, copy: PostgresMirror, schema_name: str) -> None:
+    assert copy.verify() == (None, "")
     assert not server.ask("SELECT 1 FROM pg_namespace WHERE nspname = %s", schema_name)
 
 
-def test_all_can_be_read_back(copy: PostgresCopy) -> None:
+def test_all_can_be_read_back(copy: PostgresMirror) -> None:
     records = {b"key-%04d" % number: record(number, bytes([number % 256]) * 50) for number in range(2500)}
     sessions = {b"\0" * 7 + b"\x01": b"a session"}
     meta = StoreMeta(40, 3, 30, len(records), (1 << 64) - 1, b"members")
@@ -128,7 +128,7 @@ def state(index: int, *disks: int) -> StoreMeta:
     ],
 )
 def test_rows_are_replaced_only_by_newer_data(
-    server: Server, copy: PostgresCopy, schema_name: str,
+    server: Server, copy: PostgresMirror, schema_name: str,
     meta: StoreMeta, joins: bool, origin: RestoreOrigin | None, outcome: str,
 ) -> None:  # fmt: skip
     server.execute(f"DROP SCHEMA IF EXISTS {schema_name} CASCADE")
@@ -150,7 +150,7 @@ def until_released(server: Server) -> None:
     eventually(lambda: not server.ask(locks), within_s=60, what="the end of the nodes' sessions")
 
 
-def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 9, {b"a": record(9)})
     server.execute(f"DELETE FROM {schema_name}.about")
     with pytest.raises(DataElsewhere, match="does not identify them"):
@@ -162,7 +162,7 @@ def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: Postgres
     assert rows(server, schema_name) == {"b": "v"}
 
 
-def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresCopy, schema_name: str) -> None:
+def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 1, {b"a": record(1)})
     second = opened(server, schema_name, node_id="node-2")
     with pytest.raises(StoreAway, match="is in use by another node"):
@@ -175,7 +175,7 @@ def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresCopy, sche
 
 
 def test_an_older_schema_is_brought_up_to_date(
-    server: Server, copy: PostgresCopy, schema_name: str, monkeypatch: pytest.MonkeyPatch
+    server: Server, copy: PostgresMirror, schema_name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write(copy, 0, 1, {b"a": record(1)})
     copy.close()
@@ -190,7 +190,7 @@ def test_an_older_schema_is_brought_up_to_date(
 
 
 def test_a_table_that_somebody_has_locked_is_no_silence(
-    server: Server, copy: PostgresCopy, schema_name: str, monkeypatch: pytest.MonkeyPatch
+    server: Server, copy: PostgresMirror, schema_name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(postgres_connection, "SERVER_OPTIONS", "-c lock_timeout=50ms")
     write(copy, 0, 1, {b"a": record(1)})
@@ -233,7 +233,7 @@ def test_the_cause_is_named(server: Server, tmp_path: Path) -> None:
         ({"database": "latin"}, "has the encoding LATIN1: make one with UTF8"),
         ({"port": 1}, "onnection refused"),
     ):
-        away = PostgresCopy(replace(settings(server, "s"), **more), cluster="c", node_id="n", disk=1)  # type: ignore[arg-type]
+        away = PostgresMirror(replace(settings(server, "s"), **more), cluster="c", node_id="n", disk=1)  # type: ignore[arg-type]
         with pytest.raises(StoreAway) as raised:
             write(away, 0, 1, {})
         assert cause in str(raised.value)

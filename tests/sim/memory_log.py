@@ -17,7 +17,7 @@ from operator import attrgetter
 
 from fastkv.raft_log_types import HardState, Segment
 from fastkv.storage.interfaces import Recovered
-from fastkv.storage.wal.read import take_within
+from fastkv.storage.wal.read import limit_size
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +111,7 @@ class MemoryDisk:
         self.under_way: deque[tuple[int, Record]] = deque()
         """Ticket and record of what has been written and not synced."""
         self.full = False
-        """No room for new entries: what `MemoryLogStore.has_room` says."""
+        """No room for new entries: what `MemoryLogStore.has_space` says."""
         self.lives = 0
         """How many times it has been opened or has crashed: an older store is dead."""
 
@@ -248,7 +248,7 @@ class MemoryLogStore:
         self.submitted_ticket += 1
         self._disk.under_way.append((self.submitted_ticket, record))
 
-    def has_room(self, nbytes: int) -> bool:
+    def has_space(self, nbytes: int) -> bool:
         """Whether entries may be appended: False while the simulator says that the disk is full."""
         return not self._disk.full
 
@@ -258,13 +258,13 @@ class MemoryLogStore:
         last = min(last, held.last_index)
         wanted = (segment for segment in held.segments[held.at(first) :] if segment.first_index <= last)
         runs = (run.slice(max(first, run.first_index), min(last, run.last_index)) for run in wanted)
-        return take_within(runs, max_bytes)
+        return limit_size(runs, max_bytes)
 
     def term_at(self, index: int) -> int:
         """The term of an entry, or of the one before the first. IndexError for any other index."""
         return self._held.term_at(index)
 
-    def index_behind(self, nbytes: int) -> int:
+    def retention_index(self, nbytes: int) -> int:
         """The largest index with at least `nbytes` of entries behind; that of the base for a shorter log."""
         behind = 0
         if nbytes > self._nbytes_at_most:       # a simulation asks this at every tick

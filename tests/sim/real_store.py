@@ -15,9 +15,9 @@ from typing import Any
 
 from fastkv._core.state.store_lookup import Span, WouldWait
 from fastkv.kv.store import Changes, SnapshotInfo, StoreAway, StoreMeta
-from fastkv.storage.lmdb.snapshot import Incoming, pending_install
+from fastkv.storage.lmdb.snapshot import LmdbIncomingSnapshot, pending_install
 from fastkv.storage.lmdb.store import Done, SnapshotDone
-from fastkv.storage.lmdb.verify import EVERYTHING
+from fastkv.storage.lmdb.verify import NO_LIMIT
 from tests.e2e.cluster import eventually
 from tests.postgres.engines import Engine
 from tests.sim.truth import Violation
@@ -40,7 +40,7 @@ class RealStores:
         return Engine(self.engine.postgres and replace(self.engine.postgres, schema=f"disk_{disk}"))
 
     def pending_install(self, disk: int) -> tuple[int, int] | None:
-        return pending_install(self.path_of(disk), EVERYTHING)
+        return pending_install(self.path_of(disk), NO_LIMIT)
 
     def open(self, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> RealStore:
         """The store of a disk, for a new process. That of the one before is closed."""
@@ -63,7 +63,7 @@ class RealStore:
         self._opened = Opened(stores.path_of(disk), node_id=node_id, copy=self._copy)
         self._store = self._opened.store
         self._fetched: set[bytes | Span] = set()
-        self._incoming: Incoming | None = None
+        self._incoming: LmdbIncomingSnapshot | None = None
         self._pending: tuple[Changes, StoreMeta, Done] | None = None
         self.jobs: deque[Callable[[], object]] = deque()
 
@@ -108,7 +108,7 @@ class RealStore:
     def snapshot(self, done: SnapshotDone) -> None:
         self._later(self._store.snapshot, done)
 
-    def receive(self, info: SnapshotInfo) -> Incoming:
+    def receive(self, info: SnapshotInfo) -> LmdbIncomingSnapshot:
         incoming = self._incoming = self._store.receive(info)
         incoming.finish = partial(self._later, incoming.finish)     # type: ignore[method-assign]
         return incoming

@@ -17,7 +17,7 @@ from fastkv.storage.wal.format import (
     parse_record,
     parse_segment_header,
 )
-from fastkv.storage.wal.recovery import Scan, scan
+from fastkv.storage.wal.recovery import ScanResult, scan
 from fastkv.storage.wal.wal import Wal
 from tests.reference.wal import Log, read_log
 
@@ -150,7 +150,7 @@ def records(path: Path) -> list[tuple[int, int, RecordHeader]]:
     return found
 
 
-def found(path: Path) -> Scan:
+def found(path: Path) -> ScanResult:
     """The log as recovery finds it, before it changes anything."""
     result = scan(path, log_identity(CLUSTER, NODE), keep_bytes=1 << 30)
     assert result is not None

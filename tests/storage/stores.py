@@ -38,7 +38,7 @@ class Opened:
             cluster=cluster,
             node_id=node_id,
             map_bytes=map_bytes,
-            poster=lambda callback, *arguments: self.posted.put((callback, arguments)),
+            post_to_loop=lambda callback, *arguments: self.posted.put((callback, arguments)),
             max_views=max_views,
             on_checkpoint=self.checkpoint_seconds.append,
             copy=copy,

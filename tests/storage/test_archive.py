@@ -59,7 +59,7 @@ def archived(
     with opened(log, keep_above=keep_above) as wal:
         archive = LogArchive(root, cluster=CLUSTER, node_id=NODE, disk=disk, interval_s=interval_s)
         archive.begin(log, wal.first_segment)
-        wal.kept_from = lambda: archive.next_segment
+        wal.first_retained_segment = lambda: archive.next_segment
         kept = Kept(wal, archive)
         try:
             yield kept

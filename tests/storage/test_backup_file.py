@@ -54,10 +54,10 @@ def made(tmp_path_factory: pytest.TempPathFactory, sent: tuple[StreamInfo, bytes
 def fill(writer: BackupWriter, content: bytes) -> None:
     """As a download does: into the writer's own memory."""
     while content:
-        room = writer.room()[:10_000]
+        room = writer.get_buffer()[:10_000]
         some, content = content[: len(room)], content[len(room) :]
         room[: len(some)] = some
-        writer.filled(len(some))
+        writer.buffer_updated(len(some))
 
 
 def save(directory: Path, info: StreamInfo, content: bytes, name: str = "b") -> tuple[Path, Backup]:

@@ -14,14 +14,14 @@ from typing import Any
 import pytest
 
 from fastkv.storage import direct_io
-from fastkv.storage.direct_io import PIECE_BYTES, PieceWriter, open_for_reading
+from fastkv.storage.direct_io import CHUNK_BYTES, DirectWriter, open_for_reading
 
 IN_MEMORY = Path("/dev/shm")        # a file system that has nothing but the cache
 
 
 def written(path: Path, content: bytes, step: int) -> None:
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_EXCL)
-    writer = PieceWriter(fd)
+    writer = DirectWriter(fd)
     try:
         for start in range(0, len(content), step):
             writer.write(content[start : start + step])
@@ -43,8 +43,8 @@ def is_cached(path: Path) -> bool:
         os.close(fd)
 
 
-@pytest.mark.parametrize("nbytes", [0, 1, 4095, 4096, PIECE_BYTES, PIECE_BYTES + 4096, 3 * PIECE_BYTES + 4097])
-@pytest.mark.parametrize("step", [1000, 4096, PIECE_BYTES + 1, 10 * PIECE_BYTES])
+@pytest.mark.parametrize("nbytes", [0, 1, 4095, 4096, CHUNK_BYTES, CHUNK_BYTES + 4096, 3 * CHUNK_BYTES + 4097])
+@pytest.mark.parametrize("step", [1000, 4096, CHUNK_BYTES + 1, 10 * CHUNK_BYTES])
 def test_what_is_written_is_there(tmp_path: Path, nbytes: int, step: int) -> None:
     content = random.Random(nbytes).randbytes(nbytes)
     written(tmp_path / "file", content, max(step, nbytes // 1000))
@@ -53,7 +53,7 @@ def test_what_is_written_is_there(tmp_path: Path, nbytes: int, step: int) -> Non
 
 def test_it_goes_on_behind_a_flush(tmp_path: Path) -> None:
     fd = os.open(tmp_path / "file", os.O_RDWR | os.O_CREAT)
-    writer = PieceWriter(fd)
+    writer = DirectWriter(fd)
     parts = [b"a" * 4096, b"b" * 100, b"c" * 9000]
     for part in parts:
         writer.write(part)
@@ -64,14 +64,14 @@ def test_it_goes_on_behind_a_flush(tmp_path: Path) -> None:
 
 
 def test_neither_side_leaves_anything_in_the_cache(tmp_path: Path) -> None:
-    content = random.Random(1).randbytes(2 * PIECE_BYTES)
+    content = random.Random(1).randbytes(2 * CHUNK_BYTES)
     once, read, cached = (tmp_path / name for name in ("once", "read", "cached"))
     for path in (once, read, cached):
         written(path, content, 100_000)
     fd = open_for_reading(read)
-    with direct_io.mmap.mmap(-1, 4096) as piece:
-        assert os.preadv(fd, [piece], PIECE_BYTES) == 4096
-        assert piece[:] == content[PIECE_BYTES : PIECE_BYTES + 4096]
+    with direct_io.mmap.mmap(-1, 4096) as chunk:
+        assert os.preadv(fd, [chunk], CHUNK_BYTES) == 4096
+        assert chunk[:] == content[CHUNK_BYTES : CHUNK_BYTES + 4096]
     os.close(fd)
     assert cached.read_bytes() == content       # the difference can be told
     assert (is_cached(once), is_cached(read), is_cached(cached)) == (False, False, True)
@@ -98,12 +98,12 @@ def refusing(monkeypatch: pytest.MonkeyPatch, call: str) -> Iterator[None]:
 def test_a_file_system_without_it_is_written_and_synced_piece_by_piece(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, calls: tuple[str, str]
 ) -> None:
-    content = random.Random(2).randbytes(3 * PIECE_BYTES)
+    content = random.Random(2).randbytes(3 * CHUNK_BYTES)
     syncs: list[int] = []
     monkeypatch.setattr(direct_io, "sync_file", lambda fd, data_only: syncs.append(os.fstat(fd).st_size))
     with refusing(monkeypatch, calls[0]):
         written(tmp_path / "file", content, 70_000)
-    assert syncs == [PIECE_BYTES, 2 * PIECE_BYTES, 3 * PIECE_BYTES]
+    assert syncs == [CHUNK_BYTES, 2 * CHUNK_BYTES, 3 * CHUNK_BYTES]
     assert (tmp_path / "file").read_bytes() == content
     with refusing(monkeypatch, calls[1]):
         fd = open_for_reading(tmp_path / "file")
@@ -114,7 +114,7 @@ def test_a_file_system_without_it_is_written_and_synced_piece_by_piece(
 @pytest.mark.skipif(not IN_MEMORY.is_dir(), reason="no file system in memory")
 def test_a_file_system_in_memory() -> None:
     path = IN_MEMORY / f"fastkv-test-{os.getpid()}"
-    content = random.Random(3).randbytes(PIECE_BYTES + 12_345)
+    content = random.Random(3).randbytes(CHUNK_BYTES + 12_345)
     try:
         written(path, content, 70_000)
         os.close(open_for_reading(path))
@@ -126,11 +126,11 @@ def test_a_file_system_in_memory() -> None:
 def test_a_disk_that_is_full_is_said(tmp_path: Path) -> None:
     _, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     fd = os.open(tmp_path / "file", os.O_RDWR | os.O_CREAT)
-    writer = PieceWriter(fd)
-    resource.setrlimit(resource.RLIMIT_FSIZE, (PIECE_BYTES, hard))
+    writer = DirectWriter(fd)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (CHUNK_BYTES, hard))
     try:
         with pytest.raises(OSError, match="File too large"):
-            writer.write(bytes(4 * PIECE_BYTES))
+            writer.write(bytes(4 * CHUNK_BYTES))
     finally:
         resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, hard))
         writer.close()

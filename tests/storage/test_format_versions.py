@@ -22,10 +22,10 @@ from fastkv.kv.store import SnapshotInfo, SnapshotRefused
 from fastkv.offline.check import check as look
 from fastkv.storage import identity
 from fastkv.storage.directory import DataDirectory
-from fastkv.storage.format_versions import refuse_newer
+from fastkv.storage.format_versions import check_format_versions
 from fastkv.storage.lmdb import format as lmdb_format
-from fastkv.storage.lmdb import verify as lmdb_pages
-from fastkv.storage.lmdb.snapshot import Incoming, read_meta
+from fastkv.storage.lmdb import verify as lmdb_verify
+from fastkv.storage.lmdb.snapshot import LmdbIncomingSnapshot, read_meta
 from fastkv.storage.wal import format as wal_format
 from fastkv.storage.wal import seal as wal_seal
 from fastkv.storage.wal.recovery import scan
@@ -177,8 +177,8 @@ def test_a_node_does_not_start_with_it(data: Path, tmp_path: Path) -> None:
 
 
 def test_what_this_release_wrote_is_not_newer(data: Path) -> None:
-    refuse_newer(data)
-    assert lmdb_format.decode_meta(lmdb_pages.stored_meta(data / "store" / lmdb_format.DATA_FILE), data).applied_index
+    check_format_versions(data)
+    assert lmdb_format.decode_meta(lmdb_verify.stored_meta(data / "store" / lmdb_format.DATA_FILE), data).applied_index
 
 
 # -- what is damaged is not newer --------------------------------------------------------------------------------------
@@ -191,7 +191,7 @@ def flip(path: Path, at: int) -> None:
 def test_a_version_that_its_checksum_does_not_vouch_for_is_damage(data: Path) -> None:
     segment = min((data / "wal").glob("*.wal"))
     flip(segment, 8)
-    refuse_newer(data)
+    check_format_versions(data)
     with pytest.raises(DamagedLog):
         scan(data / "wal", wal_format.log_identity(CLUSTER, NODE))
     flip(segment, 8)
@@ -202,16 +202,16 @@ def test_a_version_that_its_checksum_does_not_vouch_for_is_damage(data: Path) ->
         DataDirectory.open(data, cluster=CLUSTER, node_id=NODE)
     identity_file.write_text(whole)
     flip(data / "wal" / wal_seal.FILE, 7)
-    flip(data / "store" / lmdb_format.DATA_FILE, lmdb_pages.PAGE_HEADER_BYTES + 4)      # of one of LMDB's meta pages
-    refuse_newer(data)
-    assert {damage.part for damage in look(data).damages} == {"store"}
+    flip(data / "store" / lmdb_format.DATA_FILE, lmdb_verify.PAGE_HEADER_BYTES + 4)      # of one of LMDB's meta pages
+    check_format_versions(data)
+    assert {damage.part for damage in look(data).corruptions} == {"store"}
 
 
 def test_a_meta_record_that_its_checksum_does_not_vouch_for_is_damage(data: Path) -> None:
     put_meta(data / "store" / lmdb_format.DATA_FILE, whole=False)
-    refuse_newer(data)
+    check_format_versions(data)
     with pytest.raises(DamagedStore, match=r"a record cannot be read: .* has format 4"):
-        lmdb_pages.verify(data / "store" / lmdb_format.DATA_FILE, content_limit_bytes=0)
+        lmdb_verify.verify(data / "store" / lmdb_format.DATA_FILE, content_limit_bytes=0)
 
 
 # -- a snapshot that comes over the network ----------------------------------------------------------------------------
@@ -223,7 +223,7 @@ def test_a_fetched_snapshot_of_a_newer_release_is_refused(data: Path, tmp_path: 
     store = tmp_path / "joins" / "store"
     store.mkdir(parents=True)
     info = SnapshotInfo(1, 1, len(content), xxh3_64_intdigest(content), "lmdb-0.9")
-    incoming = Incoming(store, info, cluster=CLUSTER, node_id="node-2", poster=lambda done, error: done(error))
+    incoming = LmdbIncomingSnapshot(store, info, cluster=CLUSTER, node_id="node-2", post_to_loop=lambda done, error: done(error))
     incoming.write(content)
     with pytest.raises(NewerVersion, match="a newer one wrote it"):
         read_meta(snapshot)

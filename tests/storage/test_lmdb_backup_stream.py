@@ -11,9 +11,9 @@ import pytest
 
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.lmdb import backup_stream as lmdb_stream
+from fastkv.storage.lmdb import backup_stream as backup_stream
 from fastkv.storage.lmdb import store as lmdb_store
-from fastkv.storage.lmdb.backup_stream import StreamEnded
+from fastkv.storage.lmdb.backup_stream import StreamAborted
 from tests.storage.logs import patch
 from tests.storage.stores import Items, Opened
 from tests.storage.streams import Taker, begin, take_all
@@ -82,7 +82,7 @@ def test_the_store_ends_it_where_its_map_has_to_grow(tmp_path: Path) -> None:
             assert isinstance(error, StoreFull)
             outcomes.append(str(error))
         assert "map is full" in outcomes[0]
-        assert isinstance(wait_for_end(opened, taker), StreamEnded)
+        assert isinstance(wait_for_end(opened, taker), StreamAborted)
         assert len(taker.take(1 << 30)) < len(LARGE) * 1000         # what the socket held, and the end
         taker.socket.close()
         assert opened.contents() == {**LARGE, **more}
@@ -98,9 +98,9 @@ def test_the_store_ends_it_where_the_disk_is_full(tmp_path: Path, monkeypatch: p
             raise OSError(28, os.strerror(28))
 
         with monkeypatch.context() as patched:
-            patched.setattr(lmdb_store, "write_in_bursts", no_room)
+            patched.setattr(lmdb_store, "write_in_batches", no_room)
             assert isinstance(opened.checkpoint({b"k": b"v"}, StoreMeta(2)), StoreFull)
-        assert isinstance(wait_for_end(opened, taker), StreamEnded)
+        assert isinstance(wait_for_end(opened, taker), StreamAborted)
         taker.socket.close()
         opened.write({b"k": b"v"}, 2)
 
@@ -116,7 +116,7 @@ def test_one_that_is_begun_where_the_map_has_to_grow_is_ended_too(tmp_path: Path
         while not answers:
             opened.run_one()
         (error,) = answers
-        assert error is None or isinstance(error, StreamEnded)      # it may have come so far already
+        assert error is None or isinstance(error, StreamAborted)      # it may have come so far already
         while (refused := opened.checkpoint(more, StoreMeta(2))) is not None:
             assert isinstance(refused, StoreFull)
 
@@ -139,7 +139,7 @@ def test_closing_it_ends_its_thread_and_keeps_nothing_open(tmp_path: Path, taken
         stream.join()
         assert not stream.is_reading
         opened.run_one()
-        assert isinstance(ends[0], StreamEnded)
+        assert isinstance(ends[0], StreamAborted)
         assert str(ends[0]) == "enough"
         if taker is not None:
             taker.socket.close()
@@ -160,7 +160,7 @@ def test_a_taker_that_goes_ends_it(tmp_path: Path) -> None:
 
 
 def test_one_that_nobody_takes_is_let_go_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(lmdb_stream, "IDLE_S", 0.05)
+    monkeypatch.setattr(backup_stream, "IDLE_TIMEOUT_S", 0.05)
     with Opened(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         stream = begin(opened)

@@ -13,7 +13,7 @@ import pytest
 from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import commit as lmdb_commit
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
-from fastkv.storage.lmdb.verify import EVERYTHING, survey
+from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
 from tests.storage.stores import Opened, changes_of, meta_at, state_at
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -58,8 +58,8 @@ def test_a_commit_that_was_not_settled_is_taken_back(
 ) -> None:
     data, before, after = interrupted
     data.write_bytes(lost(before, after))
-    found = survey(data, content_limit_bytes=EVERYTHING)
-    assert not found.damages
+    found = check_store(data, content_limit_bytes=NO_LIMIT)
+    assert not found.corruptions
     assert found.meta == meta_at(3)
     for applied in (3, 4, 5):       # and the node goes on from there as ever
         with Opened(data.parent) as opened:
@@ -73,11 +73,11 @@ def test_without_the_note_a_power_loss_would_damage_the_store(interrupted: tuple
     data, before, after = interrupted
     metas = bytearray(after[:META_BYTES])
     for page in (0, PAGE_BYTES):
-        metas[page + lmdb_commit.NOTE_OFFSET : page + lmdb_commit.SECTOR_BYTES] = bytes(
-            lmdb_commit.SECTOR_BYTES - lmdb_commit.NOTE_OFFSET
+        metas[page + lmdb_commit.UNDO_OFFSET : page + lmdb_commit.SECTOR_BYTES] = bytes(
+            lmdb_commit.SECTOR_BYTES - lmdb_commit.UNDO_OFFSET
         )
     data.write_bytes(bytes(metas) + before[META_BYTES:])
-    assert survey(data, content_limit_bytes=EVERYTHING).damages
+    assert check_store(data, content_limit_bytes=NO_LIMIT).corruptions
 
 
 KILLED = """

@@ -19,7 +19,7 @@ from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
 from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
-from fastkv.storage.lmdb.verify import Survey
+from fastkv.storage.lmdb.verify import StoreReport
 from tests.storage.stores import Opened
 
 
@@ -118,7 +118,7 @@ def test_what_is_copied_is_what_was_verified(tmp_path: Path, monkeypatch: pytest
         before = opened.contents()
         verify = lmdb_snapshot.verify
 
-        def then_write(path: Path, **how: Any) -> Survey:
+        def then_write(path: Path, **how: Any) -> StoreReport:
             found = verify(path, **how)
             if path.name == "data.mdb":
                 with opened.store._environment.begin(write=True) as transaction:
@@ -263,11 +263,11 @@ def test_a_crash_at_any_step_of_an_installation(
         for name in ("rename", "unlink"):
             patched.setattr(Path, name, counted(getattr(Path, name)))
         patched.setattr(lmdb_snapshot, "sync_directory", counted(lmdb_snapshot.sync_directory))
-        patched.setattr(lmdb_snapshot, "_make_ours", counted(lmdb_snapshot._make_ours))
+        patched.setattr(lmdb_snapshot, "_set_identity", counted(lmdb_snapshot._set_identity))
         patched.setattr(lmdb_snapshot.shutil, "rmtree", counted(shutil.rmtree))
         with contextlib.suppress(Crash):
             incoming._verify()
-            lmdb_snapshot.exchange(tmp_path / "receiver" / "store")
+            lmdb_snapshot.complete_install(tmp_path / "receiver" / "store")
     renamed = pending_install(tmp_path / "receiver" / "store") is not None
     assert ended == (step <= count)
     with receiver(tmp_path) as after:

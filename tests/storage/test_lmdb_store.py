@@ -320,7 +320,7 @@ def test_a_checkpoint_rests_between_bursts_unless_it_is_urgent(
     opened.run_one()
     assert outcome == [None]
     assert opened.contents() == {key: record for key, record in changes if record is not None}
-    assert len(rests) == (0 if urgent else -(-1000 // write_batches.BURST_ITEMS))
+    assert len(rests) == (0 if urgent else -(-1000 // write_batches.BATCH_ITEMS))
 
 
 def test_of_long_records_a_burst_has_one(opened: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -332,7 +332,7 @@ def test_of_long_records_a_burst_has_one(opened: Opened, monkeypatch: pytest.Mon
         nonlocal copied
         for number in range(10):
             copied += 1
-            yield b"key-%d" % number, bytes(write_batches.BURST_BYTES)
+            yield b"key-%d" % number, bytes(write_batches.BATCH_BYTES)
 
     clock = iter(range(1 << 20))        # each look at it is a second later
     monkeypatch.setattr(lmdb_store.time, "sleep", lambda _: copied_before_rests.append(copied))

@@ -104,9 +104,9 @@ def test_a_failure_is_final() -> None:
 def test_a_full_disk() -> None:
     disk = MemoryDisk()
     store = MemoryLogStore(disk)
-    assert store.has_room(1)
+    assert store.has_space(1)
     disk.full = True
-    assert not store.has_room(1)
+    assert not store.has_space(1)
 
 
 def test_compaction_waits_for_what_is_under_way() -> None:

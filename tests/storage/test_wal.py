@@ -25,7 +25,7 @@ def test_a_new_log_is_empty(tmp_path: Path) -> None:
         assert (recovered.base_index, recovered.base_term, recovered.segments) == (0, 0, [])
         assert (recovered.first_index, recovered.last_index) == (1, 0)
         assert wal.term_at(0) == 0
-        assert wal.has_room(1 << 40)
+        assert wal.has_space(1 << 40)
     assert reference(tmp_path / "wal").entries == {}
 
 

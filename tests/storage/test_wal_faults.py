@@ -263,7 +263,7 @@ def test_a_full_disk_refuses_and_recovers(small_disk: Path, monkeypatch: pytest.
     ballast.write_bytes(bytes(64 * 1024))
     with opened(small_disk / "wal", segment_bytes=segment_bytes) as wal:
         index = 0
-        while wal.has_room(1000):
+        while wal.has_space(1000):
             index += 1
             write(wal, run(index, 1, bytes(1000)))
             assert index < 1000
@@ -274,13 +274,13 @@ def test_a_full_disk_refuses_and_recovers(small_disk: Path, monkeypatch: pytest.
             write(wal, hard_state=HardState(term, NODE, 0))
         assert len(entries_of(wal.read(1, index, 1 << 30))) == index
         wal.poll()
-        assert not wal.has_room(1000)
+        assert not wal.has_space(1000)
         ballast.unlink()
-        while not wal.has_room(1000):       # bounded by the test's timeout
+        while not wal.has_space(1000):       # bounded by the test's timeout
             wal.poll()
         last = index + 30
         for more in range(index + 1, last + 1):
-            assert wal.has_room(1000)
+            assert wal.has_space(1000)
             write(wal, run(more, 10, bytes(1000)))
     with opened(small_disk / "wal", segment_bytes=segment_bytes) as wal:
         assert wal.recovered.last_index == last
@@ -292,7 +292,7 @@ def test_more_votes_than_a_full_disk_has_room_for_wait_for_it(small_disk: Path) 
     ballast = small_disk / "ballast"
     ballast.write_bytes(bytes(64 * 1024))
     with opened(small_disk / "wal", segment_bytes=64 * 1024) as wal:
-        while wal.has_room(1000):
+        while wal.has_space(1000):
             write(wal, run(wal.last_index + 1, 1, bytes(1000)))
         with (small_disk / "rest").open("ab", buffering=0) as rest, contextlib.suppress(OSError):
             while rest.write(bytes(4096)):
@@ -303,7 +303,7 @@ def test_more_votes_than_a_full_disk_has_room_for_wait_for_it(small_disk: Path) 
                 term += 1
                 ticket = wal.append(HardState(term, NODE, 0), [])
         assert wal.durable_ticket < ticket
-        assert not wal.has_room(0)
+        assert not wal.has_space(0)
         ballast.unlink()
         assert wal.wait(ticket, 30)
         assert not wal._writer.full
@@ -315,12 +315,12 @@ def test_compaction_makes_room_on_a_full_disk(small_disk: Path) -> None:
     with opened(small_disk / "wal", segment_bytes=64 * 1024) as wal:
         index = 0
         for _ in range(3):
-            while wal.has_room(1000):
+            while wal.has_space(1000):
                 index += 1
                 write(wal, run(index, 1, bytes(1000)))
                 assert index < 2000
             wal.compact(index)
-            while not wal.has_room(1000):
+            while not wal.has_space(1000):
                 os.sched_yield()
         assert index > 400
     assert reference(small_disk / "wal").last() == (index, 1)

@@ -82,7 +82,7 @@ class Driver:
         assert self.base + 1 <= self.store.first_index <= self.applied + 1, "whole segments only, and never too much"
         self.base = self.store.first_index - 1
         for behind in (0, 1, 1000, 1 << 30):
-            assert self.base <= self.store.index_behind(behind) <= self.model.last_index
+            assert self.base <= self.store.retention_index(behind) <= self.model.last_index
 
     def read(self) -> None:
         model, first = self.model, self.base + 1

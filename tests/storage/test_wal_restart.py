@@ -116,8 +116,8 @@ def test_an_empty_directory_can_be_started_behind_a_snapshot(tmp_path: Path) -> 
 def test_how_much_log_lies_behind_an_index(tmp_path: Path) -> None:
     with opened(tmp_path) as wal:
         fill(wal, 200)
-        assert wal.index_behind(1 << 30) == 0
-        kept = wal.index_behind(3 * SMALL_BYTES)
-        assert 0 < wal.index_behind(4 * SMALL_BYTES) < kept < wal.index_behind(SMALL_BYTES) <= 200
+        assert wal.retention_index(1 << 30) == 0
+        kept = wal.retention_index(3 * SMALL_BYTES)
+        assert 0 < wal.retention_index(4 * SMALL_BYTES) < kept < wal.retention_index(SMALL_BYTES) <= 200
         wal.compact(kept)
         assert wal.first_index == kept + 1

@@ -241,9 +241,9 @@ def test_a_recycled_segment_costs_no_zeros(tmp_path: Path, monkeypatch: pytest.M
     filled: list[int] = []
     genuine = wal_segments.fill_with_zeros
 
-    def counting(path: Path, nbytes: int, go_on: Callable[[int], bool]) -> bool:
+    def counting(path: Path, nbytes: int, should_continue: Callable[[int], bool]) -> bool:
         filled.append(nbytes)
-        return genuine(path, nbytes, go_on)
+        return genuine(path, nbytes, should_continue)
 
     with opened(tmp_path, segment_bytes=1 << 16) as wal:
         fill(wal, 1500)
@@ -263,7 +263,7 @@ def test_zeros_are_written_while_records_are_small_and_there_is_time(tmp_path, m
             write(wal, run(wal.last_index + 1, 1, bytes(10_000)))
         for nbytes in records_of:
             write(wal, run(wal.last_index + 1, 1, bytes(nbytes)))
-        monkeypatch.setattr(wal._preparer, "poll", lambda try_again, hurry: hurried.append(hurry))
+        monkeypatch.setattr(wal._preparer, "poll", lambda retry, hurry: hurried.append(hurry))
         wal.poll()
     assert hurried == [not zeros]
 

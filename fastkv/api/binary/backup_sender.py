@@ -22,7 +22,7 @@ from fastkv.api.binary.tls_relay import Relay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull
 from fastkv.node import Node
-from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamEnded, StreamInfo
+from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamAborted, StreamInfo
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_ask, encode_backup_offer
 
@@ -137,7 +137,7 @@ class BackupServer:
         if isinstance(error, DamagedStore):
             self._node.distrust(str(error))
             return Status.CORRUPT_STATE, str(error).encode()
-        if isinstance(error, StreamEnded):
+        if isinstance(error, StreamAborted):
             return Status.KEY_NOT_FOUND, str(error).encode()
         status = Status.NO_SPACE if isinstance(error, StoreFull) else Status.UNSUPPORTED
         return status, f"this node cannot make a snapshot: {error}".encode()

@@ -13,7 +13,7 @@ from fastkv.cli.options import GivenPath, json_option
 from fastkv.cli.output import Exit, fail, say_json
 
 if TYPE_CHECKING:
-    from fastkv.offline.disk_benchmark import Syncs
+    from fastkv.offline.disk_benchmark import SyncLatency
 
 
 @click.command()
@@ -32,10 +32,10 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
       fastkv inspect disk /var/lib/fastkv
     """
     require_server()
-    from fastkv.offline.disk_benchmark import try_disk
+    from fastkv.offline.disk_benchmark import benchmark_disk
 
     try:
-        found = try_disk(directory, seconds)
+        found = benchmark_disk(directory, seconds)
     except OSError as error:
         fail(f"the disk cannot be measured: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
     settings = {
@@ -52,6 +52,6 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
         click.echo(f"{'suits it' if 'election' in name else '':<10}{name}: {value}")
 
 
-def _show(when: str, syncs: Syncs) -> None:
+def _show(when: str, syncs: SyncLatency) -> None:
     most = f"half within {syncs.p50_ms:.2f} ms, 99 % within {syncs.p99_ms:.2f} ms"
     click.echo(f"{when:<10}{syncs.count:,} syncs: {most}, the slowest took {syncs.slowest_ms:.1f} ms")

@@ -95,7 +95,7 @@ def make_plan(
     `postgres` is a connection string, of a database for the nodes' stores.
     ConfigError for a bad configuration, DataElsewhere for a directory that is one node's.
     """
-    from fastkv.offline.bootstrap_check import refuse_within_a_node  # only who starts nodes needs what it imports
+    from fastkv.offline.bootstrap_check import check_not_nested  # only who starts nodes needs what it imports
 
     source = config_path(config, environ)
     content = _content(source)
@@ -109,7 +109,7 @@ def make_plan(
         content["storage"] = {**content.get("storage", {}), **in_postgres(postgres, directory)}
         changed = True
     for name in content["cluster"]["nodes"]:
-        refuse_within_a_node(directory / name)
+        check_not_nested(directory / name)
     if changed or source is None:
         source = _write(directory, content)
     path = source.absolute()

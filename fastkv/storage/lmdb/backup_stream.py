@@ -6,7 +6,7 @@ known beforehand: it goes by the hash of its state, and whoever takes it in veri
 
 A file would be kinder to the store: a transaction that is open keeps the pages that it sees, and the map may not grow
 under it. But a backup of a running node is to cost its writers little, and a second copy on the same disk, synced, read
-and verified, costs more than all the rest. So whoever takes a stream has to keep up: `Streams.end` ends them all, where
+and verified, costs more than all the rest. So whoever takes a stream has to keep up: `StreamRegistry.abort_all` ends them all, where
 the store needs its room.
 """
 
@@ -20,13 +20,14 @@ from collections.abc import Callable
 from pathlib import Path
 
 import lmdb
+
 from fastkv.errors import StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.backup_format import StreamInfo as StreamInfo
 from fastkv.storage.lmdb.format import DATA_FILE, KIND
-from fastkv.storage.lmdb.verify import EVERYTHING, verify
+from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 
-IDLE_S = 60.0
+IDLE_TIMEOUT_S = 60.0
 """A stream that nobody takes within so long is given up."""
 
 TOO_SLOW = "the store needs the room that it holds open: a faster disk or network for it helps"
@@ -35,30 +36,30 @@ CLOSING = "the store is closed"
 StreamDone = Callable[["LmdbStream | None", BaseException | None], None]
 
 
-class StreamEnded(StorageError):
+class StreamAborted(StorageError):
     """A stream was ended before its last byte: by the store, which needs its room, or because nobody took it."""
 
 
 class LmdbStream:
-    """One copy on its way. Lives on the loop, where `poster` brings calls; its thread has `_work`."""
+    """One copy on its way. Lives on the loop, where `post_to_loop` brings calls; its thread has `_run_worker`."""
 
     def __init__(
         self,
         environment: lmdb.Environment,
-        poster: Callable[..., object],
+        post_to_loop: Callable[..., object],
         ready: Callable[[LmdbStream, BaseException | None], None],
     ) -> None:
         self.info: StreamInfo
         """What there will be, once it is ready."""
         self.on_end: Callable[[BaseException | None], None] = lambda error: None
-        """Called once after it was ready: with None when all was sent, or StreamEnded, lmdb.Error or OSError."""
+        """Called once after it was ready: with None when all was sent, or StreamAborted, lmdb.Error or OSError."""
         self._environment = environment
-        self._poster = poster
+        self._post_to_loop = post_to_loop
         self._ready = ready
         self._receivers: queue.SimpleQueue[socket.socket | None] = queue.SimpleQueue()
         self._receiver: socket.socket | None = None
-        self._why_ended = ""
-        self._thread = threading.Thread(target=self._work, name="stream", daemon=True)
+        self._abort_reason = ""
+        self._thread = threading.Thread(target=self._run_worker, name="stream", daemon=True)
 
     def start(self) -> None:
         """Begin its work."""
@@ -72,9 +73,9 @@ class LmdbStream:
         self._receiver = receiver
         self._receivers.put(receiver)
 
-    def close(self, why: str) -> None:
+    def close(self, reason: str) -> None:
         """Let go of it; its thread ends soon. Idempotent: the first reason is the one that is told."""
-        self._why_ended = self._why_ended or why
+        self._abort_reason = self._abort_reason or reason
         self._receivers.put(None)
         if self._receiver is not None:
             with contextlib.suppress(OSError):          # whoever takes it is gone already
@@ -96,44 +97,44 @@ class LmdbStream:
 
     # -- on the thread -----------------------------------------------------------------------------------------------
 
-    def _work(self) -> None:
+    def _run_worker(self) -> None:
         failure: BaseException | None = None
         announced = False
         try:
             with self._environment.begin() as transaction:      # its pages stay what they are while it is open
-                self.info = self._look(transaction)
+                self.info = self._verify(transaction)
                 announced = True
-                self._poster(self._ready, self, None)
+                self._post_to_loop(self._ready, self, None)
                 self._copy(transaction)
         except Exception as error:              # whatever it is, the loop has to hear of it
-            failure = StreamEnded(self._why_ended) if self._why_ended else error
+            failure = StreamAborted(self._abort_reason) if self._abort_reason else error
         if announced:
-            self._poster(self._sent, failure)
+            self._post_to_loop(self._sent, failure)
         else:
-            self._poster(self._ready, self, failure)
+            self._post_to_loop(self._ready, self, failure)
 
-    def _look(self, transaction: lmdb.Transaction) -> StreamInfo:
+    def _verify(self, transaction: lmdb.Transaction) -> StreamInfo:
         data = Path(self._environment.path()) / DATA_FILE
-        found = verify(data, content_limit_bytes=EVERYTHING, transaction=transaction.id())
+        found = verify(data, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
         meta = found.meta or StoreMeta()
         nbytes = found.compacted_pages * found.page_bytes
         return StreamInfo(meta.applied_index, meta.applied_term, nbytes, meta.state_hash, KIND)
 
     def _copy(self, transaction: lmdb.Transaction) -> None:
         try:
-            receiver = self._receivers.get(timeout=IDLE_S)
+            receiver = self._receivers.get(timeout=IDLE_TIMEOUT_S)
         except queue.Empty:
-            raise StreamEnded(f"nobody has taken it for {IDLE_S:g} s") from None
+            raise StreamAborted(f"nobody has taken it for {IDLE_TIMEOUT_S:g} s") from None
         if receiver is None:
-            raise StreamEnded(self._why_ended)
+            raise StreamAborted(self._abort_reason)
         self._environment.copyfd(receiver.fileno(), compact=True, txn=transaction)
 
 
-class Streams:
-    """Those of one store. Lives on the loop; `poster` brings calls there, as for the store."""
+class StreamRegistry:
+    """Those of one store. Lives on the loop; `post_to_loop` brings calls there, as for the store."""
 
-    def __init__(self, poster: Callable[..., object]) -> None:
-        self._poster = poster
+    def __init__(self, post_to_loop: Callable[..., object]) -> None:
+        self._post_to_loop = post_to_loop
         self._streams: list[LmdbStream] = []
 
     def begin(self, environment: lmdb.Environment, done: StreamDone) -> None:
@@ -143,7 +144,7 @@ class Streams:
         def ready(stream: LmdbStream, error: BaseException | None) -> None:
             done(stream if error is None else None, error)
 
-        stream = LmdbStream(environment, self._poster, ready)
+        stream = LmdbStream(environment, self._post_to_loop, ready)
         self._streams.append(stream)
         stream.start()
 
@@ -152,13 +153,13 @@ class Streams:
         """Whether any of them may still look at the store."""
         return any(stream.is_reading for stream in self._streams)
 
-    def end(self, why: str) -> None:
+    def abort_all(self, reason: str) -> None:
         """Close them all. Their threads end soon: see `reading`."""
         for stream in self._streams:
-            stream.close(why)
+            stream.close(reason)
 
     def join(self) -> None:
         """Close them all, and wait."""
-        self.end(CLOSING)
+        self.abort_all(CLOSING)
         for stream in self._streams:
             stream.join()

@@ -23,40 +23,40 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
+import lmdb
 from xxhash import xxh3_64_intdigest
 
-import lmdb
 from fastkv.storage.fsync import NO_SPACE, SyncFailed, sync_file
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
-from fastkv.storage.write_back import Pace, write_back
+from fastkv.storage.write_back import Throttle, write_back
 
 META_OFFSET = 16
 """Where the meta begins in its page, behind the page's header."""
 META_BYTES = 136
-NOTE_OFFSET = 256
+UNDO_OFFSET = 256
 """Behind what LMDB uses of the page, and in the same sector."""
 SECTOR_BYTES = 512
 META_PAGES = 2
 
-_NOTE = struct.Struct(f"<8sQ{META_BYTES}sQ")
+_UNDO = struct.Struct(f"<8sQ{META_BYTES}sQ")
 _MAGIC = b"fkvnote1"
 _PAGE_BYTES = struct.Struct("<I")
 _PAGE_BYTES_OFFSET = META_OFFSET + 24
 _TRANSACTION = struct.Struct("<Q")
 _TRANSACTION_OFFSET = META_OFFSET + META_BYTES - 8
-assert NOTE_OFFSET + _NOTE.size <= SECTOR_BYTES
+assert UNDO_OFFSET + _UNDO.size <= SECTOR_BYTES
 
 
-def commit(transaction: lmdb.Transaction[bytes], fd: int, pace: Pace, urgent: Callable[[], bool]) -> None:
+def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, urgent: Callable[[], bool]) -> None:
     """Commit durably a write transaction of an environment that does not sync; `fd` is its data file.
 
     lmdb.Error, OSError: nothing has changed. SyncFailed: it may have; the process has to end.
     """
     number = transaction.id()
     offset = number % META_PAGES * read_page_bytes(fd)
-    former = os.pread(fd, META_BYTES, offset + META_OFFSET)
-    said = _MAGIC + _TRANSACTION.pack(number) + former
-    os.pwrite(fd, said + _TRANSACTION.pack(xxh3_64_intdigest(said)), offset + NOTE_OFFSET)
+    previous = os.pread(fd, META_BYTES, offset + META_OFFSET)
+    said = _MAGIC + _TRANSACTION.pack(number) + previous
+    os.pwrite(fd, said + _TRANSACTION.pack(xxh3_64_intdigest(said)), offset + UNDO_OFFSET)
     try:
         sync_file(fd, data_only=True)
     except SyncFailed as failure:
@@ -64,26 +64,26 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, pace: Pace, urgent: Ca
             raise OSError(failure.errno, failure.strerror) from failure
         raise
     transaction.commit()
-    write_back(fd, pace, urgent)
+    write_back(fd, throttle, urgent)
     sync_file(fd, data_only=True)
-    os.pwrite(fd, bytes(_NOTE.size), offset + NOTE_OFFSET)
+    os.pwrite(fd, bytes(_UNDO.size), offset + UNDO_OFFSET)
     sync_file(fd, data_only=True)
 
 
-def settled(sector: bytes) -> bytes:
+def confirmed_sector(sector: bytes) -> bytes:
     """The first sector of a meta page, as it was before a commit that is not settled; else as it is."""
     if len(sector) < SECTOR_BYTES:
         return sector
-    magic, number, former, checksum = _NOTE.unpack_from(sector, NOTE_OFFSET)
-    before: bytes = sector[:META_OFFSET] + former + sector[META_OFFSET + META_BYTES : NOTE_OFFSET]
+    magic, number, previous, checksum = _UNDO.unpack_from(sector, UNDO_OFFSET)
+    before: bytes = sector[:META_OFFSET] + previous + sector[META_OFFSET + META_BYTES : UNDO_OFFSET]
     (current,) = _TRANSACTION.unpack_from(sector, _TRANSACTION_OFFSET)
-    signed = sector[NOTE_OFFSET : NOTE_OFFSET + _NOTE.size - 8]
+    signed = sector[UNDO_OFFSET : UNDO_OFFSET + _UNDO.size - 8]
     if magic != _MAGIC or number != current or checksum != xxh3_64_intdigest(signed):
         return sector
-    return before + bytes(SECTOR_BYTES - NOTE_OFFSET)
+    return before + bytes(SECTOR_BYTES - UNDO_OFFSET)
 
 
-def settle(store: Path) -> None:
+def rollback_interrupted(store: Path) -> None:
     """Take back a commit that was interrupted; the caller syncs the file. Nobody writes to the store. OSError.
 
     LMDB's lock file goes as well: it says which transaction is the newest, and is believed as long as any process, a
@@ -93,7 +93,7 @@ def settle(store: Path) -> None:
     try:
         for offset in (0, read_page_bytes(fd)):
             sector = os.pread(fd, SECTOR_BYTES, offset)
-            if (before := settled(sector)) != sector:
+            if (before := confirmed_sector(sector)) != sector:
                 (store / LOCK_FILE).unlink(missing_ok=True)
                 os.pwrite(fd, before, offset)
     finally:

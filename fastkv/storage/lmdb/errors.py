@@ -7,8 +7,9 @@ import os
 from pathlib import Path
 
 import lmdb
+
 from fastkv.errors import StorageError
-from fastkv.storage.fsync import NO_SPACE, lacks_space
+from fastkv.storage.fsync import NO_SPACE, is_disk_full
 
 GROWTH_BYTES = 1 << 20
 NO_SPACE_TEXTS = tuple(os.strerror(number) for number in sorted(NO_SPACE))
@@ -21,22 +22,22 @@ def is_no_space(error: BaseException) -> bool:
     the next one writes each of its pages anew before it syncs them.
     """
     said = isinstance(error, lmdb.Error) and any(text in str(error) for text in NO_SPACE_TEXTS)
-    return said or lacks_space(error)
+    return said or is_disk_full(error)
 
 
-def is_input_output(error: BaseException) -> bool:
+def is_io_error(error: BaseException) -> bool:
     """Whether LMDB says I/O error: a failed disk, or a write that ended short, which is how a disk fills up."""
     return isinstance(error, lmdb.Error) and os.strerror(errno.EIO) in str(error)
 
 
-def has_room(data: Path) -> bool:
+def can_grow(data: Path) -> bool:
     """Whether a store's file could grow by a little. Nobody has it open. OSError where the disk fails."""
     with data.open("r+b") as file:
         end = os.fstat(file.fileno()).st_size
         try:
             os.posix_fallocate(file.fileno(), end, GROWTH_BYTES)
         except OSError as error:
-            if lacks_space(error):
+            if is_disk_full(error):
                 return False
             raise
         finally:
@@ -44,6 +45,6 @@ def has_room(data: Path) -> bool:
     return True
 
 
-def cannot_open(path: Path, error: lmdb.Error) -> StorageError:
+def open_error(path: Path, error: lmdb.Error) -> StorageError:
     """What LMDB has against the file."""
     return StorageError(f"the store in {path} cannot be opened: {error}")

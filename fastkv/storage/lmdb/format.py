@@ -26,7 +26,7 @@ _META = struct.Struct("<IIQQQQQ")
 _CHECKSUM_BYTES = 8
 
 
-def identity_of(cluster: str, node_id: str) -> bytes:
+def encode_identity(cluster: str, node_id: str) -> bytes:
     """Whose store it is: neither a cluster's nor a node's name contains a zero byte."""
     return f"{cluster}\0{node_id}".encode()
 
@@ -50,7 +50,7 @@ def encode_meta(meta: StoreMeta) -> bytes:
     return body + xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
 
 
-def newer_record(stored: bytes) -> int:
+def newer_meta_format(stored: bytes) -> int:
     """The format of a meta record that a newer release has written; 0 of any other, also of a damaged one.
 
     Every later format keeps its number at the beginning, and the checksum of all before at the end.
@@ -62,7 +62,7 @@ def newer_record(stored: bytes) -> int:
 
 def decode_meta(stored: bytes, path: Path) -> StoreMeta:
     """NewerVersion for that of a newer release; StorageError for what is no meta record, or a damaged one."""
-    if newer := newer_record(stored):
+    if newer := newer_meta_format(stored):
         raise NewerVersion(
             f"the store in {path} has format {newer}, and this release (fastkv {__version__}) knows formats up to "
             f"{FORMAT}: a newer one wrote it"

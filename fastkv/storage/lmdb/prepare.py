@@ -18,15 +18,16 @@ from pathlib import Path
 from typing import Any
 
 import lmdb
+
 from fastkv.errors import StorageError
 from fastkv.storage.fsync import sync_directory, sync_file
-from fastkv.storage.lmdb.commit import settle
+from fastkv.storage.lmdb.commit import rollback_interrupted
 from fastkv.storage.lmdb.format import DATA_FILE, DATABASES, NAMED_DATABASES
 
 FIRST_MAP_BYTES = 1 << 20
 """Of a new store; whoever opens it says how large it may become."""
 
-UNFIT = {
+BROKEN_VERSIONS = {
     "2.1.0": "it damages stores with values of 2,000 bytes and more",
     "2.2.0": "a store that has grown cannot be written any more",
     "2.2.1": "a store that has grown cannot be written any more",
@@ -37,9 +38,9 @@ ENGINE: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.partition(".
 """LMDB 0.9 for a new store, where the package has 1.0 too: that writes another format, which nothing here reads."""
 
 
-def refuse_unfit() -> None:
+def check_lmdb_version() -> None:
     """StorageError where the installed package is not to be trusted with a store."""
-    if reason := UNFIT.get(lmdb.__version__):
+    if reason := BROKEN_VERSIONS.get(lmdb.__version__):
         raise StorageError(f"lmdb {lmdb.__version__} is installed, and {reason}: `pip install --upgrade lmdb`")
 
 
@@ -48,7 +49,7 @@ def make_durable(store: Path) -> bool:
     data = store / DATA_FILE
     if not data.exists() or not data.stat().st_size:
         return False
-    settle(store)
+    rollback_interrupted(store)
     fd = os.open(data, os.O_RDONLY | os.O_CLOEXEC)
     try:
         sync_file(fd)

@@ -30,26 +30,26 @@ from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 
+import lmdb
 from xxhash import xxh3_64
 
-import lmdb
 from fastkv.errors import StorageError
 from fastkv.kv.store import SnapshotInfo, SnapshotRefused, StoreFull, StoreMeta
 from fastkv.storage.fsync import SyncFailed, sync_directory, sync_file
-from fastkv.storage.lmdb.errors import is_input_output, is_no_space
+from fastkv.storage.lmdb.errors import is_io_error, is_no_space
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
     IDENTITY_KEY,
     LOCK_FILE,
     META_KEY,
     decode_meta,
+    encode_identity,
     encode_meta,
-    identity_of,
 )
 from fastkv.storage.lmdb.format import KIND as KIND
 from fastkv.storage.lmdb.prepare import make_durable
-from fastkv.storage.lmdb.verify import EVERYTHING, verify
-from fastkv.storage.write_back import Pace, write_back, yield_disk
+from fastkv.storage.lmdb.verify import NO_LIMIT, verify
+from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
 
 INFO_FILE = "info.json"
 READERS = 128
@@ -95,10 +95,10 @@ def make_snapshot(environment: lmdb.Environment, directory: Path) -> tuple[Path,
     unfinished = directory / "copy.tmp"
     try:
         with environment.begin() as transaction:        # its pages stay what they are while it is open
-            verify(Path(environment.path()) / DATA_FILE, content_limit_bytes=EVERYTHING, transaction=transaction.id())
+            verify(Path(environment.path()) / DATA_FILE, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
             _copy(environment, transaction, unfinished)
         digest, nbytes = _checksum(unfinished)
-        meta = verify(unfinished, content_limit_bytes=EVERYTHING).meta or StoreMeta()
+        meta = verify(unfinished, content_limit_bytes=NO_LIMIT).meta or StoreMeta()
         info = SnapshotInfo(meta.applied_index, meta.applied_term, nbytes, digest, KIND)
         path = directory / f"{meta.applied_index:016x}-{meta.applied_term:016x}.image"
         unfinished.rename(path)
@@ -120,7 +120,7 @@ def _copy(environment: lmdb.Environment, transaction: lmdb.Transaction[bytes], t
         environment.copyfd(fd, compact=True, txn=transaction)
         sync_file(fd)
     except lmdb.Error as error:
-        if is_input_output(error):      # each of these writes is a sync, too
+        if is_io_error(error):      # each of these writes is a sync, too
             raise SyncFailed(errno.EIO, f"the copy of the store has failed: {error}") from error
         raise
     finally:
@@ -131,9 +131,9 @@ def _checksum(path: Path) -> tuple[int, int]:
     """xxh3_64 of a file, and its length."""
     checksum, nbytes = xxh3_64(), 0
     with path.open("rb", buffering=0) as file:
-        while piece := file.read(READ_BYTES):
-            checksum.update(piece)
-            nbytes += len(piece)
+        while chunk := file.read(READ_BYTES):
+            checksum.update(chunk)
+            nbytes += len(chunk)
     return checksum.intdigest(), nbytes
 
 
@@ -156,7 +156,7 @@ def read_meta(path: Path) -> tuple[StoreMeta, bytes]:
     return decode_meta(stored, path), identity
 
 
-class Incoming:
+class LmdbIncomingSnapshot:
     """A snapshot on its way here. Everything but `finish` is quick; a break, or a restart, loses nothing."""
 
     def __init__(
@@ -166,8 +166,8 @@ class Incoming:
         *,
         cluster: str,
         node_id: str,
-        poster: Callable[..., object],
-        pace: Pace | None = None,
+        post_to_loop: Callable[..., object],
+        throttle: Throttle | None = None,
     ) -> None:
         self.info = info
         self._part = store.with_name("store.part")
@@ -175,8 +175,8 @@ class Incoming:
         self._old = store.with_name("store.old")
         self._cluster = cluster
         self._node_id = node_id
-        self._poster = poster
-        self._pace = pace or Pace()
+        self._post_to_loop = post_to_loop
+        self._throttle = throttle or Throttle()
         self._fd = -1
         self.offset = self._open()
         """Bytes that are here: where to go on."""
@@ -210,28 +210,28 @@ class Incoming:
         """
 
         def work() -> None:
-            yield_disk()
+            lower_io_priority()
             error: BaseException | None = None
             try:
                 self._verify()
             except (OSError, lmdb.Error, StorageError, SnapshotRefused) as failure:
-                error = self._judge(failure)
-            self._poster(done, error)
+                error = self._classify_failure(failure)
+            self._post_to_loop(done, error)
 
         threading.Thread(target=work, name="snapshot", daemon=True).start()
 
-    def _judge(self, failure: BaseException) -> BaseException:
+    def _classify_failure(self, failure: BaseException) -> BaseException:
         """What is to be said of a failed `_verify`."""
         if is_no_space(failure):
             return StoreFull(f"no room for a snapshot: {failure}")
-        if isinstance(failure, OSError) or is_input_output(failure):
+        if isinstance(failure, OSError) or is_io_error(failure):
             return failure
         shutil.rmtree(self._part, ignore_errors=True)
         return failure if isinstance(failure, SnapshotRefused) else SnapshotRefused(str(failure))
 
     def _verify(self) -> None:
         info, data = self.info, self._part / DATA_FILE
-        write_back(self._fd, self._pace)
+        write_back(self._fd, self._throttle)
         sync_file(self._fd)
         self.close()
         digest, nbytes = _checksum(data)
@@ -239,7 +239,7 @@ class Incoming:
             raise SnapshotRefused(f"the snapshot has {nbytes} bytes, and {info.nbytes} were announced")
         if digest != info.checksum:
             raise SnapshotRefused("the snapshot's checksum is wrong: it was altered on its way, or on a disk")
-        verify(data, content_limit_bytes=EVERYTHING)
+        verify(data, content_limit_bytes=NO_LIMIT)
         meta, identity = read_meta(data)
         cluster = identity.decode(errors="replace").partition("\0")[0]
         if cluster != self._cluster:
@@ -249,7 +249,7 @@ class Incoming:
                 f"the snapshot ends with entry {meta.applied_index} of term {meta.applied_term}, and "
                 f"{info.applied_index} of term {info.applied_term} was announced"
             )
-        _make_ours(self._part, identity_of(self._cluster, self._node_id))
+        _set_identity(self._part, encode_identity(self._cluster, self._node_id))
         reserve_lock_file(self._part, READERS)
         (self._part / INFO_FILE).unlink()
         sync_directory(self._part)
@@ -269,7 +269,7 @@ class Incoming:
         shutil.rmtree(self._part, ignore_errors=True)
 
 
-def _make_ours(directory: Path, identity: bytes) -> None:
+def _set_identity(directory: Path, identity: bytes) -> None:
     """A snapshot is a copy of another node's store, and says so. Nobody else has it open."""
     set_meta(directory, read_meta(directory / DATA_FILE)[0], identity)
 
@@ -326,7 +326,7 @@ def pending_install(store: Path, verify_bytes: int = 0) -> tuple[int, int] | Non
     return None
 
 
-def exchange(store: Path) -> None:
+def complete_install(store: Path) -> None:
     """Put `store.ready`, where it is ahead, in the place of `store`. Any crash leaves something to go on from."""
     ready, old = store.with_name("store.ready"), store.with_name("store.old")
     if pending_install(store) is not None:

@@ -11,24 +11,24 @@ import threading
 from pathlib import Path
 
 from fastkv.errors import FastKVError
-from fastkv.storage.lmdb.verify import read_metas, survey, verify
-from fastkv.storage.write_back import begin_write_back
+from fastkv.storage.lmdb.verify import check_store, read_metas, verify
+from fastkv.storage.write_back import start_write_back
 
-_begun: dict[Path, _Check] = {}
+_started: dict[Path, _Check] = {}
 
 
 def begin(path: Path, content_limit_bytes: int) -> None:
     """Begin to check a file, which need not be there."""
-    _begun[path] = _Check(path, content_limit_bytes)
-    _begun[path].start()
+    _started[path] = _Check(path, content_limit_bytes)
+    _started[path].start()
 
 
 def finish(path: Path, content_limit_bytes: int) -> None:
     """As `pages.verify`, unless a check that was begun has found the file whole as it is now."""
-    check = _begun.pop(path, None)
+    check = _started.pop(path, None)
     if check is not None:
         check.join()
-    if check is None or check.whole != _state_of(path):
+    if check is None or check.verified != _fingerprint(path):
         verify(path, content_limit_bytes=content_limit_bytes)
 
 
@@ -37,21 +37,21 @@ class _Check(threading.Thread):
         super().__init__(name="check", daemon=True)
         self._path = path
         self._content_limit_bytes = content_limit_bytes
-        self.whole: object = None
+        self.verified: object = None
         """The state of the file that was found whole."""
 
     def run(self) -> None:
         try:
             with self._path.open("rb") as file:
-                begin_write_back(file.fileno())     # a node that was killed may have left a checkpoint's pages
-            state = _state_of(self._path)
-            if not survey(self._path, content_limit_bytes=self._content_limit_bytes).damages:
-                self.whole = state
+                start_write_back(file.fileno())     # a node that was killed may have left a checkpoint's pages
+            state = _fingerprint(self._path)
+            if not check_store(self._path, content_limit_bytes=self._content_limit_bytes).corruptions:
+                self.verified = state
         except (OSError, FastKVError):
             return      # `finish` meets it again, where it is reported
 
 
-def _state_of(path: Path) -> object:
+def _fingerprint(path: Path) -> object:
     """Which file this is, and its settled commits: to take back one that is not settled changes neither."""
     with path.open("rb") as file:
         said = os.fstat(file.fileno())

@@ -23,6 +23,7 @@ from itertools import chain
 from pathlib import Path
 
 import lmdb
+
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.store_lookup import Span
 from fastkv.errors import StorageError, WrongDirectory
@@ -36,32 +37,39 @@ from fastkv.kv.store import (
     StoreMeta,
     StorePinned,
 )
-from fastkv.storage.fsync import lacks_space
+from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb import startup_check
-from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, Streams
+from fastkv.storage.lmdb.backup_stream import CLOSING, TOO_SLOW, StreamDone, StreamRegistry
 from fastkv.storage.lmdb.commit import commit, read_page_bytes
-from fastkv.storage.lmdb.errors import cannot_open, is_input_output, is_no_space
+from fastkv.storage.lmdb.errors import is_io_error, is_no_space, open_error
 from fastkv.storage.lmdb.format import (
     DATA_FILE,
     IDENTITY_KEY,
     META_KEY,
     NAMED_DATABASES,
     decode_meta,
+    encode_identity,
     encode_meta,
-    identity_of,
 )
 from fastkv.storage.lmdb.prepare import can_map, create, make_durable
-from fastkv.storage.lmdb.snapshot import KIND, Incoming, LmdbSnapshot, exchange, make_snapshot, reserve_lock_file
-from fastkv.storage.lmdb.verify import leased, turn_to
+from fastkv.storage.lmdb.snapshot import (
+    KIND,
+    LmdbIncomingSnapshot,
+    LmdbSnapshot,
+    complete_install,
+    make_snapshot,
+    reserve_lock_file,
+)
+from fastkv.storage.lmdb.verify import attach_search, read_leased_keys
 from fastkv.storage.lmdb.view import LmdbView
-from fastkv.storage.lmdb.write_batches import write_in_bursts
-from fastkv.storage.write_back import Pace, write_back, yield_disk
+from fastkv.storage.lmdb.write_batches import write_in_batches
+from fastkv.storage.write_back import Throttle, lower_io_priority, write_back
 
 log = logging.getLogger(__name__)
 
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
-COPY_PATIENCE_S = 5.0
+MIRROR_TIMEOUT_S = 5.0
 """How long an end waits for the checkpoint under way to reach its copy. The log has what it has."""
 
 Done = Callable[[BaseException | None], None]
@@ -71,11 +79,11 @@ SnapshotDone = Callable[[LmdbSnapshot | None, BaseException | None], None]
 class LmdbStore:
     """A `kv.store.Store` in a directory of its own.
 
-    `poster(callback, *arguments)` brings a call onto the loop from another thread (`loop.call_soon_threadsafe`).
-    `on_checkpoint` is told, on the loop, how many seconds each checkpoint took. `pace` leaves the log its disk. `copy`
+    `post_to_loop(callback, *arguments)` brings a call onto the loop from another thread (`loop.call_soon_threadsafe`).
+    `on_checkpoint` is told, on the loop, how many seconds each checkpoint took. `throttle` leaves the log its disk. `mirror`
     has each checkpoint first.
     The file is looked at before LMDB is let near it: every page of its trees, and all its content where it is no longer
-    than `verify_bytes` (see `lmdb_pages`). DamagedStore where it is not whole, WrongDirectory for another node's or
+    than `verify_bytes` (see `lmdb_verify`). DamagedStore where it is not whole, WrongDirectory for another node's or
     cluster's store, StorageError for an unknown format or an unreadable file.
     """
 
@@ -86,32 +94,32 @@ class LmdbStore:
         cluster: str,
         node_id: str,
         map_bytes: int,
-        poster: Callable[..., object],
+        post_to_loop: Callable[..., object],
         max_views: int = 64,
         verify_bytes: int = 1 << 40,
         on_checkpoint: Callable[[float], None] = lambda seconds: None,
-        pace: Pace | None = None,
-        copy: CheckpointCopy | None = None,
+        throttle: Throttle | None = None,
+        mirror: CheckpointCopy | None = None,
     ) -> None:
-        exchange(path)      # an installation that a crash has interrupted; the log has restarted behind it by now
+        complete_install(path)      # an installation that a crash has interrupted; the log has restarted behind it by now
         path.mkdir(parents=True, exist_ok=True)
         if make_durable(path):
             startup_check.finish(path / DATA_FILE, verify_bytes)
         self._path = path
         self._cluster = cluster
         self._node_id = node_id
-        self._poster = poster
+        self._post_to_loop = post_to_loop
         self._max_views = max_views
         self._on_checkpoint = on_checkpoint
-        self._pace = pace or Pace()
-        self._copy = copy
-        self._away = ""
+        self._throttle = throttle or Throttle()
+        self._mirror = mirror
+        self._mirror_error = ""
         self._views = 0
         self._closed = False
         self._wanted_map_bytes = map_bytes
         self._snapshot: tuple[Path, SnapshotInfo] | None = None
-        self._snapshot_wanted: list[SnapshotDone] = []
-        self._streams = Streams(poster)
+        self._snapshot_waiters: list[SnapshotDone] = []
+        self._streams = StreamRegistry(post_to_loop)
         self.get = self.peek = LmdbSearch()
         """Finds a key's record as of the last completed checkpoint."""
         self._fetcher = ThreadPoolExecutor(1, "fetch")
@@ -139,7 +147,7 @@ class LmdbStore:
                 max_spare_txns=2,
             )
         except lmdb.Error as error:
-            raise cannot_open(path, error) from error
+            raise open_error(path, error) from error
         self._fd = os.open(path / DATA_FILE, os.O_RDWR | os.O_CLOEXEC)
         try:
             stale = self._environment.reader_check()
@@ -148,18 +156,18 @@ class LmdbStore:
             self.data = self._environment.open_db(b"data")
             self._sessions_db = self._environment.open_db(b"sessions")
             self._meta_db = self._environment.open_db(b"meta")
-            self._meta = self._open_meta(identity_of(self._cluster, self._node_id))
+            self._meta = self._open_meta(encode_identity(self._cluster, self._node_id))
         except BaseException as error:
-            self._let_go()
+            self._close_environment()
             if isinstance(error, lmdb.Error):
-                raise cannot_open(path, error) from error
+                raise open_error(path, error) from error
             raise
-        self._read_anew()
+        self._renew_reader()
 
-    def _read_anew(self) -> None:
+    def _renew_reader(self) -> None:
         """A transaction sees the state of its begin: look at the present one from now on."""
         self._reader = self._environment.begin(db=self.data)
-        turn_to(self.get, self._fd, self._reader.id())
+        attach_search(self.get, self._fd, self._reader.id())
 
     def _open_meta(self, identity: bytes) -> StoreMeta:
         with self._environment.begin(db=self._meta_db) as transaction:
@@ -169,7 +177,7 @@ class LmdbStore:
             transaction = self._environment.begin(db=self._meta_db, write=True)
             transaction.put(IDENTITY_KEY, identity)
             transaction.put(META_KEY, encode_meta(StoreMeta()))
-            commit(transaction, self._fd, self._pace, lambda: True)
+            commit(transaction, self._fd, self._throttle, lambda: True)
             return StoreMeta()
         if found != identity:
             cluster, _, node_id = found.decode(errors="replace").partition("\0")
@@ -197,7 +205,7 @@ class LmdbStore:
     def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
         """Bring what leads to these keys and spans, and their records, into the page cache; see `kv.store.Store`."""
         self._fetching = self._fetcher.submit(self.get.fetch, wanted)
-        self._fetching.add_done_callback(lambda _: self._poster(done))
+        self._fetching.add_done_callback(lambda _: self._post_to_loop(done))
 
     def sessions(self) -> list[tuple[bytes, bytes]]:
         """Every session, idempotency key and lease as of the last completed checkpoint."""
@@ -207,7 +215,7 @@ class LmdbStore:
     def leased(self) -> Iterator[tuple[bytes, int]]:
         """Every key whose record names a lease, with that field of it. Reads the whole store."""
         with self._environment.begin() as transaction:
-            return leased(self._path / DATA_FILE, transaction.id())
+            return read_leased_keys(self._path / DATA_FILE, transaction.id())
 
     def view(self) -> LmdbView:
         """The store as it is now, pinned until the view is closed."""
@@ -234,8 +242,8 @@ class LmdbStore:
         """Make the map larger. StoreFull where that cannot be done now; then the old one is as good as before."""
         if self._views:
             raise StorePinned("the store's map has to grow, and listings hold it open; they expire")
-        self._streams.end(TOO_SLOW)     # whoever is too slow begins again; writes have nowhere else to go
-        if self._snapshot_wanted or self._streams.reading:  # a thread reads the map that would be taken away under it
+        self._streams.abort_all(TOO_SLOW)     # whoever is too slow begins again; writes have nowhere else to go
+        if self._snapshot_waiters or self._streams.reading:  # a thread reads the map that would be taken away under it
             raise StoreFull("the store's map has to grow, once no snapshot is being made of it")
         if self._fetching is not None:      # likewise, and only for a moment
             wait([self._fetching])
@@ -243,37 +251,37 @@ class LmdbStore:
             raise StoreFull(f"the store's map has to grow, and there is no room for {self._wanted_map_bytes} addresses")
         self._reader.abort()
         self._environment.set_mapsize(self._wanted_map_bytes)
-        self._read_anew()
+        self._renew_reader()
         log.info("the store's map has grown to %d bytes", self._wanted_map_bytes)
 
     def _run(self) -> None:
-        yield_disk()
+        lower_io_priority()
         while (job := self._jobs.get()) is not None:
             changes, meta, done = job
             error: BaseException | None = None
             began, free_bytes = time.monotonic(), self._free_bytes()
             try:
-                if self._copy is not None:
-                    whole = Changes(self._all, lambda: self._all(sessions=True))
-                    self._copy.write(self._meta, whole, changes, meta)
-                if self._copy is None or meta != self._meta:    # else this checkpoint was only for the copy
+                if self._mirror is not None:
+                    full_state = Changes(self._iter_all, lambda: self._iter_all(sessions=True))
+                    self._mirror.write(self._meta, full_state, changes, meta)
+                if self._mirror is None or meta != self._meta:    # else this checkpoint was only for the copy
                     self._write(changes, meta)
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
             except Exception as failure:        # whatever it is, the loop has to hear of it
-                short = is_input_output(failure) and not self._has_room(changes, free_bytes)
+                short = is_io_error(failure) and not self._has_space(changes, free_bytes)
                 no_space = short or is_no_space(failure)
                 error = StoreFull(f"no room for a checkpoint: {failure}") if no_space else failure
-            self._poster(self._finished, meta, done, error, time.monotonic() - began)
+            self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
         """Take all of another store, and wait until it is durable. For a new store, before its first checkpoint."""
         self._write(changes, meta)
         self._reader.abort()
-        self._read_anew()
+        self._renew_reader()
         self._meta = meta
 
-    def _all(self, *, sessions: bool = False) -> Iterator[tuple[bytes, bytes]]:
+    def _iter_all(self, *, sessions: bool = False) -> Iterator[tuple[bytes, bytes]]:
         database = self._sessions_db if sessions else self.data
         with self._environment.begin(db=database) as transaction, transaction.cursor() as cursor:
             yield from cursor
@@ -286,12 +294,12 @@ class LmdbStore:
         try:
             for database, items in ((self.data, changes.data), (self._sessions_db, changes.sessions)):
                 with transaction.cursor(database) as cursor:
-                    write_in_bursts(cursor, items(), urgent, lambda: write_back(self._fd, self._pace, urgent))
+                    write_in_batches(cursor, items(), urgent, lambda: write_back(self._fd, self._throttle, urgent))
             transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
-            commit(transaction, self._fd, self._pace, urgent)
+            commit(transaction, self._fd, self._throttle, urgent)
         except BaseException:
             if self._streams.reading:       # the package ends a failed transaction only once no copy is under way
-                self._poster(self._streams.end, TOO_SLOW)
+                self._post_to_loop(self._streams.abort_all, TOO_SLOW)
             transaction.abort()
             raise
 
@@ -300,7 +308,7 @@ class LmdbStore:
         said = os.statvfs(self._path)
         return said.f_bavail * said.f_frsize
 
-    def _has_room(self, changes: Changes, free_bytes: int) -> bool:
+    def _has_space(self, changes: Changes, free_bytes: int) -> bool:
         """Whether the file system would give the file as much more as a transaction of these changes may take.
 
         And would have when it had `free_bytes` left: room may have come since, from the log's old end for example.
@@ -319,21 +327,21 @@ class LmdbStore:
                 finally:
                     os.ftruncate(file.fileno(), end)        # only asking: the log needs the room more
         except OSError as error:
-            return not lacks_space(error)
+            return not is_disk_full(error)
         return True
 
-    def _finished(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
+    def _on_checkpoint_done(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
             return          # posted just before `close`: durable or not, the next start will see
-        if (away := str(error) if isinstance(error, StoreAway) else "") != self._away:
-            self._away = away
+        if (away := str(error) if isinstance(error, StoreAway) else "") != self._mirror_error:
+            self._mirror_error = away
             log.warning("%s", f"checkpoints wait: {away}" if away else "checkpoints reach PostgreSQL again")
         if isinstance(error, lmdb.MapFullError):
             self._wanted_map_bytes = 2 * self._environment.info()["map_size"]
             error = StoreFull(f"the store's map is full; it grows to {self._wanted_map_bytes} bytes")
         elif error is None:
             self._reader.abort()
-            self._read_anew()
+            self._renew_reader()
             self._meta = meta
             self._on_checkpoint(took_s)
         done(error)
@@ -345,13 +353,13 @@ class LmdbStore:
         if self._snapshot is not None and self._snapshot[1].applied_index == self._meta.applied_index:
             done(LmdbSnapshot(*self._snapshot), None)
             return
-        self._snapshot_wanted.append(done)
-        if len(self._snapshot_wanted) == 1:
+        self._snapshot_waiters.append(done)
+        if len(self._snapshot_waiters) == 1:
             self._snapshot_thread = threading.Thread(target=self._make_snapshot, name="snapshot", daemon=True)
             self._snapshot_thread.start()
 
     def _make_snapshot(self) -> None:
-        yield_disk()
+        lower_io_priority()
         made: tuple[Path, SnapshotInfo] | None = None
         error: BaseException | None = None
         try:
@@ -360,10 +368,10 @@ class LmdbStore:
                 self._snapshot[0].unlink(missing_ok=True)      # whoever still reads it has it open
         except Exception as failure:        # whatever it is, the loop has to hear of it
             error = StoreFull(f"no room for a snapshot: {failure}") if is_no_space(failure) else failure
-        self._poster(self._snapshot_made, made, error)
+        self._post_to_loop(self._on_snapshot_done, made, error)
 
-    def _snapshot_made(self, made: tuple[Path, SnapshotInfo] | None, error: BaseException | None) -> None:
-        wanted, self._snapshot_wanted = self._snapshot_wanted, []
+    def _on_snapshot_done(self, made: tuple[Path, SnapshotInfo] | None, error: BaseException | None) -> None:
+        wanted, self._snapshot_waiters = self._snapshot_waiters, []
         if self._closed:
             return
         if isinstance(error, OSError):
@@ -381,7 +389,7 @@ class LmdbStore:
         """
         self._streams.begin(self._environment, done)
 
-    def receive(self, info: SnapshotInfo) -> Incoming:
+    def receive(self, info: SnapshotInfo) -> LmdbIncomingSnapshot:
         """Begin to take in another node's snapshot, or go on; see `kv.store.Store`."""
         if info.kind != KIND:
             raise SnapshotRefused(f"a snapshot of kind {info.kind!r} is of no use here; this node's are {KIND!r}")
@@ -389,19 +397,19 @@ class LmdbStore:
             raise SnapshotRefused(
                 f"the snapshot ends with entry {info.applied_index}, this store with {self._meta.applied_index}"
             )
-        whose = {"cluster": self._cluster, "node_id": self._node_id}
-        return Incoming(self._path, info, **whose, poster=self._poster, pace=self._pace)
+        owner = {"cluster": self._cluster, "node_id": self._node_id}
+        return LmdbIncomingSnapshot(self._path, info, **owner, post_to_loop=self._post_to_loop, throttle=self._throttle)
 
     def install(self) -> StoreMeta:
         """Take the place of what was: see `kv.store.Store`. No checkpoint is under way, and no view is open."""
         assert not self._views, "a view is open"
-        while self._snapshot_wanted and self._snapshot_thread.is_alive():
+        while self._snapshot_waiters and self._snapshot_thread.is_alive():
             self._snapshot_thread.join()         # it reads the store that is about to go
         self._streams.join()
         self._snapshot = None
         self._reader.abort()
-        self._let_go()
-        exchange(self._path)
+        self._close_environment()
+        complete_install(self._path)
         self._open()
         return self._meta
 
@@ -409,21 +417,21 @@ class LmdbStore:
         """Finish the checkpoint under way, then let go of the files. Views must be closed before."""
         self._closed = True
         self._fetcher.shutdown()
-        self._streams.end(CLOSING)
+        self._streams.abort_all(CLOSING)
         self._jobs.put(None)
-        self._thread.join(None if self._copy is None else COPY_PATIENCE_S)
-        if self._copy is not None:
+        self._thread.join(None if self._mirror is None else MIRROR_TIMEOUT_S)
+        if self._mirror is not None:
             if self._thread.is_alive():
-                self._copy.interrupt()
+                self._mirror.interrupt()
                 self._thread.join()
-            self._copy.close()
-        if self._snapshot_wanted:
+            self._mirror.close()
+        if self._snapshot_waiters:
             self._snapshot_thread.join()
         self._streams.join()
         self._reader.abort()
-        self._let_go()
+        self._close_environment()
 
-    def _let_go(self) -> None:
+    def _close_environment(self) -> None:
         if self._fetching is not None:
             wait([self._fetching])          # it reads the map that goes here
         self.get.close()

@@ -30,8 +30,8 @@ from fastkv._core.state.lmdb_verify import PageWalk, each_leased
 from fastkv._core.state.state_hash import load_sessions
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.direct_io import PIECE_BYTES, open_for_reading
-from fastkv.storage.lmdb.commit import SECTOR_BYTES, settled
+from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
+from fastkv.storage.lmdb.commit import SECTOR_BYTES, confirmed_sector
 from fastkv.storage.lmdb.format import IDENTITY_KEY, META_KEY, decode_meta
 
 MAGIC = 0xBEEF_C0DE
@@ -44,12 +44,12 @@ SUBTREE_FLAG = 0x02
 """Of an entry in the main tree: it is the root of a named one."""
 NO_PAGE = (1 << 64) - 1
 """The root of an empty tree."""
-SMALLEST_PAGE, LARGEST_PAGE = 512, 1 << 15
+MIN_PAGE_BYTES, MAX_PAGE_BYTES = 512, 1 << 15
 NAMES = (b"data", b"sessions", b"meta")
-SHOWN_DAMAGES = 3
+MAX_REPORTED = 3
 """How many of them an error names."""
 
-EVERYTHING = 1 << 62
+NO_LIMIT = 1 << 62
 """More bytes than any file has."""
 
 _PAGE = struct.Struct("<QHHHH")
@@ -57,7 +57,7 @@ _META = struct.Struct("<IIQQ48s48sQQ")
 _TREE = struct.Struct("<IHHQQQQQ")
 
 
-class Damage(NamedTuple):
+class Corruption(NamedTuple):
     """One damage of a file."""
 
     offset: int
@@ -89,7 +89,7 @@ class MetaPage(NamedTuple):
 
 
 @dataclass(slots=True)
-class Survey:
+class StoreReport:
     """The findings of a check of a store's file."""
 
     nbytes: int = 0
@@ -104,12 +104,12 @@ class Survey:
     identity: bytes = b""
     content_checked: bool = False
     """Whether every value was read, and held against the state hash."""
-    damages: list[Damage] = field(default_factory=list)
+    corruptions: list[Corruption] = field(default_factory=list)
 
 
-def survey(
+def check_store(
     path: Path, *, content_limit_bytes: int, transaction: int | None = None, is_compacted: bool = False
-) -> Survey:
+) -> StoreReport:
     """Look at everything in the file; its content where it is no longer than that. OSError where it cannot be opened.
 
     `transaction` is one that a reader holds open in a file that others write to; by default it is the newest. A
@@ -121,10 +121,10 @@ def survey(
     try:
         nbytes = os.fstat(fd).st_size
         if not nbytes:
-            return Survey()
+            return StoreReport()
         if is_compacted:
             pages_fd = open_for_reading(path)
-        return _Surveyor(fd, pages_fd, path, nbytes, content_limit_bytes).run(transaction)
+        return _StoreChecker(fd, pages_fd, path, nbytes, content_limit_bytes).run(transaction)
     finally:
         os.close(fd)
         if pages_fd >= 0:
@@ -133,36 +133,36 @@ def survey(
 
 def verify(
     path: Path, *, content_limit_bytes: int, transaction: int | None = None, is_compacted: bool = False
-) -> Survey:
-    """Like `survey`, but raise DamagedStore if anything is wrong."""
-    found = survey(
+) -> StoreReport:
+    """Like `check_store`, but raise DamagedStore if anything is wrong."""
+    found = check_store(
         path, content_limit_bytes=content_limit_bytes, transaction=transaction, is_compacted=is_compacted
     )
-    if found.damages:
-        raise DamagedStore(advice(path, found.damages))
+    if found.corruptions:
+        raise DamagedStore(corruption_message(path, found.corruptions))
     return found
 
 
-def advice(path: Path, damages: list[Damage]) -> str:
+def corruption_message(path: Path, corruptions: list[Corruption]) -> str:
     """The text of an error: what is wrong with the file, and what to do."""
-    shown = "; ".join(f"at byte {damage.offset} {damage.what}" for damage in damages[:SHOWN_DAMAGES])
-    more = f"; and {len(damages) - SHOWN_DAMAGES} more" if len(damages) > SHOWN_DAMAGES else ""
+    shown = "; ".join(f"at byte {corruption.offset} {corruption.what}" for corruption in corruptions[:MAX_REPORTED])
+    more = f"; and {len(corruptions) - MAX_REPORTED} more" if len(corruptions) > MAX_REPORTED else ""
     return (
         f"{path} is damaged: {shown}{more}. Nothing was changed. `fastkv check` with the node's data directory says "
         "what all is damaged; to go on, repair from peers: `fastkv repair` sets it aside, and the node gets it back"
     )
 
 
-def newer_lmdb(path: Path) -> int:
+def newer_lmdb_format(path: Path) -> int:
     """The version of LMDB's own format in a file of a newer LMDB; 0 of any other, also where that cannot be read.
 
     LMDB writes it into both meta pages. Where only one has it, that one is damaged. A page's header, which comes before
     it, is longer in LMDB 1.0.
     """
     with path.open("rb") as file:
-        first = _lmdb_version(file.read(LARGEST_PAGE))
+        first = _lmdb_version(file.read(MAX_PAGE_BYTES))
         file.seek(_second_meta_offset(file.fileno()))
-        second = _lmdb_version(file.read(LARGEST_PAGE))
+        second = _lmdb_version(file.read(MAX_PAGE_BYTES))
     return first if first > VERSION and second != VERSION else 0
 
 
@@ -171,8 +171,8 @@ def _second_meta_offset(fd: int) -> int:
 
     A store keeps the page size of the machine that created it.
     """
-    offset = SMALLEST_PAGE
-    while offset <= LARGEST_PAGE:
+    offset = MIN_PAGE_BYTES
+    while offset <= MAX_PAGE_BYTES:
         with contextlib.suppress(OSError):      # an unreadable sector of the first page must not hide the second
             if _lmdb_version(os.pread(fd, SECTOR_BYTES, offset)):
                 return offset
@@ -188,7 +188,7 @@ def _lmdb_version(page: bytes) -> int:
     return 0
 
 
-def leased(path: Path, transaction: int) -> Iterator[tuple[bytes, int]]:
+def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]]:
     """Every key whose record names a lease, with that field of it, as of a transaction that a reader holds open.
 
     DamagedStore where a page is not what it has to be. OSError.
@@ -196,31 +196,31 @@ def leased(path: Path, transaction: int) -> Iterator[tuple[bytes, int]]:
     found = WriteBuffer()
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
-        metas = read_metas(fd, os.fstat(fd).st_size, unsettled=True)
+        metas = read_metas(fd, os.fstat(fd).st_size, unconfirmed=True)
         (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
         walk = PageWalk(fd, meta.page_bytes, meta.last_page + 1)
         data = Tree._make(_TREE.unpack(_items(walk, meta.main)[b"data"]))
         if data.root != NO_PAGE:
             walk.walk(data.root, data.depth, leased=found)
         if walk.damage_count:
-            raise DamagedStore(advice(path, [Damage(page * meta.page_bytes, what) for page, what in walk.damages()]))
+            raise DamagedStore(corruption_message(path, [Corruption(page * meta.page_bytes, what) for page, what in walk.damages()]))
     finally:
         os.close(fd)
     return each_leased(found.take())
 
 
-def turn_to(search: LmdbSearch, fd: int, transaction: int) -> None:
+def attach_search(search: LmdbSearch, fd: int, transaction: int) -> None:
     """Let a search look at the keys as of a transaction that a reader holds open. OSError."""
     nbytes = os.fstat(fd).st_size
-    metas = read_metas(fd, nbytes, unsettled=True)
+    metas = read_metas(fd, nbytes, unconfirmed=True)
     (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
-    address, pages = _address_of(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
+    address, pages = _map_address(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
     search.turn_to(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
     data = Tree._make(_TREE.unpack(search(b"data") or b""))
     search.turn_to(address, meta.page_bytes, pages, data.root, data.depth)
 
 
-def _address_of(fd: int) -> int:
+def _map_address(fd: int) -> int:
     """Where this process has mapped a file from its beginning on. LMDB does so once, and does not say where."""
     inode = os.fstat(fd).st_ino
     with open("/proc/self/maps", encoding="utf-8", errors="replace") as maps:
@@ -231,7 +231,7 @@ def _address_of(fd: int) -> int:
     raise StorageError("LMDB has not mapped the store's file")
 
 
-def stored_meta(path: Path) -> bytes:
+def read_raw_meta(path: Path) -> bytes:
     """The meta record of a store's file as it stands there, found by no more than its pages; empty where it is not."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
@@ -257,28 +257,28 @@ def _items(walk: PageWalk, tree: Tree) -> dict[bytes, bytes]:
     return {key: value for key, _, value in items}
 
 
-def read_metas(fd: int, file_bytes: int, *, unsettled: bool = False) -> list[MetaPage | str]:
+def read_metas(fd: int, file_bytes: int, *, unconfirmed: bool = False) -> list[MetaPage | str]:
     """The two meta pages; for one that is none, what is wrong with it.
 
-    `unsettled` takes a commit for what it says that is not known to be durable: see `lmdb.commit`.
+    `unconfirmed` takes a commit for what it says that is not known to be durable: see `lmdb.commit`.
     """
-    first = _read_meta(fd, 0, 0, unsettled)
+    first = _read_meta(fd, 0, 0, unconfirmed)
     page_bytes = first.page_bytes if isinstance(first, MetaPage) else _second_meta_offset(fd)
-    second = _read_meta(fd, page_bytes, 1, unsettled)
+    second = _read_meta(fd, page_bytes, 1, unconfirmed)
     if isinstance(first, MetaPage) and isinstance(second, MetaPage) and second.page_bytes != page_bytes:
         second = f"says that pages have {second.page_bytes} bytes, and the first one {page_bytes}"
     return [first, second]
 
 
-def _read_meta(fd: int, offset: int, number: int, unsettled: bool) -> MetaPage | str:
+def _read_meta(fd: int, offset: int, number: int, unconfirmed: bool) -> MetaPage | str:
     try:
         raw = os.pread(fd, SECTOR_BYTES, offset)
     except OSError as error:
         return f"the meta page cannot be read: {error.strerror}"
     if len(raw) < PAGE_HEADER_BYTES + _META.size:
         return "the meta page is cut off"
-    if not unsettled:
-        raw = settled(raw)
+    if not unconfirmed:
+        raw = confirmed_sector(raw)
     page, _, flags, _, _ = _PAGE.unpack_from(raw)
     magic, version, _, _, free, main, last_page, transaction = _META.unpack_from(raw, PAGE_HEADER_BYTES)
     if (page, magic) != (number, MAGIC) or not flags & META_FLAG:
@@ -287,41 +287,41 @@ def _read_meta(fd: int, offset: int, number: int, unsettled: bool) -> MetaPage |
         return f"the meta page has format version {version}, not {VERSION}"
     found = MetaPage(0, Tree._make(_TREE.unpack(free)), Tree._make(_TREE.unpack(main)), last_page, transaction)
     page_bytes = found.free.pad         # where LMDB keeps it
-    if not SMALLEST_PAGE <= page_bytes <= LARGEST_PAGE or page_bytes & (page_bytes - 1):
+    if not MIN_PAGE_BYTES <= page_bytes <= MAX_PAGE_BYTES or page_bytes & (page_bytes - 1):
         return f"the meta page says that pages have {page_bytes} bytes"
     if transaction and transaction & 1 != number:
         return f"the meta page is of transaction {transaction}, which has its place in the other one"
     return found._replace(page_bytes=page_bytes)
 
 
-class _Surveyor:
+class _StoreChecker:
     def __init__(self, fd: int, pages_fd: int, path: Path, nbytes: int, content_limit_bytes: int) -> None:
         self._fd = fd
         self._pages_fd = pages_fd
         self._path = path
-        self._result = Survey(nbytes)
+        self._result = StoreReport(nbytes)
         self._content = self._result.nbytes <= content_limit_bytes
         self._page_bytes = 0
         self._digest = 0
 
-    def run(self, transaction: int | None) -> Survey:
+    def run(self, transaction: int | None) -> StoreReport:
         result = self._result
-        metas = read_metas(self._fd, result.nbytes, unsettled=transaction is not None)
+        metas = read_metas(self._fd, result.nbytes, unconfirmed=transaction is not None)
         good = [meta for meta in metas if isinstance(meta, MetaPage)]
         page_bytes = good[0].page_bytes if good else _second_meta_offset(self._fd)
         if transaction is not None:         # the other meta page may be written at this moment
             good = [meta for meta in good if meta.transaction == transaction]
             if not good:
-                self._wrong(f"transaction {transaction} is in neither meta page")
+                self._report(f"transaction {transaction} is in neither meta page")
         else:
             for number, meta in enumerate(metas):
                 if isinstance(meta, str):
-                    self._wrong(meta, number * page_bytes)
-        if not result.damages:
-            self._look(max(good, key=lambda meta: meta.transaction))
+                    self._report(meta, number * page_bytes)
+        if not result.corruptions:
+            self._check_trees(max(good, key=lambda meta: meta.transaction))
         return result
 
-    def _look(self, meta: MetaPage) -> None:
+    def _check_trees(self, meta: MetaPage) -> None:
         result = self._result
         self._page_bytes = meta.page_bytes
         # Pages behind the newest state's last are residue of a transaction that never ended.
@@ -330,7 +330,7 @@ class _Surveyor:
         if self._pages_fd < 0:
             walk = PageWalk(self._fd, meta.page_bytes, result.pages)
         else:
-            walk = PageWalk(self._pages_fd, meta.page_bytes, result.pages, window_bytes=PIECE_BYTES)
+            walk = PageWalk(self._pages_fd, meta.page_bytes, result.pages, window_bytes=CHUNK_BYTES)
         for number in range(META_PAGES):
             walk.mark(number)
         lists: list[tuple[bytes, int, bytes]] = []
@@ -342,7 +342,7 @@ class _Surveyor:
         entries = 0
         for name, flags, value in named:
             if name not in NAMES or flags != SUBTREE_FLAG or len(value) != _TREE.size:
-                self._wrong(f"the main tree has an entry {name!r}, which is no tree of fastkv")
+                self._report(f"the main tree has an entry {name!r}, which is no tree of fastkv")
                 continue
             tree = Tree._make(_TREE.unpack(value))
             kept = None if name == b"data" else records[name]
@@ -350,18 +350,18 @@ class _Surveyor:
             if name == b"data":
                 entries = tree.entries
         for page, what in walk.damages():
-            result.damages.append(Damage(page * meta.page_bytes, f"page {page} {what}"))
+            result.corruptions.append(Corruption(page * meta.page_bytes, f"page {page} {what}"))
         if walk.damage_count > len(walk.damages()):
-            self._wrong(f"{walk.damage_count - len(walk.damages())} more pages are damaged")
+            self._report(f"{walk.damage_count - len(walk.damages())} more pages are damaged")
         result.used_pages = walk.used_count
         result.compacted_pages = walk.used_count - list_pages
         result.page_bytes = meta.page_bytes
         self._check_free(walk, lists, meta)
-        if not result.damages:
+        if not result.corruptions:
             self._check_records({key: value for key, _, value in records[b"meta"]}, records[b"sessions"], entries)
 
-    def _wrong(self, what: str, offset: int = 0) -> None:
-        self._result.damages.append(Damage(offset, what))
+    def _report(self, what: str, offset: int = 0) -> None:
+        self._result.corruptions.append(Corruption(offset, what))
 
     def _walk(
         self, walk: PageWalk, tree: Tree, what: str, *, numbers: bool = False, content: bool = False,
@@ -375,7 +375,7 @@ class _Surveyor:
             found = (counts[0], counts[1], counts[2], counts[3])
             self._digest = (self._digest + digest) & NO_PAGE
         if found != said and walk.damage_count == before:
-            self._wrong(
+            self._report(
                 f"{what} has {found[0]} branch, {found[1]} leaf, {found[2]} overflow pages and {found[3]} entries, and "
                 f"is said to have {said[0]}, {said[1]}, {said[2]} and {said[3]}"
             )
@@ -387,23 +387,23 @@ class _Surveyor:
         for key, _, value in lists:
             count = int.from_bytes(value[:8], "little")
             if count * 8 + 8 > len(value):
-                self._wrong(f"the list of pages freed by transaction {int.from_bytes(key, 'little')} is cut off")
+                self._report(f"the list of pages freed by transaction {int.from_bytes(key, 'little')} is cut off")
                 continue
             numbers = struct.unpack_from(f"<{count}Q", value, 8)
             listed += count
             free.update(numbers)
             for page in numbers:
                 if page < META_PAGES or page > meta.last_page:
-                    self._wrong(f"page {page} is listed as free, and no page of this file")
+                    self._report(f"page {page} is listed as free, and no page of this file")
                 elif walk.is_used(page):
-                    self._wrong(f"page {page} is listed as free, and is used", page * self._page_bytes)
+                    self._report(f"page {page} is listed as free, and is used", page * self._page_bytes)
         if listed > len(free):
-            self._wrong(f"{listed - len(free)} pages are listed as free twice")
+            self._report(f"{listed - len(free)} pages are listed as free twice")
         self._result.free_pages = len(free)
         # A page of the last transaction that was given up within it may never have been written.
         unwritten = meta.last_page + 1 - self._result.pages
         if unwritten > 0 and unwritten != sum(page >= self._result.pages for page in free):
-            self._wrong(f"the file ends before page {meta.last_page}, its last", self._result.nbytes)
+            self._report(f"the file ends before page {meta.last_page}, its last", self._result.nbytes)
 
     def _check_records(
         self, meta: dict[bytes, bytes], sessions: list[tuple[bytes, int, bytes]], entries: int
@@ -412,7 +412,7 @@ class _Surveyor:
         result.identity = meta.get(IDENTITY_KEY, b"")
         if META_KEY not in meta or IDENTITY_KEY not in meta:
             if meta or sessions or entries:
-                self._wrong("the store does not say how far it goes, or whose it is")
+                self._report("the store does not say how far it goes, or whose it is")
             return                  # else it was made a moment ago, and a crash came before its first record
         try:
             result.meta = found = decode_meta(meta[META_KEY], self._path)
@@ -420,14 +420,14 @@ class _Surveyor:
         except NewerVersion:
             raise
         except (StorageError, ValueError) as error:
-            self._wrong(f"a record cannot be read: {error}")
+            self._report(f"a record cannot be read: {error}")
             return
         if found.key_count != entries:
-            self._wrong(f"there are {entries} keys, and the meta record says {found.key_count}")
+            self._report(f"there are {entries} keys, and the meta record says {found.key_count}")
         elif self._content:
             digest = (self._digest + sum(part.digest for part in parts)) & NO_PAGE
             if digest != found.state_hash:
-                self._wrong(
+                self._report(
                     f"the content has the hash {digest:016x}, and had {found.state_hash:016x} when it was written: "
                     "some record is not what it was"
                 )

@@ -6,22 +6,23 @@ import time
 from collections.abc import Callable, Iterator
 
 import lmdb
+
 from fastkv._core.state.write_batches import take_burst
 from fastkv.kv.store import Items
 
-BURST_ITEMS = 64
-BURST_BYTES = 256 << 10
-BURST_S = 0.001
-BURST_PAUSE_S = 0.0005
-LONGEST_PAUSE_S = 0.01
-YIELDED = 8
+BATCH_ITEMS = 64
+BATCH_BYTES = 256 << 10
+BATCH_S = 0.001
+BATCH_PAUSE_S = 0.0005
+MAX_PAUSE_S = 0.01
+BACKOFF_FACTOR = 8
 """A rest is longer by so many times what the burst had to wait, for a processor or the lock: others need them."""
-BURSTS_A_WRITE_BACK = 2048
+BATCHES_PER_WRITE_BACK = 2048
 """LMDB hands the pages of a large transaction to the kernel before its commit. If gigabytes of them pile up there, the
 kernel holds up whoever writes, the log included."""
 
 
-def write_in_bursts(
+def write_in_batches(
     cursor: lmdb.Cursor[bytes], items: Items, urgent: Callable[[], bool], write_back: Callable[[], None] = lambda: None
 ) -> None:
     """Put and delete, with rests in between unless it is urgent.
@@ -31,8 +32,8 @@ def write_in_bursts(
     loop stands still until it has its turn again: tens of milliseconds on a busy machine. One that has slept is let
     finish a burst shorter than its time slice.
     """
-    for number, (written, deleted) in enumerate(paced(items, urgent), 1):
-        if number % BURSTS_A_WRITE_BACK == 0:
+    for number, (written, deleted) in enumerate(throttled_batches(items, urgent), 1):
+        if number % BATCHES_PER_WRITE_BACK == 0:
             write_back()
         cursor.putmulti(written)
         for key in deleted:
@@ -40,17 +41,17 @@ def write_in_bursts(
                 cursor.delete()
 
 
-def paced(items: Items, urgent: Callable[[], bool]) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
+def throttled_batches(items: Items, urgent: Callable[[], bool]) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
     """The items in bursts of (what is written, keys that are deleted), with a rest behind each that has taken long.
 
     A burst is short in number and, but for a single long record, in bytes.
     """
     rest = iter(items)
     began, used = time.monotonic(), time.thread_time()
-    while any(burst := take_burst(rest, BURST_ITEMS, BURST_BYTES)):
-        yield burst
-        if (took_s := time.monotonic() - began) >= BURST_S:
+    while any(batch := take_burst(rest, BATCH_ITEMS, BATCH_BYTES)):
+        yield batch
+        if (took_s := time.monotonic() - began) >= BATCH_S:
             if not urgent():
                 waited_s = max(0.0, took_s - (time.thread_time() - used))
-                time.sleep(min(BURST_PAUSE_S + YIELDED * waited_s, LONGEST_PAUSE_S))
+                time.sleep(min(BATCH_PAUSE_S + BACKOFF_FACTOR * waited_s, MAX_PAUSE_S))
             began, used = time.monotonic(), time.thread_time()

@@ -15,7 +15,7 @@ from fastkv.config.settings import AUTO
 from fastkv.kv.store import StoreAway
 
 CONNECT_TIMEOUT_S = 5
-SILENCE_MS = 10_000
+TCP_USER_TIMEOUT_MS = 10_000
 """A server that acknowledges nothing for this long counts as unreachable."""
 SERVER_OPTIONS = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c lock_timeout=10s"
 """The server soon releases the lock of a node that has vanished, and reports a table that is locked."""
@@ -45,7 +45,7 @@ def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
             user=settings.user,
             password=_password(settings),
             sslmode=None if settings.ssl_mode == AUTO else settings.ssl_mode,
-            tcp_user_timeout=SILENCE_MS,
+            tcp_user_timeout=TCP_USER_TIMEOUT_MS,
             options=f"{SERVER_OPTIONS} {given.get('options', b'').decode()}",
             client_encoding="UTF8",
             autocommit=True,
@@ -86,7 +86,7 @@ def transaction(connection: psycopg.Connection, schema: str, *, snapshot: bool =
 
 
 @contextmanager
-def explained(settings: PostgresSettings) -> Iterator[None]:
+def translate_errors(settings: PostgresSettings) -> Iterator[None]:
     """Raise StoreAway for any error of the server or the network."""
     try:
         yield

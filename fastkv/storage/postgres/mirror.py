@@ -20,18 +20,18 @@ import psycopg
 from fastkv.config import PostgresSettings
 from fastkv.errors import DataElsewhere
 from fastkv.kv.store import Changes, StoreAway, StoreMeta
-from fastkv.storage.lmdb.write_batches import paced
-from fastkv.storage.postgres.connection import connect, explained, transaction
-from fastkv.storage.postgres.ownership import Claimant, Verdict, decide, describe_conflict
+from fastkv.storage.lmdb.write_batches import throttled_batches
+from fastkv.storage.postgres.connection import connect, transaction, translate_errors
+from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict
 from fastkv.storage.postgres.rows import Row, to_row
-from fastkv.storage.postgres.schema import prepare
-from fastkv.storage.postgres.tables import About, Tables, lock_number, read_tables
+from fastkv.storage.postgres.schema import migrate
+from fastkv.storage.postgres.tables import AboutRow, Tables, advisory_lock_key, read_tables
 from fastkv.storage.restore_origin import RestoreOrigin
 
 log = logging.getLogger(__name__)
 
 
-class PostgresCopy:
+class PostgresMirror:
     """One node's schema. Its methods block, are for one thread at a time, and raise StoreAway if the server fails.
 
     `disk` is the number of the node's data directory. `ownership` decides about rows that another directory wrote.
@@ -40,13 +40,13 @@ class PostgresCopy:
     def __init__(self, settings: PostgresSettings, *, cluster: str, node_id: str, disk: int) -> None:
         self._settings = settings
         self._schema = settings.schema_of(node_id)
-        self._node = Claimant(cluster, node_id, disk)
+        self._node = LocalNode(cluster, node_id, disk)
         self._connection: psycopg.Connection | None = None
         self._check_pending = False
         self._waiting = False
 
     def check_at_start(self, meta: StoreMeta, *, last_index: int, joins: bool, origin: RestoreOrigin | None) -> None:
-        """Raise DataElsewhere if the tables have data that the node lacks; see `Claimant` for the arguments.
+        """Raise DataElsewhere if the tables have data that the node lacks; see `LocalNode` for the arguments.
 
         If the server is unreachable, the first `write` that reaches it raises the error instead.
         """
@@ -54,31 +54,31 @@ class PostgresCopy:
         try:
             with read_tables(self._settings, self._schema, self._node.node_id) as tables:
                 about = tables.about() if tables else None
-                if tables and decide(tables, about, self._node, meta) is Verdict.REFUSE:
+                if tables and decide(tables, about, self._node, meta) is RowAction.REFUSE:
                     raise DataElsewhere(self._conflict(about))
         except StoreAway:
             self._check_pending = True      # the first checkpoint reports the cause
 
-    def write(self, before: StoreMeta, whole: Changes, changes: Changes, meta: StoreMeta) -> None:
-        """Bring the tables to `meta` by what has changed since `before`, and first by the `whole` if they lack that."""
+    def write(self, before: StoreMeta, full_state: Changes, changes: Changes, meta: StoreMeta) -> None:
+        """Bring the tables to `meta` by what has changed since `before`, and first by the `full_state` if they lack that."""
         with self._transaction() as (connection, tables):
             about = tables.about()
-            verdict = self._claim(tables, about, meta)
-            if verdict is Verdict.WAIT:
+            action = self._claim(tables, about, meta)
+            if action is RowAction.WAIT:
                 return
-            there = about.meta if about is not None and verdict is Verdict.UPDATE else None
-            if there is not None and there.applied_index >= meta.applied_index:
+            stored = about.meta if about is not None and action is RowAction.UPDATE else None
+            if stored is not None and stored.applied_index >= meta.applied_index:
                 return          # nothing has changed, or a crash came before the node's own file had this checkpoint
-            if there is None or there.applied_index < before.applied_index:
+            if stored is None or stored.applied_index < before.applied_index:
                 self._log_rewrite(about, tables, before, meta)
                 connection.execute("DELETE FROM kv")
                 connection.execute("DELETE FROM state")
-                self._change(connection, whole)
-            elif there.applied_index > before.applied_index:
+                self._apply_changes(connection, full_state)
+            elif stored.applied_index > before.applied_index:
                 # A lease or a session that has begun and ended since `before` is not among the changes.
                 connection.execute("DELETE FROM state")
-                self._merge(connection, "state", "record", whole.sessions())
-            self._change(connection, changes)
+                self._merge(connection, "state", "record", full_state.sessions())
+            self._apply_changes(connection, changes)
             connection.execute("DELETE FROM about")
             connection.execute(
                 "INSERT INTO about VALUES (%s, %s, %s, %s, %s, %s, %s, %s, %s)",
@@ -91,16 +91,16 @@ class PostgresCopy:
     def read(self, take: Callable[[Changes, StoreMeta], None]) -> None:
         """Give `take` all that the tables have, if they have anything of this data directory."""
         with self._transaction() as (_, tables):
-            if (there := self._own_meta(tables)) is not None:
-                take(tables.content, there)
+            if (stored := self._own_meta(tables)) is not None:
+                take(tables.content, stored)
 
-    def survey(self) -> tuple[StoreMeta | None, str]:
+    def verify(self) -> tuple[StoreMeta | None, str]:
         """How far the tables go, as `read` finds them, and what is wrong with their content. It changes nothing."""
         with read_tables(self._settings, self._schema, self._node.node_id) as tables:
-            there = self._own_meta(tables) if tables else None
-            if tables is None or there is None or tables.is_intact(there):
-                return there, ""
-        return there, f"the tables of schema {self._schema} at {self._settings.place} are not as the node wrote them"
+            stored = self._own_meta(tables) if tables else None
+            if tables is None or stored is None or tables.is_intact(stored):
+                return stored, ""
+        return stored, f"the tables of schema {self._schema} at {self._settings.place} are not as the node wrote them"
 
     def discard(self) -> bool:
         """Delete all rows if this data directory wrote them, and return whether it did."""
@@ -129,7 +129,7 @@ class PostgresCopy:
     @contextmanager
     def _transaction(self) -> Iterator[tuple[psycopg.Connection, Tables]]:
         """Run a transaction on the connection, which is opened if necessary."""
-        with explained(self._settings):
+        with translate_errors(self._settings):
             try:
                 if self._connection is None or self._connection.closed:
                     self._connection = self._connect()
@@ -142,41 +142,41 @@ class PostgresCopy:
     def _connect(self) -> psycopg.Connection:
         connection = connect(self._settings, self._node.node_id)
         try:
-            self._take_possession(connection)
+            self._lock_and_migrate(connection)
         except BaseException:
             connection.close()
             raise
         return connection
 
-    def _take_possession(self, connection: psycopg.Connection) -> None:
+    def _lock_and_migrate(self, connection: psycopg.Connection) -> None:
         """Make sure that nobody else writes into the schema while this connection is open."""
         encoding = connection.info.parameter_status("server_encoding")
         if encoding != "UTF8":
             raise StoreAway(f"the database {self._settings.place} has the encoding {encoding}: make one with UTF8")
-        if connection.execute("SELECT pg_try_advisory_lock(%s)", (lock_number(self._schema),)).fetchone() != (True,):
+        if connection.execute("SELECT pg_try_advisory_lock(%s)", (advisory_lock_key(self._schema),)).fetchone() != (True,):
             raise StoreAway(f"schema {self._schema} at {self._settings.place} is in use by another node")
         with transaction(connection, self._schema):
-            prepare(connection, self._schema)
+            migrate(connection, self._schema)
 
     # -- ownership -----------------------------------------------------------------------------------------------------
 
-    def _claim(self, tables: Tables, about: About | None, meta: StoreMeta) -> Verdict:
+    def _claim(self, tables: Tables, about: AboutRow | None, meta: StoreMeta) -> RowAction:
         """Return UPDATE, REPLACE or WAIT; raise if the node must not write the tables."""
-        verdict = decide(tables, about, self._node, meta)
-        if verdict is Verdict.OTHER_NODE:
+        action = decide(tables, about, self._node, meta)
+        if action is RowAction.OTHER_NODE:
             assert about is not None
             raise self._other_node(about)
-        if verdict is Verdict.REFUSE:
+        if action is RowAction.REFUSE:
             # Once a node has passed the check, nothing that happens to the database stops it.
             raise (DataElsewhere if self._check_pending else StoreAway)(self._conflict(about))
-        if verdict is not Verdict.WAIT:
+        if action is not RowAction.WAIT:
             self._check_pending = False
             if self._node.last_index is not None:
                 self._node = replace(self._node, last_index=max(self._node.last_index, meta.applied_index))
         elif not self._waiting:
             log.warning("not writing to PostgreSQL until this node has caught up: %s", self._conflict(about))
-        self._waiting = verdict is Verdict.WAIT
-        return verdict
+        self._waiting = action is RowAction.WAIT
+        return action
 
     def _own_meta(self, tables: Tables) -> StoreMeta | None:
         """Return how far the tables go; None if this data directory did not write them."""
@@ -185,16 +185,16 @@ class PostgresCopy:
             raise self._other_node(about)
         return about.meta if about is not None and about.disk == self._node.disk else None
 
-    def _other_node(self, about: About) -> StoreAway:
+    def _other_node(self, about: AboutRow) -> StoreAway:
         return StoreAway(
             f"schema {self._schema} at {self._settings.place} has the data of {about.node_id} of cluster "
             f"{about.cluster!r}: set another storage.postgres.schema, or drop it"
         )
 
-    def _conflict(self, about: About | None) -> str:
+    def _conflict(self, about: AboutRow | None) -> str:
         return describe_conflict(about, self._schema, self._settings.place)
 
-    def _log_rewrite(self, about: About | None, tables: Tables, before: StoreMeta, meta: StoreMeta) -> None:
+    def _log_rewrite(self, about: AboutRow | None, tables: Tables, before: StoreMeta, meta: StoreMeta) -> None:
         if tables.has_rows():
             log.warning(
                 "replacing the rows of schema %s of PostgreSQL (%s) with this node's %d keys (entry %d)",
@@ -206,9 +206,9 @@ class PostgresCopy:
 
     # -- tables --------------------------------------------------------------------------------------------------------
 
-    def _change(self, connection: psycopg.Connection, changes: Changes) -> None:
+    def _apply_changes(self, connection: psycopg.Connection, changes: Changes) -> None:
         def rows() -> Iterator[Row]:
-            for written, deleted in paced(changes.data(), changes.urgent):
+            for written, deleted in throttled_batches(changes.data(), changes.urgent):
                 yield from (to_row(key, record) for key, record in written)
                 yield from (to_row(key, None) for key in deleted)
 
@@ -225,9 +225,9 @@ class PostgresCopy:
         connection.execute(
             f"DELETE FROM {table} USING changed WHERE {table}.key = changed.key AND changed.{never_null} IS NULL"
         )
-        anew = ", ".join(f"{column} = excluded.{column}" for column in columns)
+        assignments = ", ".join(f"{column} = excluded.{column}" for column in columns)
         connection.execute(
             f"INSERT INTO {table} SELECT * FROM changed WHERE {never_null} IS NOT NULL "
-            f"ON CONFLICT (key) DO UPDATE SET {anew}"
+            f"ON CONFLICT (key) DO UPDATE SET {assignments}"
         )
         connection.execute("DROP TABLE changed")

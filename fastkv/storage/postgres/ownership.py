@@ -11,12 +11,12 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from fastkv.kv.store import StoreMeta
-from fastkv.storage.postgres.tables import About, Tables
+from fastkv.storage.postgres.tables import AboutRow, Tables
 from fastkv.storage.restore_origin import RestoreOrigin, member_disks
 
 
 @dataclass(frozen=True, slots=True)
-class Claimant:
+class LocalNode:
     """The node that wants to write the tables, and the state of its data directory."""
 
     cluster: str
@@ -29,7 +29,7 @@ class Claimant:
     origin: RestoreOrigin | None = None
 
 
-class Verdict(Enum):
+class RowAction(Enum):
     """What a node does with the rows."""
 
     UPDATE = auto()
@@ -44,33 +44,33 @@ class Verdict(Enum):
     """They belong to another node or cluster."""
 
 
-def decide(tables: Tables, about: About | None, node: Claimant, meta: StoreMeta) -> Verdict:
+def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreMeta) -> RowAction:
     """Return what a node whose state is at `meta` does with the tables."""
     catching_up = node.joins or meta.applied_index < (node.last_index or 0)
     if about is None:
         # An operator deletes the row to have the tables rewritten; an incomplete restore lacks it as well.
         if not tables.has_rows() or (meta.applied_index and meta.revision >= tables.newest_revision()):
-            return Verdict.REPLACE
-        return Verdict.WAIT if catching_up else Verdict.REFUSE
+            return RowAction.REPLACE
+        return RowAction.WAIT if catching_up else RowAction.REFUSE
     restored = node.origin is not None and node.origin.contains(about.disk, about.meta)
     # A cluster that was restored from a backup under a new name may be a drill, beside the original.
     renamed = restored and node.origin is not None and node.origin.from_postgres
     if about.node_id != node.node_id or (about.cluster != node.cluster and not renamed):
-        return Verdict.OTHER_NODE
+        return RowAction.OTHER_NODE
     if about.disk == node.disk:
         # A checkpoint contains only entries that are durable in the log. If the log lacks them, it is an older copy.
         is_older = node.last_index is not None and node.last_index < about.meta.applied_index
-        return Verdict.REFUSE if is_older else Verdict.UPDATE
+        return RowAction.REFUSE if is_older else RowAction.UPDATE
     if restored or not tables.has_rows():
-        return Verdict.REPLACE
+        return RowAction.REPLACE
     # A data directory belongs to one cluster for life, so two states with a member in common come from one log.
     members = member_disks(meta)
     if members & (member_disks(about.meta) | {about.disk}):
-        return Verdict.REPLACE if meta.applied_index >= about.meta.applied_index else Verdict.WAIT
-    return Verdict.WAIT if catching_up and node.disk not in members else Verdict.REFUSE
+        return RowAction.REPLACE if meta.applied_index >= about.meta.applied_index else RowAction.WAIT
+    return RowAction.WAIT if catching_up and node.disk not in members else RowAction.REFUSE
 
 
-def describe_conflict(about: About | None, schema: str, place: str) -> str:
+def describe_conflict(about: AboutRow | None, schema: str, place: str) -> str:
     """Return what the tables contain that the node may lack, and how to recover it or give it up."""
     name = schema if schema.isidentifier() and schema.islower() else json.dumps(schema)
     discard = f"To discard the rows, run `TRUNCATE {name}.about, {name}.kv, {name}.state`"

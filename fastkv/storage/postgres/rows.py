@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from fastkv.codec.record import OWN_TIME, Record, decode_record, encode_record
 
-BYTES_MARK = "\\x"
+HEX_PREFIX = "\\x"
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MILLISECOND = timedelta(milliseconds=1)
@@ -34,16 +34,16 @@ def as_text(data: bytes) -> str:
     try:
         text = data.decode()
     except UnicodeDecodeError:
-        return BYTES_MARK + data.hex()
-    return BYTES_MARK + data.hex() if "\0" in text or text.startswith(BYTES_MARK) else text
+        return HEX_PREFIX + data.hex()
+    return HEX_PREFIX + data.hex() if "\0" in text or text.startswith(HEX_PREFIX) else text
 
 
 def as_bytes(text: str) -> bytes:
     """What `as_text` was given. ValueError for digits that are none."""
-    return bytes.fromhex(text[len(BYTES_MARK) :]) if text.startswith(BYTES_MARK) else text.encode()
+    return bytes.fromhex(text[len(HEX_PREFIX) :]) if text.startswith(HEX_PREFIX) else text.encode()
 
 
-def time_of(epoch_ms: int) -> datetime:
+def to_datetime(epoch_ms: int) -> datetime:
     """Convert milliseconds since 1970 to a time in UTC."""
     return _EPOCH + epoch_ms * _MILLISECOND
 
@@ -54,7 +54,7 @@ def to_row(key: bytes, record: bytes | None) -> Row:
         return Row(as_text(key))
     found = decode_record(record)
     revision, created, version, lease = found.mod_revision, found.create_revision, found.version, found.lease
-    ends_at = time_of(lease & ~OWN_TIME) if lease & OWN_TIME else None
+    ends_at = to_datetime(lease & ~OWN_TIME) if lease & OWN_TIME else None
     value = as_text(found.value)
     return Row(as_text(key), value, revision, created, version, None if ends_at or not lease else lease, ends_at)
 

@@ -51,7 +51,7 @@ def stored_format(connection: psycopg.Connection, schema: str) -> int:
     return int(found[0]) if found else 0
 
 
-def prepare(connection: psycopg.Connection, schema: str) -> None:
+def migrate(connection: psycopg.Connection, schema: str) -> None:
     """Create or migrate the tables, within a `transaction` on the schema. Raises StoreAway for a newer format."""
     number = stored_format(connection, schema)
     if number > len(MIGRATIONS):

@@ -13,15 +13,15 @@ from xxhash import xxh3_64_intdigest
 from fastkv._core.state.state_hash import hash_of
 from fastkv.config import PostgresSettings
 from fastkv.kv.store import Changes, StoreMeta
-from fastkv.storage.postgres.connection import connect, explained, transaction
-from fastkv.storage.postgres.rows import Row, from_row, time_of
-from fastkv.storage.postgres.schema import prepare, stored_format
+from fastkv.storage.postgres.connection import connect, transaction, translate_errors
+from fastkv.storage.postgres.rows import Row, from_row, to_datetime
+from fastkv.storage.postgres.schema import migrate, stored_format
 
-ROWS_AT_ONCE = 1000
+FETCH_ROWS = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class About:
+class AboutRow:
     """The row of the table `about`: which data directory wrote the tables, and up to which log entry."""
 
     cluster: str
@@ -30,7 +30,7 @@ class About:
     meta: StoreMeta
 
 
-def lock_number(schema: str) -> int:
+def advisory_lock_key(schema: str) -> int:
     """Return the key of the advisory lock that a running node holds on its schema."""
     return xxh3_64_intdigest(f"fastkv {schema}".encode()) - (1 << 63)
 
@@ -42,7 +42,7 @@ class Tables:
         self._connection = connection
         self.schema = schema
 
-    def about(self) -> About | None:
+    def about(self) -> AboutRow | None:
         """Return the row of `about`; None if there is none, or several, as after a restore into existing tables."""
         rows = self._connection.execute(
             "SELECT cluster, node_id, disk, applied_index, applied_term, revision, key_count, state_hash, membership "
@@ -52,7 +52,7 @@ class Tables:
             return None
         cluster, node_id, disk, index, term, revision, key_count, state_hash, membership = rows[0]
         meta = StoreMeta(index, term, revision, key_count, int(state_hash), membership)
-        return About(cluster, node_id, int(disk), meta)
+        return AboutRow(cluster, node_id, int(disk), meta)
 
     def has_rows(self) -> bool:
         """Return whether there is any key, user, lease or session."""
@@ -67,7 +67,7 @@ class Tables:
     def is_in_use(self) -> bool:
         """Return whether a running node has the schema."""
         query = "SELECT pg_try_advisory_xact_lock_shared(%s)"
-        return self._connection.execute(query, (lock_number(self.schema),)).fetchone() != (True,)
+        return self._connection.execute(query, (advisory_lock_key(self.schema),)).fetchone() != (True,)
 
     def is_intact(self, meta: StoreMeta) -> bool:
         """Return whether the rows have the state hash of `meta`."""
@@ -85,9 +85,9 @@ class Tables:
         # The text of a timestamp depends on the session's TimeZone and DateStyle; a number does not.
         columns = f"{', '.join(Row._fields[:-1])}, (extract(epoch FROM ends_at) * 1000)::bigint"
         with self._connection.cursor(name="records") as cursor:
-            cursor.itersize = ROWS_AT_ONCE
+            cursor.itersize = FETCH_ROWS
             for *fields, expiry_ms in cursor.execute(f"SELECT {columns} FROM kv ORDER BY key"):
-                yield from_row(Row._make([*fields, None if expiry_ms is None else time_of(expiry_ms)]))
+                yield from_row(Row._make([*fields, None if expiry_ms is None else to_datetime(expiry_ms)]))
 
     def _state(self) -> list[tuple[bytes, bytes]]:
         return self._connection.execute("SELECT key, record FROM state ORDER BY key").fetchall()
@@ -97,12 +97,12 @@ class Tables:
 def read_tables(settings: PostgresSettings, schema: str, node_id: str) -> Iterator[Tables | None]:
     """Yield one consistent view of a schema, or None if it has no tables. Raises StoreAway if it cannot be read."""
     with (
-        explained(settings),
+        translate_errors(settings),
         connect(settings, node_id) as connection,
         transaction(connection, schema, snapshot=True),
     ):
         if not stored_format(connection, schema):
             yield None
             return
-        prepare(connection, schema)     # migrates an older format, for this transaction only
+        migrate(connection, schema)     # migrates an older format, for this transaction only
         yield Tables(connection, schema)

@@ -107,7 +107,7 @@ def parse_segment_header(data: Buffer) -> SegmentHeader | None:
     return SegmentHeader(version, segment_id, chain, identity, salt, capacity)
 
 
-def newer_segment(path: Path) -> int:
+def newer_segment_format(path: Path) -> int:
     """The version of a segment that a newer release has written; 0 of any other, also where that cannot be read."""
     with path.open("rb") as file:
         header = parse_segment_header(file.read(SEGMENT_HEADER_BYTES))
@@ -218,7 +218,7 @@ def parse_state(payload: Buffer) -> StateRecord:
     return StateRecord(HardState(term, vote.decode(), commit), end_index, end_term)
 
 
-def first_records(segment_id: int, identity: int, capacity: int) -> bytes:
+def encode_initial_segment(segment_id: int, identity: int, capacity: int) -> bytes:
     """How a new log begins: a segment's header, and a record of an empty state. The log's salt is drawn here."""
     salt = int.from_bytes(os.urandom(8), "little")
     payload = encode_state(HardState(), 0, 0)

@@ -50,7 +50,7 @@ class LogIndex:
         ValueError where the record would leave a gap, or goes back in term.
         """
         if first_index != self.last_index + 1:
-            self.cut(first_index - 1)
+            self.truncate(first_index - 1)
         if term < self.last_term:
             raise ValueError(f"entry {first_index} of term {term} follows one of term {self.last_term}")
         self.last_index = last_index = first_index + count - 1
@@ -69,7 +69,7 @@ class LogIndex:
         self._extents.append(Extent(first_index, last_index, term, segment_id, start, end))
         self._firsts.append(first_index)
 
-    def cut(self, last_index: int) -> None:
+    def truncate(self, last_index: int) -> None:
         """Forget the entries above `last_index`. ValueError where that is not an index of this log or its base."""
         if not self.base_index <= last_index <= self.last_index:
             raise ValueError(f"the log of {self.base_index + 1} to {self.last_index} cannot end with {last_index}")
@@ -104,7 +104,7 @@ class LogIndex:
         """The term of an entry or of the base. IndexError for any other index."""
         return self.base_term if index == self.base_index else self.find(index).term
 
-    def has(self, index: int, term: int) -> bool:
+    def contains(self, index: int, term: int) -> bool:
         """Whether that entry, or base, is of that term."""
         return self.base_index <= index <= self.last_index and self.term_at(index) == term
 

@@ -12,7 +12,7 @@ from fastkv.errors import DamagedLog
 from fastkv.raft_log_types import Segment
 from fastkv.storage.wal.format import ENTRIES, WAL_RECORD_HEADER_BYTES, log_position, parse_record
 from fastkv.storage.wal.index import Extent, LogIndex
-from fastkv.storage.wal.recovery import advice, segment_path
+from fastkv.storage.wal.recovery import segment_path, with_repair_hint
 
 
 class OpenSegment(Protocol):
@@ -38,7 +38,7 @@ def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: 
         record = parse_record(data, offset, log_position(file.segment_id, at), salt)
         if record is None or record.first_index > first:
             what = f"{file.path} is damaged at byte {at}: log entries {first} to {last} cannot be read"
-            raise DamagedLog(advice(what))
+            raise DamagedLog(with_repair_hint(what))
         if record.kind == ENTRIES and record.last_index >= first:
             payload = data[offset + WAL_RECORD_HEADER_BYTES :][: record.length]
             batch = EntryBatch(bytes(payload), record.entry_count, record.payload_checksum)
@@ -50,16 +50,16 @@ def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: 
 
 def read_entries(directory: Path, index: LogIndex, salt: int, first: int, last: int) -> Iterator[Segment]:
     """The entries `first` to `last` of a log that nobody writes. Errors as of `read_extent`."""
-    with _Opened(directory) as file:
+    with _SegmentReader(directory) as file:
         while first <= last:
             extent = index.find(first)
-            file.go_to(extent.segment_id)
+            file.switch_to(extent.segment_id)
             stop = min(last, extent.last_index)
             yield from read_extent(file, extent, first, stop, salt)
             first = stop + 1
 
 
-class _Opened:
+class _SegmentReader:
     """One segment of a log at a time, open for reading only."""
 
     def __init__(self, directory: Path) -> None:
@@ -76,7 +76,7 @@ class _Opened:
             os.close(self.fd)
             self.fd = -1
 
-    def go_to(self, segment_id: int) -> None:
+    def switch_to(self, segment_id: int) -> None:
         """Open that one, where it is not open."""
         if self.fd < 0 or segment_id != self.segment_id:
             self.__exit__()
@@ -84,7 +84,7 @@ class _Opened:
             self.fd = os.open(self.path, os.O_RDONLY | os.O_CLOEXEC)
 
 
-def take_within(runs: Iterator[Segment], max_bytes: int) -> list[Segment]:
+def limit_size(runs: Iterator[Segment], max_bytes: int) -> list[Segment]:
     """As many of the runs as fit into `max_bytes`, but at least the first entry."""
     taken: list[Segment] = []
     left = max_bytes

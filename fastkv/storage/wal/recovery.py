@@ -44,8 +44,8 @@ from fastkv.storage.wal.format import (
 )
 from fastkv.storage.wal.index import EXTENT_BYTES, LogIndex
 from fastkv.storage.wal.seal import read_seal
-from fastkv.storage.wal.tail import Tail, holds_configuration
-from fastkv.storage.whole_file import read_whole
+from fastkv.storage.wal.tail import Tail, is_config_entry
+from fastkv.storage.whole_file import read_into_memory
 
 WIPED_BYTES = 1 << 20
 """Zeros that a start writes behind the last header of a torn write."""
@@ -79,7 +79,7 @@ class Region:
 
 
 @dataclass(slots=True)
-class Scan:
+class ScanResult:
     """The content of a log's directory, and where the log ends."""
 
     hard_state: HardState = field(default_factory=HardState)
@@ -88,7 +88,7 @@ class Scan:
     """The newest entries, see `scan`."""
     configurations: list[tuple[int, bytes]] = field(default_factory=list)
     """Every ENTRY_CONFIG entry of the log, as (index, body)."""
-    found: list[FoundSegment] = field(default_factory=list)
+    files: list[FoundSegment] = field(default_factory=list)
     salt: int = 0
     chain: int = 0
     """Of the last record."""
@@ -106,7 +106,7 @@ class Scan:
 
 def scan(
     directory: Path, identity: int, *, keep_above: int = 0, keep_bytes: int = 0, first_segment: int = 0
-) -> Scan | None:
+) -> ScanResult | None:
     """Read the log in `directory`, or None where there is no segment at all. Writes nothing.
 
     Keeps the newest entries in memory: those above index `keep_above`, the last `keep_bytes` of them and at least one
@@ -117,22 +117,22 @@ def scan(
     seal = read_seal(directory)
     if not paths:
         if seal is not None:
-            raise DamagedLog(advice(f"the segments of the log in {directory} are gone"))
+            raise DamagedLog(with_repair_hint(f"the segments of the log in {directory} are gone"))
         return None
-    follower = _Follower(identity, keep_above, keep_bytes)
-    contents = ((segment_id, path, read_whole(path)) for segment_id, path in paths)
+    scanner = _LogScanner(identity, keep_above, keep_bytes)
+    contents = ((segment_id, path, read_into_memory(path)) for segment_id, path in paths)
     last = next(contents)
-    follower.follow(*last)
+    scanner.scan_segment(*last)
     for content in contents:
-        if not follower.follow(*content):
-            _judge_end(follower.result, chain((last, content), contents))
+        if not scanner.scan_segment(*content):
+            _classify_end(scanner.result, chain((last, content), contents))
             break
         last = content
     else:
-        _judge_end(follower.result, (last,))
-    result = follower.finish()
+        _classify_end(scanner.result, (last,))
+    result = scanner.finish()
     if seal is not None and seal.salt == result.salt and seal.position > result.end:
-        raise _lost_end(result, seal.position)
+        raise _lost_end_error(result, seal.position)
     return result
 
 
@@ -148,32 +148,32 @@ def find_segments(directory: Path) -> list[tuple[int, Path]]:
     for (before, _), (after, path) in pairwise(found):
         if after != before + 1:
             missing = segment_path(directory, before + 1)
-            raise DamagedLog(advice(f"{missing} is missing, and the log goes on in {path.name}"))
+            raise DamagedLog(with_repair_hint(f"{missing} is missing, and the log goes on in {path.name}"))
     return found
 
 
-class _Follower:
+class _LogScanner:
     """Follows the log from record to record."""
 
     def __init__(self, identity: int, keep_above: int, keep_bytes: int) -> None:
-        self.result = Scan()
+        self.result = ScanResult()
         self._identity = identity
         self._tail = Tail(keep_above, keep_bytes)
         self._commit = 0
 
-    def follow(self, segment_id: int, path: Path, data: memoryview) -> bool:
+    def scan_segment(self, segment_id: int, path: Path, data: memoryview) -> bool:
         """Follow the log through one file. False where the log has ended before it."""
-        result, first = self.result, not self.result.found
+        result, first = self.result, not self.result.files
         if len(data) < MIN_SEGMENT_BYTES:
-            raise _cut_short(path, len(data))
+            raise _truncated_error(path, len(data))
         header = parse_segment_header(data)
         if header is not None:
             self._check_header(path, segment_id, header)
             if header.capacity not in (0, len(data)):
-                raise _cut_short(path, len(data), header.capacity)
+                raise _truncated_error(path, len(data), header.capacity)
         if first:
             if header is None:
-                raise _damaged_start(path, 0)
+                raise _corrupt_start_error(path, 0)
             result.salt, result.chain = header.salt, header.previous_chain
         elif header is None:
             return False
@@ -183,21 +183,21 @@ class _Follower:
         if record is None or record.kind not in (STATE, RESTART):
             # The first segment was durable, record and all, before anything was removed before it.
             if first:
-                raise _damaged_start(path, offset)
+                raise _corrupt_start_error(path, offset)
             return False
         while record is not None:
             end = offset + record_bytes(record.length)
             try:
-                self._take(segment_id, path, record, offset, end, view)
+                self._apply_record(segment_id, path, record, offset, end, view)
             except (ValueError, IndexError) as error:
                 # The chain vouches for it, so this is no torn write.
                 what = f"{path}: the record at byte {offset} contradicts those before it ({error})"
-                raise DamagedLog(advice(what)) from error
-            offset = end if record.kind in (STATE, RESTART) else self._follow_run(segment_id, record, offset, end, data)
+                raise DamagedLog(with_repair_hint(what)) from error
+            offset = end if record.kind in (STATE, RESTART) else self._scan_run(segment_id, record, offset, end, data)
             record = self._next_record(view, segment_id, offset)
         return True
 
-    def _follow_run(self, segment_id: int, record: RecordHeader, begin: int, start: int, data: memoryview) -> int:
+    def _scan_run(self, segment_id: int, record: RecordHeader, begin: int, start: int, data: memoryview) -> int:
         """Take the records that only go on where `record` ended, as far as an extent goes. Where the next begins."""
         result, last_index = self.result, record.last_index
         end, run_index, chain, durable_position, commit, payload = wal_record.follow_run(
@@ -224,29 +224,29 @@ class _Follower:
         if header.identity != self._identity:
             raise WrongDirectory(f"{path} is the log of another node or cluster")
         if header.segment_id != segment_id:
-            raise DamagedLog(advice(f"{path} holds segment {header.segment_id:016x}: it was renamed or copied"))
-        if self.result.found and header.salt != self.result.salt:
-            raise DamagedLog(advice(f"{path} is of another log than the segments before it"))
+            raise DamagedLog(with_repair_hint(f"{path} holds segment {header.segment_id:016x}: it was renamed or copied"))
+        if self.result.files and header.salt != self.result.salt:
+            raise DamagedLog(with_repair_hint(f"{path} is of another log than the segments before it"))
 
     def _next_record(self, view: memoryview, segment_id: int, offset: int) -> RecordHeader | None:
         record = parse_record(view, offset, log_position(segment_id, offset), self.result.salt)
         return record if record is not None and record.previous_chain == self.result.chain else None
 
-    def _take(
+    def _apply_record(
         self, segment_id: int, path: Path, record: RecordHeader, start: int, end: int, view: memoryview
     ) -> None:
         result, first = self.result, record.first_index
         payload = bytes(view[start + WAL_RECORD_HEADER_BYTES :][: record.length])
         if record.kind == STATE:
-            self._take_state(segment_id, path, parse_state(payload))
+            self._apply_state(segment_id, path, parse_state(payload))
         elif record.kind == RESTART:
             self._restart(segment_id, path, parse_state(payload))
         else:
             if first <= result.index.last_index:
-                self._cut(first - 1)
+                self._truncate(first - 1)
             result.index.add(first, record.entry_count, record.term, segment_id, start, end)
             self._tail.add(first, record.entry_count, record.term, payload)
-            if holds_configuration(record.entry_count, payload):
+            if is_config_entry(record.entry_count, payload):
                 result.configurations.append((first, payload[ENTRY_HEADER_BYTES:]))
         result.chain = record.chain
         result.end = log_position(segment_id, end)
@@ -254,62 +254,62 @@ class _Follower:
         result.durable_position = record.durable_position
         self._commit = record.commit
 
-    def _take_state(self, segment_id: int, path: Path, state: StateRecord) -> None:
+    def _apply_state(self, segment_id: int, path: Path, state: StateRecord) -> None:
         result, index = self.result, self.result.index
         if state.end_index < index.last_index:
-            self._cut(state.end_index)
-        if not result.found or state.end_index < index.base_index:
+            self._truncate(state.end_index)
+        if not result.files or state.end_index < index.base_index:
             # The first segment; or the one before was about to be removed as well, because its entries had been cut
             # off and written again, in this one, from below where that one begins.
             result.index = LogIndex(state.end_index, state.end_term)
         elif index.term_at(state.end_index) != state.end_term:
             raise ValueError(f"entry {state.end_index} is not of term {state.end_term}")
         else:
-            index.cut(state.end_index)
-        if not result.found or result.found[-1].segment_id != segment_id:
-            result.found.append(FoundSegment(segment_id, path, state.end_index, state.end_term))
+            index.truncate(state.end_index)
+        if not result.files or result.files[-1].segment_id != segment_id:
+            result.files.append(FoundSegment(segment_id, path, state.end_index, state.end_term))
         result.hard_state = state.hard_state
 
     def _restart(self, segment_id: int, path: Path, state: StateRecord) -> None:
         """A snapshot took the place of the log: it goes on behind it, in a segment that begins with this record."""
         result = self.result
-        if result.found and result.found[-1].segment_id == segment_id:
+        if result.files and result.files[-1].segment_id == segment_id:
             raise ValueError("a log restarts only where a segment begins")
         self._tail.clear()
         result.configurations.clear()
         result.index = LogIndex(state.end_index, state.end_term)
-        result.found.append(FoundSegment(segment_id, path, state.end_index, state.end_term))
+        result.files.append(FoundSegment(segment_id, path, state.end_index, state.end_term))
         result.hard_state = state.hard_state
 
-    def _cut(self, last_index: int) -> None:
-        self._tail.cut(last_index)
+    def _truncate(self, last_index: int) -> None:
+        self._tail.truncate(last_index)
         self.result.configurations = [found for found in self.result.configurations if found[0] <= last_index]
 
-    def finish(self) -> Scan:
+    def finish(self) -> ScanResult:
         """The result of the scan, with a commit index that is within the log."""
         result = self.result
         try:
             result.tail = self._tail.segments()
         except ValueError as error:
-            raise DamagedLog(advice(f"{result.found[-1].path}: {error}")) from error
+            raise DamagedLog(with_repair_hint(f"{result.files[-1].path}: {error}")) from error
         commit = max(result.index.base_index, min(self._commit, result.index.last_index))
         result.hard_state = result.hard_state._replace(commit=commit)
         return result
 
 
-def _judge_end(result: Scan, contents: Iterable[tuple[int, Path, memoryview]]) -> None:
+def _classify_end(result: ScanResult, contents: Iterable[tuple[int, Path, memoryview]]) -> None:
     """Is what lies behind the end of the log nothing, torn, or damage? `contents` begins with the last segment."""
-    last_path = result.found[-1].path
+    last_path = result.files[-1].path
     for number, (segment_id, path, data) in enumerate(contents):
         start = result.end & 0xFFFF_FFFF if number == 0 else 0
         zero = is_zero(memoryview(data)[start:])
-        behind = [] if zero else list(records_behind(data, segment_id, start, result.salt))
-        for record in behind:
+        following = [] if zero else list(records_after(data, segment_id, start, result.salt))
+        for record in following:
             if record.durable_position > result.end:
-                raise _damaged(last_path, result, record)
+                raise _corruption_error(last_path, result, record)
         if number == 0:
             result.torn = None if zero else Region(path, start, _end_of_residue(data, segment_id, start))
-        elif number == 1 and not behind and parse_segment_header(data) is None:
+        elif number == 1 and not following and parse_segment_header(data) is None:
             result.spare = path     # zeros, or a recycled segment
         else:
             result.surplus.append(path)
@@ -320,10 +320,10 @@ def _end_of_residue(data: memoryview, segment_id: int, start: int) -> int:
 
     The rest is no worse than what a recycled segment has there anyway, and to wipe it may take longer than all else.
     """
-    return min(max(_headers_behind(data, segment_id, start), default=start) + WIPED_BYTES, len(data))
+    return min(max(_headers_after(data, segment_id, start), default=start) + WIPED_BYTES, len(data))
 
 
-def _headers_behind(data: bytes | memoryview, segment_id: int, start: int) -> Iterator[int]:
+def _headers_after(data: bytes | memoryview, segment_id: int, start: int) -> Iterator[int]:
     """Every offset from `start` on at which something names its own position, as the header of a record does."""
     offset = start + -start % ALIGNMENT
     while (offset := wal_record.find_header(data, offset, log_position(segment_id, offset))) >= 0:
@@ -331,15 +331,15 @@ def _headers_behind(data: bytes | memoryview, segment_id: int, start: int) -> It
         offset += ALIGNMENT
 
 
-def records_behind(data: bytes | memoryview, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
+def records_after(data: bytes | memoryview, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
     """Every self-valid record at `start` or behind it, wherever it begins, in order."""
-    for offset in _headers_behind(data, segment_id, start):
+    for offset in _headers_after(data, segment_id, start):
         record = parse_record(data, offset, log_position(segment_id, offset), salt)
         if record is not None:
             yield record
 
 
-def repair(directory: Path, result: Scan) -> None:
+def repair(directory: Path, result: ScanResult) -> None:
     """Make the log durable as it was read: cut off what is torn, and write again what may not have reached the disk.
 
     A process that was killed between write and sync leaves records that only the page cache has; and after a failed
@@ -352,7 +352,7 @@ def repair(directory: Path, result: Scan) -> None:
     if result.torn is not None:
         overwrite(result.torn, None)
     unsure = result.durable_position
-    for found in result.found:
+    for found in result.files:
         if found.segment_id >= unsure >> 32:
             start = unsure & 0xFFFF_FFFF if found.segment_id == unsure >> 32 else 0
             last = found.segment_id == result.end >> 32
@@ -377,30 +377,30 @@ def overwrite(region: Region, content: bytes | None) -> None:
         os.close(fd)
 
 
-def _damaged_start(path: Path, offset: int) -> DamagedLog:
-    return DamagedLog(advice(f"{path} is damaged at byte {offset}: the beginning of the log cannot be read"))
+def _corrupt_start_error(path: Path, offset: int) -> DamagedLog:
+    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {offset}: the beginning of the log cannot be read"))
 
 
-def _cut_short(path: Path, nbytes: int, capacity: int = 0) -> DamagedLog:
+def _truncated_error(path: Path, nbytes: int, capacity: int = 0) -> DamagedLog:
     """The error for a segment that was cut: no torn write, because a segment has its full size from the beginning."""
     whole = f"of its {capacity}" if capacity else f"and the smallest segment has {MIN_SEGMENT_BYTES}"
-    return DamagedLog(advice(f"{path} is damaged at byte {nbytes}: it has {nbytes} bytes {whole}"))
+    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {nbytes}: it has {nbytes} bytes {whole}"))
 
 
-def _lost_end(result: Scan, sealed: int) -> DamagedLog:
-    path, offset = result.found[-1].path, result.end & 0xFFFF_FFFF
+def _lost_end_error(result: ScanResult, sealed: int) -> DamagedLog:
+    path, offset = result.files[-1].path, result.end & 0xFFFF_FFFF
     until = f"byte {sealed & 0xFFFF_FFFF} of segment {sealed >> 32:016x}"
-    return DamagedLog(advice(f"{path} is damaged at byte {offset}: the log went on to {until} when it was closed"))
+    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {offset}: the log went on to {until} when it was closed"))
 
 
-def _damaged(path: Path, result: Scan, witness: RecordHeader) -> DamagedLog:
+def _corruption_error(path: Path, result: ScanResult, witness: RecordHeader) -> DamagedLog:
     first, last = result.index.last_index + 1, witness.first_index - 1
     lost = f"log entries {first} to {last}" if first <= last else f"records before log entry {witness.first_index}"
     offset = result.end & 0xFFFF_FFFF
-    return DamagedLog(advice(f"{path} is damaged at byte {offset}: {lost} had been durable and cannot be read"))
+    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {offset}: {lost} had been durable and cannot be read"))
 
 
-def advice(what: str) -> str:
+def with_repair_hint(what: str) -> str:
     """The text of an error: what is wrong with the log, and what to do."""
     return (
         f"{what}. Nothing was changed. `fastkv check` with the node's data directory says all that is damaged; to go "

@@ -50,7 +50,7 @@ def read_seal(directory: Path) -> Seal | None:
     return Seal(position, salt) if whole else None
 
 
-def newer_seal(path: Path) -> int:
+def newer_seal_format(path: Path) -> int:
     """The version of a seal that a newer release has written; 0 of any other, also where that cannot be read.
 
     It is the last digit of the magic; every version keeps that, and the checksum of the first 24 bytes behind them.

@@ -20,10 +20,10 @@ from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
-from fastkv.storage.fsync import lacks_space, sync_directory, sync_file
+from fastkv.storage.fsync import is_disk_full, sync_directory, sync_file
 from fastkv.storage.wal.format import ALIGNMENT
 from fastkv.storage.wal.recovery import Region, find_segments, overwrite, segment_path
-from fastkv.storage.write_back import Pace, Syncing, yield_disk
+from fastkv.storage.write_back import SyncStats, Throttle, lower_io_priority
 
 FILL_BYTES = 1 << 20
 """Zeros written, and synced, in one go. A sync of a whole segment would hold up the log's own syncs for tens of ms."""
@@ -31,7 +31,7 @@ FILL_PAUSE_S = 0.004
 """The least rest between two such pieces; a log that waits for its disk gets more."""
 LARGE_RECORD_BYTES = 16 << 10
 """To write so many zeros takes the disk as long as they save one sync."""
-BARE_BYTES = 64 * 1024
+SPARSE_BYTES = 64 * 1024
 """Of a bare segment, where no more is asked for."""
 BLOCK_BYTES = 512
 """What `st_blocks` counts."""
@@ -48,11 +48,11 @@ class SegmentFile:
         "bare", "base_index", "base_term", "capacity", "fd", "first_ticket", "path", "segment_id",
     )  # fmt: skip
 
-    def __init__(self, segment_id: int, path: Path, *, bare: bool = False) -> None:
-        """Open a segment; `bare` where it has no room reserved."""
+    def __init__(self, segment_id: int, path: Path, *, sparse: bool = False) -> None:
+        """Open a segment; `sparse` where it has no room reserved."""
         self.segment_id = segment_id
         self.path = path
-        self.bare = bare
+        self.sparse = sparse
         self.fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         self.capacity = os.fstat(self.fd).st_size
         self.base_index = 0
@@ -60,7 +60,7 @@ class SegmentFile:
         self.first_ticket = 0
         """Of its first record; 0 if that was there when the log was opened."""
 
-    def leaves_time_for_zeros(self, offset: int, ticket: int) -> bool:
+    def should_zero_fill_next(self, offset: int, ticket: int) -> bool:
         """Whether to go on filling the next segment, now that record `ticket` ends at `offset` of this one.
 
         Not once this one is half full, and not if its records are large: they would lose more time than they gain.
@@ -81,29 +81,29 @@ class SegmentPreparer:
     """
 
     def __init__(
-        self, directory: Path, segment_bytes: int, recycle_bytes: Callable[[], int], log: Syncing | None = None
+        self, directory: Path, segment_bytes: int, recycle_bytes: Callable[[], int], log: SyncStats | None = None
     ) -> None:
         """Keeps up to `recycle_bytes()` of segments for reuse, first those that `remove_leftovers` has spared.
 
         That is called on its own thread. `log` says how long it has waited for its disk.
         """
-        self._pace = Pace(None if log is None else lambda: log)
+        self._throttle = Throttle(None if log is None else lambda: log)
         self._directory = directory
         self._segment_bytes = segment_bytes
         self._recycle_bytes = recycle_bytes
         self._changed = threading.Condition()
-        self._wanted: tuple[int, int] | None = None     # segment id and bytes of what is to be made
+        self._requested: tuple[int, int] | None = None     # segment id and bytes of what is to be made
         self._ready: tuple[int, int] | None = None      # what has been made
         self._retired = deque(sorted(directory.glob("*.tmp")))
         self._recycled: deque[Path] = deque()
         self._stuck = False         # a full file system does not even let go of what was retired
         self._shrink = False        # what is kept for reuse is to be given up
-        self._due = False           # what is wanted is to be tried (again)
+        self._pending = False           # what is wanted is to be tried (again)
         self._space: bool | None = None     # whether there is space for it; None until the file system was asked
         self._urgent = False
         self._closing = False
         self._failure: BaseException | None = None
-        self._thread = threading.Thread(target=self._work, name="fastkv-wal-segments", daemon=True)
+        self._thread = threading.Thread(target=self._run_worker, name="fastkv-wal-segments", daemon=True)
         self._thread.start()
 
     def has_space(self) -> bool:
@@ -124,14 +124,14 @@ class SegmentPreparer:
     def prepare(self, segment_id: int) -> None:
         """Begin to make a segment. Returns at once."""
         with self._changed:
-            self._want(segment_id, self._segment_bytes)
+            self._request(segment_id, self._segment_bytes)
 
     def adopt(self, segment_id: int, path: Path) -> None:
         """A segment that is there already, under its final name: of zeros, or a bare one that is made anew."""
         found = path.stat()
         with self._changed:
             if found.st_blocks * BLOCK_BYTES < found.st_size:
-                self._want(segment_id, self._segment_bytes)
+                self._request(segment_id, self._segment_bytes)
             else:
                 self._ready, self._space = (segment_id, found.st_size), True
 
@@ -140,16 +140,16 @@ class SegmentPreparer:
         with self._changed:
             if self._ready is None or self._ready[1] < min_bytes:
                 self._ready = None
-                self._want(segment_id, max(min_bytes, self._segment_bytes))
+                self._request(segment_id, max(min_bytes, self._segment_bytes))
                 self._urgent = True
-                self._changed.wait_for(lambda: not self._due or self._failure is not None)
+                self._changed.wait_for(lambda: not self._pending or self._failure is not None)
             self._urgent = False
             self._raise_failure()
             path = segment_path(self._directory, segment_id)
             if self._ready is None:
-                self._wanted = None
-                make_bare(self._directory, segment_id, max(min_bytes, BARE_BYTES))
-                return SegmentFile(segment_id, path, bare=True)
+                self._requested = None
+                create_sparse_segment(self._directory, segment_id, max(min_bytes, SPARSE_BYTES))
+                return SegmentFile(segment_id, path, sparse=True)
             assert self._ready[0] == segment_id
             self._ready = None
         return SegmentFile(segment_id, path)
@@ -166,18 +166,18 @@ class SegmentPreparer:
             self._shrink = True
             self._changed.notify_all()
 
-    def poll(self, *, try_again: bool, hurry: bool = False) -> None:
+    def poll(self, *, retry: bool, hurry: bool = False) -> None:
         """Raise what has failed; where there was no space, look again whether there is some now.
 
         `hurry` where the log has no time for more zeros: what is not zeros yet stays a hole that reads as such.
         """
         self._raise_failure()
-        if try_again or (hurry and self._due and not self._urgent):     # else without the lock: others may hold it long
+        if retry or (hurry and self._pending and not self._urgent):     # else without the lock: others may hold it long
             with self._changed:
-                self._urgent = self._due and hurry
-                if try_again:
+                self._urgent = self._pending and hurry
+                if retry:
                     self._stuck = False
-                    self._due = self._due or self._space is False
+                    self._pending = self._pending or self._space is False
                 self._changed.notify_all()
 
     def close(self) -> None:
@@ -187,9 +187,9 @@ class SegmentPreparer:
             self._changed.notify_all()
         self._thread.join()
 
-    def _want(self, segment_id: int, nbytes: int) -> None:
-        self._wanted = (segment_id, nbytes)
-        self._due, self._space = True, None
+    def _request(self, segment_id: int, nbytes: int) -> None:
+        self._requested = (segment_id, nbytes)
+        self._pending, self._space = True, None
         self._changed.notify_all()
 
     def _raise_failure(self) -> None:
@@ -198,33 +198,33 @@ class SegmentPreparer:
 
     # -- the thread ----------------------------------------------------------------------------------------------------
 
-    def _work(self) -> None:
-        yield_disk()
+    def _run_worker(self) -> None:
+        lower_io_priority()
         try:
-            while self._work_once():
+            while self._run_next_task():
                 pass
         except BaseException as failure:
             with self._changed:
                 self._failure = failure
                 self._changed.notify_all()
 
-    def _work_once(self) -> bool:
+    def _run_next_task(self) -> bool:
         """Do one thing that is to be done, or wait for one. False at the end."""
         with self._changed:
-            self._changed.wait_for(lambda: self._closing or self._leaving or self._due or self._shrink)
-            retired = self._retired.popleft() if self._leaving else None
+            self._changed.wait_for(lambda: self._closing or self._can_retire or self._pending or self._shrink)
+            retired = self._retired.popleft() if self._can_retire else None
             if self._closing and retired is None:
                 return False
-            wanted = self._wanted if self._due else None
+            requested = self._requested if self._pending else None
         if retired is not None:
-            self._take_back(retired)
-        elif wanted is not None:
-            self._make(*wanted)
+            self._recycle_or_remove(retired)
+        elif requested is not None:
+            self._create_segment(*requested)
         else:
-            self._give_up_recycled()
+            self._remove_recycled()
         return True
 
-    def _take_back(self, path: Path) -> None:
+    def _recycle_or_remove(self, path: Path) -> None:
         """Out of the log, durably, before the next one goes: a crash leaves no gap."""
         enough = len(self._recycled) >= self._recycle_bytes() // self._segment_bytes
         try:
@@ -235,7 +235,7 @@ class SegmentPreparer:
                 path.rename(kept)
                 self._recycled.append(kept)
         except OSError as error:
-            if not lacks_space(error):
+            if not is_disk_full(error):
                 raise
             with self._changed:
                 self._retired.appendleft(path)
@@ -243,56 +243,56 @@ class SegmentPreparer:
             return
         sync_directory(self._directory)
         with self._changed:
-            self._due = self._wanted is not None    # there is space again, or a file to be used again
+            self._pending = self._requested is not None    # there is space again, or a file to be used again
 
     @property
-    def _leaving(self) -> bool:
+    def _can_retire(self) -> bool:
         return bool(self._retired) and not self._stuck
 
-    def _give_up_recycled(self) -> None:
+    def _remove_recycled(self) -> None:
         while self._recycled:
             self._recycled.popleft().unlink()
         with self._changed:
             self._shrink = False
 
-    def _make(self, segment_id: int, nbytes: int) -> None:
+    def _create_segment(self, segment_id: int, nbytes: int) -> None:
         recycle = bool(self._recycled) and nbytes == self._segment_bytes
         unfinished = self._recycled[0] if recycle else self._directory / "prepared.tmp"
         try:
             if not recycle:
                 reserve_space(unfinished, nbytes)
-            self._has_space(segment_id, nbytes, True)
+            self._set_space(segment_id, nbytes, True)
             fill_with_zeros(unfinished, BLANK_BYTES if recycle else nbytes, self._pause)
             if self._closing:
                 return
             unfinished.rename(segment_path(self._directory, segment_id))
         except OSError as error:
-            if not lacks_space(error):
+            if not is_disk_full(error):
                 raise               # not to be worked around
             if not recycle:         # one to be used again has its blocks, but a file system may want others for them
                 unfinished.unlink(missing_ok=True)      # leave what there is to others, who may free more
-            self._has_space(segment_id, nbytes, False)
+            self._set_space(segment_id, nbytes, False)
             return
         if recycle:
             self._recycled.popleft()
         sync_directory(self._directory)
         with self._changed:
-            if self._wanted == (segment_id, nbytes):
-                self._wanted, self._ready, self._due = None, (segment_id, nbytes), False
+            if self._requested == (segment_id, nbytes):
+                self._requested, self._ready, self._pending = None, (segment_id, nbytes), False
             self._changed.notify_all()
 
-    def _has_space(self, segment_id: int, nbytes: int, there_is: bool) -> None:
+    def _set_space(self, segment_id: int, nbytes: int, available: bool) -> None:
         with self._changed:
-            if self._wanted == (segment_id, nbytes):    # and not a larger one by now
-                self._space, self._due = there_is, there_is
+            if self._requested == (segment_id, nbytes):    # and not a larger one by now
+                self._space, self._pending = available, available
             self._changed.notify_all()
 
     def _pause(self, fd: int) -> bool:
         """Sync what was written, and rest. False at the end, and where the log waits for the segment."""
         sync_file(fd, data_only=True)
-        rest_s = max(FILL_PAUSE_S, self._pace.rest_s())
+        pause_s = max(FILL_PAUSE_S, self._throttle.pause_s())
         with self._changed:
-            return not self._changed.wait_for(lambda: self._closing or self._urgent, rest_s)
+            return not self._changed.wait_for(lambda: self._closing or self._urgent, pause_s)
 
 
 _ZEROS = bytes(FILL_BYTES)
@@ -307,8 +307,8 @@ def reserve_space(path: Path, nbytes: int) -> None:
         os.close(fd)
 
 
-def fill_with_zeros(path: Path, nbytes: int, go_on: Callable[[int], bool]) -> None:
-    """Fill a file, whose room is reserved, with that many durable zeros, as long as `go_on` wants them.
+def fill_with_zeros(path: Path, nbytes: int, should_continue: Callable[[int], bool]) -> None:
+    """Fill a file, whose room is reserved, with that many durable zeros, as long as `should_continue` wants them.
 
     What is not written then reads as zeros, too: only the first write to it takes the file system longer.
     """
@@ -317,14 +317,14 @@ def fill_with_zeros(path: Path, nbytes: int, go_on: Callable[[int], bool]) -> No
         offset = 0
         while offset < nbytes:
             offset += os.pwrite(fd, memoryview(_ZEROS)[: nbytes - offset], offset)
-            if not go_on(fd):
+            if not should_continue(fd):
                 break
         sync_file(fd)
     finally:
         os.close(fd)
 
 
-def make_bare(directory: Path, segment_id: int, nbytes: int) -> None:
+def create_sparse_segment(directory: Path, segment_id: int, nbytes: int) -> None:
     """Make a segment that takes no room yet: a hole of that many bytes, whole and durable. OSError."""
     unfinished = directory / "bare.tmp"
     fd = os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)

@@ -17,7 +17,7 @@ ENTRY_KIND = 4
 """Where an entry's kind stands."""
 
 
-def holds_configuration(count: int, payload: bytes) -> bool:
+def is_config_entry(count: int, payload: bytes) -> bool:
     """Whether a record's payload is a membership: such an entry always has a record, and a run, of its own."""
     return count == 1 and payload[ENTRY_KIND] == Kind.ENTRY_CONFIG
 
@@ -41,10 +41,10 @@ class Tail:
         self._joined_bytes = 0
 
     def add(self, first_index: int, count: int, term: int, payload: bytes) -> None:
-        """A record's entries. What was there from `first_index` on must have been `cut`."""
+        """A record's entries. What was there from `first_index` on must have been `truncate`."""
         if first_index + count - 1 <= self._keep_above:
             return
-        alone = holds_configuration(count, payload)
+        alone = is_config_entry(count, payload)
         follows = self._payloads and first_index == self._last_index + 1 and term == self._term
         if not follows or alone or self._joined_bytes + len(payload) > JOIN_BYTES:
             self._close_run()
@@ -55,7 +55,7 @@ class Tail:
         if alone:
             self._close_run()
 
-    def cut(self, last_index: int) -> None:
+    def truncate(self, last_index: int) -> None:
         """Forget the entries above `last_index`."""
         self._close_run()
         runs = self._runs

@@ -33,25 +33,25 @@ from fastkv.storage.wal.format import (
     RESTART,
     SEGMENT_HEADER_BYTES,
     STATE,
+    encode_initial_segment,
     encode_record_header,
     encode_segment_header,
     encode_state,
-    first_records,
     log_identity,
     log_position,
     padding_of,
     record_bytes,
 )
 from fastkv.storage.wal.index import LogIndex
-from fastkv.storage.wal.read import read_extent, take_within
-from fastkv.storage.wal.recovery import Scan, advice, repair, scan
+from fastkv.storage.wal.read import limit_size, read_extent
+from fastkv.storage.wal.recovery import ScanResult, repair, scan, with_repair_hint
 from fastkv.storage.wal.seal import write_seal
 from fastkv.storage.wal.segments import SegmentFile, SegmentPreparer, create_first_segment, remove_leftovers
 
 FIRST_SEGMENT = 1
 RETRY_S = 1.0
 """How often a full disk is looked at again."""
-CLOSE_PATIENCE_S = 0.1
+CLOSE_POLL_S = 0.1
 """How often a log that is being closed looks whether the disk is slow or full."""
 RESERVE_BYTES = 64 * 1024
 """Kept free in the last segment of a full disk, so that votes and terms can still be written."""
@@ -92,7 +92,7 @@ class Wal:
         self._segment_bytes = segment_bytes
         directory.mkdir(parents=True, exist_ok=True)
         remove_leftovers(directory)
-        found = self._find(keep_above, keep_bytes, restart_at, awaits_snapshot)
+        found = self._recover(keep_above, keep_bytes, restart_at, awaits_snapshot)
         self._hard_state = found.hard_state
         self._index = found.index
         self._salt = found.salt
@@ -104,12 +104,12 @@ class Wal:
         self._sealed_ticket = self._polled_ticket = -1
         self._quiet_ticks = 0
         self._retry_at = 0.0
-        self._unprepared = False
-        self._segments = [SegmentFile(segment.segment_id, segment.path) for segment in found.found]
-        for file, segment in zip(self._segments, found.found, strict=True):
+        self._prepare_deferred = False
+        self._segments = [SegmentFile(segment.segment_id, segment.path) for segment in found.files]
+        for file, segment in zip(self._segments, found.files, strict=True):
             file.base_index, file.base_term = segment.base_index, segment.base_term
         self._current = self._segments[-1]
-        self.kept_from: Callable[[], int] = lambda: self._current.segment_id
+        self.first_retained_segment: Callable[[], int] = lambda: self._current.segment_id
         """The first segment that somebody else still needs, whatever `compact` is told."""
         self._writer = WalWriter()
         self._preparer = SegmentPreparer(directory, segment_bytes, recycle_bytes, self._writer)
@@ -117,19 +117,19 @@ class Wal:
             self._preparer.adopt(self._current.segment_id + 1, found.spare)
         else:
             self._preparer.prepare(self._current.segment_id + 1)
-        if restart_at is not None and not found.index.has(*restart_at):
+        if restart_at is not None and not found.index.contains(*restart_at):
             self.wait(self.restart(*restart_at))
             found.tail, found.configurations, found.hard_state = [], [], self._hard_state
         self.recovered = self._recovered(found)
 
-    def _find(self, keep_above: int, keep_bytes: int, restart_at: tuple[int, int] | None, any_base: bool) -> Scan:
+    def _recover(self, keep_above: int, keep_bytes: int, restart_at: tuple[int, int] | None, any_base: bool) -> ScanResult:
         directory = self._directory
         found = scan(directory, self._identity, keep_above=keep_above, keep_bytes=keep_bytes)
         if found is None:
             if keep_above and restart_at is None:
                 what = f"{directory} is empty, and the store beside it has applied log entries up to {keep_above}"
-                raise DamagedLog(advice(what))
-            first = first_records(FIRST_SEGMENT, self._identity, self._segment_bytes)
+                raise DamagedLog(with_repair_hint(what))
+            first = encode_initial_segment(FIRST_SEGMENT, self._identity, self._segment_bytes)
             create_first_segment(directory, FIRST_SEGMENT, self._segment_bytes, first)
             found = scan(directory, self._identity)
             assert found is not None
@@ -137,11 +137,11 @@ class Wal:
         if restart_at is None and not low <= keep_above <= high:
             entries = f"entries {found.index.base_index + 1} to {found.index.last_index}"
             what = f"the log in {directory} has {entries}, and the store beside it has applied those up to {keep_above}"
-            raise DamagedLog(advice(what))
+            raise DamagedLog(with_repair_hint(what))
         repair(directory, found)
         return found
 
-    def _recovered(self, found: Scan) -> Recovered:
+    def _recovered(self, found: ScanResult) -> Recovered:
         index = self._index
         segments = found.tail
         if not segments and index.last_index > index.base_index:
@@ -189,7 +189,7 @@ class Wal:
         nbytes = record_bytes(batch.nbytes)
         if batch.nbytes > MAX_PAYLOAD_BYTES:
             raise ValueError(f"a run of entries has at most {MAX_PAYLOAD_BYTES} bytes, not {batch.nbytes}")
-        self._index.cut(first - 1)
+        self._index.truncate(first - 1)
         # A segment has no entries below where it begins: only so any number of the oldest can be removed.
         if nbytes > self._current.capacity - self._offset or first <= self._current.base_index:
             self._roll(nbytes)
@@ -202,7 +202,7 @@ class Wal:
 
         It is one record, at the beginning of a segment, so that no crash comes between the old log and the new.
         """
-        if self._index.has(index, term):
+        if self._index.contains(index, term):
             return self._ticket
         if term > self._hard_state.term:
             self._hard_state = HardState(term, "", index)
@@ -211,14 +211,14 @@ class Wal:
         self._writer.kick()
         return self._ticket
 
-    def _roll(self, room_bytes: int, kind: int = STATE) -> None:
-        """Begin the next segment, with room for `room_bytes` behind the state that it begins with."""
+    def _roll(self, free_bytes: int, kind: int = STATE) -> None:
+        """Begin the next segment, with room for `free_bytes` behind the state that it begins with."""
         end_index, end_term = self._index.last_index, self._index.last_term
         payload = encode_state(self._hard_state, end_index, end_term)
         segment_id = self._current.segment_id + 1
-        file = self._preparer.take(segment_id, SEGMENT_HEADER_BYTES + record_bytes(len(payload)) + room_bytes)
-        self._unprepared = file.bare        # what waits for room has it before the next segment does
-        if not file.bare:
+        file = self._preparer.take(segment_id, SEGMENT_HEADER_BYTES + record_bytes(len(payload)) + free_bytes)
+        self._prepare_deferred = file.sparse        # what waits for room has it before the next segment does
+        if not file.sparse:
             self._preparer.prepare(segment_id + 1)
         header = encode_segment_header(segment_id, self._chain, self._identity, self._salt, file.capacity)
         file.base_index, file.base_term, file.first_ticket = end_index, end_term, self._ticket + 1
@@ -329,14 +329,14 @@ class Wal:
     def poll(self, passed: int = 1) -> None:
         """To be called when ticks have passed: raises what failed aside, and looks again at a disk that was full."""
         now = time.monotonic()
-        try_again = now >= self._retry_at and not self._writer.full
-        if try_again:
+        retry = now >= self._retry_at and not self._writer.full
+        if retry:
             self._retry_at = now + RETRY_S
-        if self._unprepared and self._writer.durable_ticket == self._ticket:
-            self._unprepared = False
+        if self._prepare_deferred and self._writer.durable_ticket == self._ticket:
+            self._prepare_deferred = False
             self._preparer.prepare(self._current.segment_id + 1)
-        hurry = not self._current.leaves_time_for_zeros(self._offset, self._ticket)
-        self._preparer.poll(try_again=try_again and not self._unprepared, hurry=hurry)
+        hurry = not self._current.should_zero_fill_next(self._offset, self._ticket)
+        self._preparer.poll(retry=retry and not self._prepare_deferred, hurry=hurry)
         if self._ticket != self._polled_ticket:
             self._polled_ticket, self._quiet_ticks = self._ticket, 0
             return
@@ -346,10 +346,10 @@ class Wal:
 
     # -- space ---------------------------------------------------------------------------------------------------------
 
-    def has_room(self, nbytes: int) -> bool:
+    def has_space(self, nbytes: int) -> bool:
         """Whether `append` may be given so many bytes of entries: False on a full disk only, where more waits."""
         reserve = min(RESERVE_BYTES, self._segment_bytes // 8)
-        fits = not self._current.bare and nbytes + reserve <= self._current.capacity - self._offset
+        fits = not self._current.sparse and nbytes + reserve <= self._current.capacity - self._offset
         return not self._writer.full and (fits or self._preparer.has_space())
 
     @property
@@ -377,19 +377,19 @@ class Wal:
         """Give up the space of the segments that are kept for reuse: somebody else needs it."""
         self._preparer.shrink()
 
-    def index_behind(self, nbytes: int) -> int:
+    def retention_index(self, nbytes: int) -> int:
         """The largest index that begins a segment with at least `nbytes` of log behind; that of the base else."""
-        behind = 0
+        following = 0
         for file in reversed(self._segments):
-            behind += self._offset if file is self._current else file.capacity
-            if behind >= nbytes:
+            following += self._offset if file is self._current else file.capacity
+            if following >= nbytes:
                 # A segment may begin behind what was cut off later, or before the log restarted.
                 return max(min(file.base_index, self._index.last_index), self._index.base_index)
         return self._index.base_index
 
     def _removable(self, index: int) -> int:
         """How many of the oldest segments hold nothing above `index`."""
-        most = self.kept_from() - self._segments[0].segment_id
+        most = self.first_retained_segment() - self._segments[0].segment_id
         for number in range(min(len(self._segments) - 1, most), 0, -1):
             file = self._segments[number]
             if file.base_index <= index:
@@ -419,7 +419,7 @@ class Wal:
         IndexError where there is no entry `first`; DamagedLog where it cannot be read back as it was written.
         """
         self._index.find(first)
-        return take_within(self._runs(first, min(last, self._index.last_index)), max_bytes)
+        return limit_size(self._runs(first, min(last, self._index.last_index)), max_bytes)
 
     def _runs(self, first: int, last: int) -> Iterator[Segment]:
         while first <= last:
@@ -436,7 +436,7 @@ class Wal:
     def close(self) -> None:
         """Make everything durable, and close. OSError where that has failed, or a full disk had no room for it."""
         if self._writer.error is None and self._sealed_ticket != self._ticket:
-            while not (there := self._writer.wait(self._ticket, CLOSE_PATIENCE_S)) and not self._writer.full:
+            while not (there := self._writer.wait(self._ticket, CLOSE_POLL_S)) and not self._writer.full:
                 pass
             if there:
                 self._seal()

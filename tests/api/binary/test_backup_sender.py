@@ -87,7 +87,7 @@ class Served:
     def __init__(self, path: Path, bytes_per_s: int) -> None:
         loop = asyncio.get_running_loop()
         self.store = LmdbStore(
-            path, cluster="c", node_id="node-1", map_bytes=1 << 26, poster=loop.call_soon_threadsafe
+            path, cluster="c", node_id="node-1", map_bytes=1 << 26, post_to_loop=loop.call_soon_threadsafe
         )
         self.server = BackupServer(a_node(), self.store, bytes_per_s=bytes_per_s)
         self.clients: list[Client] = []
