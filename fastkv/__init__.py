@@ -72,7 +72,7 @@ if TYPE_CHECKING:
         WrongCluster,
     )
 
-compiled.choose()
+compiled.configure_imports()
 
 __all__ = [
     "AnswerLost",
@@ -128,7 +128,7 @@ __all__ = [
     "connect",
 ]
 
-_OF_THE_CLIENT = frozenset(
+_CLIENT_NAMES = frozenset(
     {
         "AsyncClient", "Change", "Client", "ClientClosed", "Deferred", "Item", "Lease", "Scan", "SyncLease",
         "SyncScan", "SyncWatch", "Transaction", "Watch", "Written", "connect",
@@ -139,7 +139,7 @@ _OF_THE_CLIENT = frozenset(
 def __getattr__(name: str) -> object:
     if name not in __all__:
         raise AttributeError(f"module 'fastkv' has no attribute {name!r}")
-    home = importlib.import_module("fastkv.client" if name in _OF_THE_CLIENT else "fastkv.errors")
+    home = importlib.import_module("fastkv.client" if name in _CLIENT_NAMES else "fastkv.errors")
     value: object = getattr(home, name)
     globals()[name] = value
     return value

@@ -45,7 +45,7 @@ IN_USE = os.environ.get("FASTKV_INTERPRETED") != "1" and is_current()
 """Whether this process runs them compiled."""
 
 
-def choose() -> None:
+def configure_imports() -> None:
     """Hide the compiled modules from `import` unless they are `IN_USE`. To be called before any is imported."""
     if not IN_USE:
         for directory in {os.path.dirname(os.path.join(_PACKAGE, source)) for source in SOURCES}:

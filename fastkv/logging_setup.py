@@ -22,7 +22,7 @@ from typing import IO, Any, TextIO, cast
 import orjson
 
 from fastkv.config import LoggingSettings
-from fastkv.nonblocking_stream import BackgroundStream
+from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.redaction import redact
 
 _KNOWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
@@ -51,7 +51,7 @@ def setup_logging(settings: LoggingSettings, node_id: str, stream: IO[str] | Non
     _context.node, _context.term, _context.role = node_id, 0, "Follower"
     formatter = JsonFormatter(_context) if settings.format == "json" else ConsoleFormatter(_context)
     if stream is None:
-        stream = sys.stderr = _in_background(formatter)
+        stream = sys.stderr = _nonblocking_stderr(formatter)
     handler = logging.StreamHandler(stream)
     handler.setFormatter(formatter)
     root = logging.getLogger()
@@ -62,24 +62,24 @@ def setup_logging(settings: LoggingSettings, node_id: str, stream: IO[str] | Non
     threading.excepthook = lambda caught: _log_uncaught(caught.exc_type, caught.exc_value, caught.exc_traceback)
 
 
-def _in_background(formatter: logging.Formatter) -> TextIO:
+def _nonblocking_stderr(formatter: logging.Formatter) -> TextIO:
     def notice(lines: int) -> str:
         text = "%d lines of this log are missing here: they were not taken in time, or could not be written"
         return formatter.format(logging.LogRecord(__name__, logging.WARNING, __file__, 0, text, (lines,), None)) + "\n"
 
-    background = BackgroundStream(sys.stderr, notice)
+    background = NonblockingStream(sys.stderr, notice)
     atexit.register(background.drain)
     return cast(TextIO, background)
 
 
 def lost_lines() -> int:
     """How many lines of the log were never written."""
-    return sys.stderr.lost if isinstance(sys.stderr, BackgroundStream) else 0
+    return sys.stderr.lost if isinstance(sys.stderr, NonblockingStream) else 0
 
 
-def write_last_words() -> None:
+def flush_logs() -> None:
     """Wait until the log is written, before the process ends without any ceremony; but not for long."""
-    if isinstance(sys.stderr, BackgroundStream):
+    if isinstance(sys.stderr, NonblockingStream):
         sys.stderr.drain()
 
 

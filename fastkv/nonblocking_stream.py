@@ -22,7 +22,7 @@ DRAIN_LIMIT_S = 2.0
 """How long a process that ends waits for its last lines to be taken."""
 
 
-class BackgroundStream(io.TextIOBase):
+class NonblockingStream(io.TextIOBase):
     """Writes to the file of another stream, from a thread; takes that stream's place.
 
     `notice` makes the line that says how many are missing. `on_gone` is called, on the thread, when a write finds that

@@ -11,7 +11,7 @@ from typing import TextIO
 
 import pytest
 
-from fastkv.nonblocking_stream import BackgroundStream
+from fastkv.nonblocking_stream import NonblockingStream
 
 PATIENT_S = 60.0
 
@@ -64,7 +64,7 @@ def numbers(lines: list[str]) -> list[int]:
 
 
 def test_a_writer_never_waits_and_what_is_missing_is_marked_in_its_place(pipe: Pipe) -> None:
-    stream = BackgroundStream(pipe.end, notice, backlog_bytes=300)
+    stream = NonblockingStream(pipe.end, notice, backlog_bytes=300)
     for number in range(1000):
         print(number, file=stream)
     assert stream.lost >= 900
@@ -77,7 +77,7 @@ def test_a_writer_never_waits_and_what_is_missing_is_marked_in_its_place(pipe: P
 
 
 def test_the_last_words_come_before_what_waits_and_are_not_waited_for_without_end(pipe: Pipe) -> None:
-    stream = BackgroundStream(pipe.end, notice)
+    stream = NonblockingStream(pipe.end, notice)
     for number in range(1000):
         print(number, file=stream)
     assert not stream.drain(0.01)
@@ -87,7 +87,7 @@ def test_the_last_words_come_before_what_waits_and_are_not_waited_for_without_en
 
 def test_a_reader_that_is_gone_is_told_of_and_costs_lines_alone(pipe: Pipe) -> None:
     gone = threading.Event()
-    stream = BackgroundStream(pipe.end, notice, on_gone=gone.set)
+    stream = NonblockingStream(pipe.end, notice, on_gone=gone.set)
     with open(os.devnull) as nothing:
         os.dup2(nothing.fileno(), pipe.reader)
     print("a line", file=stream)
@@ -103,7 +103,7 @@ def test_a_disk_that_is_full_costs_lines_alone(tmp_path: Path) -> None:
     with path.open("w") as file:
         size = 1 << 22
         os.lseek(file.fileno(), size - 7, os.SEEK_SET)
-        stream = BackgroundStream(file, notice)
+        stream = NonblockingStream(file, notice)
         resource.setrlimit(resource.RLIMIT_FSIZE, (size, before[1]))
         try:
             print("whole", file=stream)
@@ -120,6 +120,6 @@ def test_a_disk_that_is_full_costs_lines_alone(tmp_path: Path) -> None:
 
 def test_a_line_may_come_in_pieces_and_in_a_shared_pipe_that_is_non_blocking(pipe: Pipe) -> None:
     os.set_blocking(pipe.end.fileno(), False)
-    stream = BackgroundStream(pipe.end, notice)
+    stream = NonblockingStream(pipe.end, notice)
     print("one", "line", "\udcff", sep=" ", file=stream)
     assert pipe.read_until("one line \\udcff") == ["one line \\udcff"]

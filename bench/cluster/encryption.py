@@ -24,7 +24,7 @@ from typing import Any
 from bench.cluster import program
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
-from fastkv.client.tls import credentials_of
+from fastkv.client.tls import encode_credentials
 from fastkv.loadgen import runner
 from fastkv.loadgen.tls import LoadTls
 from fastkv.net.ca import SHARED, Authority
@@ -53,7 +53,7 @@ def main() -> int:
             "tls": {"required": False, **{name: f"{directory}/{file}" for name, file in FILES.items()}},
             "auth": {"enabled": True, "admin_file": f"{directory}/admin"},
         }
-        credentials = credentials_of("admin", PASSWORD, "")
+        credentials = encode_credentials("admin", PASSWORD, "")
         ways: dict[str, Mapping[str, Any]] = {
             "open": {},
             "linked": {},

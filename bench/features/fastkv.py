@@ -14,7 +14,7 @@ from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end
 from fastkv.client.addresses import parse_endpoints
 from fastkv.loadgen import runner
-from fastkv.wire.transactions import lease_term
+from fastkv.wire.transactions import encode_lease_argument
 from fastkv.wire.watches import WatchRequest, encode_watch
 
 ANSWER_LIMIT_BYTES = 1 << 20
@@ -67,7 +67,7 @@ class FeaturedFastKV(FastKV):
         self._lease(LeaseDeed.KEEP_ALIVE, leases)
 
     def _lease(self, deed: LeaseDeed, leases: Sequence[int], ttl_ms: int = 0) -> list[bytes]:
-        terms = (lease_term(deed, lease, ttl_ms) for lease in leases)
+        terms = (encode_lease_argument(deed, lease, ttl_ms) for lease in leases)
         return _ask(self._connection, [(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", term)) for term in terms])
 
 

@@ -16,7 +16,7 @@ from fastkv.cli.options import GivenPath, check_endpoints, config_option, json_o
 from fastkv.cli.output import Exit, fail, reported, say_json
 from fastkv.config import load_config
 from fastkv.errors import ConfigError, DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
-from fastkv.wire.members import MemberNow
+from fastkv.wire.members import MemberStatus
 
 directory_argument = click.argument("directory", type=GivenPath(file_okay=False))
 
@@ -125,13 +125,13 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
     sys.exit(Exit.DONE if done else Exit.USAGE)
 
 
-def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberNow]:
+def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberStatus]:
     """Remove the node from its cluster, and add it as another member; the members then."""
     from fastkv.cli.client_factory import connect
 
     node_id = (described["identity"] or {}).get("node_id", "")
     with connect(endpoints, timeout=timeout_s) as kv:
-        members: dict[str, MemberNow] = {member["id"]: member for member in kv.admin({"do": "members"})["members"]}
+        members: dict[str, MemberStatus] = {member["id"]: member for member in kv.admin({"do": "members"})["members"]}
         known = members.get(node_id)
         if known is None:
             raise FastKVError(
@@ -140,7 +140,7 @@ def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float)
         kv.admin({"do": "remove", "id": node_id})
         addition = {"do": "add", "id": node_id, "raft": known["raft"], "http": known["http"]}
         answer = kv.admin({**addition, "vote": known["role"] != "learner"})
-    added: list[MemberNow] = answer["members"]
+    added: list[MemberStatus] = answer["members"]
     return added
 
 

@@ -14,7 +14,7 @@ import click
 
 from fastkv.client import AsyncClient, Client
 from fastkv.client import connect as connect_client
-from fastkv.client.tls import context_of, credentials_of
+from fastkv.client.tls import create_tls_context, encode_credentials
 
 SYSTEM = "system"
 """What `--ca` says for the authorities that the system believes."""
@@ -30,7 +30,7 @@ def encryption() -> ssl.SSLContext | None:
     if key and not cert:
         raise click.UsageError("--key needs --cert, the certificate that it belongs to")
     try:
-        return context_of(ca is not None if ca in (None, SYSTEM) else ca, (cert, key) if cert and key else cert)
+        return create_tls_context(ca is not None if ca in (None, SYSTEM) else ca, (cert, key) if cert and key else cert)
     except OSError as error:        # ssl.SSLError is one
         reason = error.strerror or getattr(error, "reason", None) or error
         raise click.UsageError(f"--ca, --cert, --key: a certificate cannot be used: {reason}") from None
@@ -42,7 +42,7 @@ def credentials() -> bytes:
     if user and not password and sys.stdin.isatty():
         password = os.environ["FASTKV_PASSWORD"] = click.prompt(f"password of {user}", hide_input=True, err=True)
     try:
-        return credentials_of(user, password, token)
+        return encode_credentials(user, password, token)
     except ValueError as error:
         raise click.UsageError(f"FASTKV_USER, FASTKV_PASSWORD, FASTKV_ACCESS_TOKEN: {error}") from None
 

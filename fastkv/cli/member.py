@@ -10,7 +10,7 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
 from fastkv.cli.output import reported, say_json
 from fastkv.cli.tables import table
-from fastkv.wire.members import MemberNow
+from fastkv.wire.members import MemberStatus
 
 
 @click.group()
@@ -138,7 +138,7 @@ def _ask(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: boo
         _show(answer["members"])
 
 
-def _show(members: list[MemberNow]) -> None:
+def _show(members: list[MemberStatus]) -> None:
     rows = []
     for one in members:
         role = "leader" if one["is_leader"] else one["role"]

@@ -2,7 +2,7 @@
 
 From the bottom up: `connection` is one pipelined framed connection; `cluster` chooses nodes, follows the leader and
 decides what may be tried again; `session` sees to it that a write is carried out once, however often it is sent;
-`sender` sends many writes as one batch, those of `many` keys in one call and those that many tasks await (`joined`);
+`sender` sends many writes as one batch, those of `many` keys in one call and those that many tasks await (`coalesced`);
 `feed` keeps a watch going; `aio` is the interface, with `scan`, `watch` and `transaction` for its stateful parts;
 `sync` runs it on a thread.
 """

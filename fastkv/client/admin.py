@@ -6,13 +6,13 @@ import json
 from typing import Any
 
 from fastkv.client.cluster import Cluster
-from fastkv.client.marshalling import answer_error
+from fastkv.client.marshalling import error_from_reply
 from fastkv.codec import Opcode, Status
 from fastkv.errors import ProtocolError, error_for
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
 
 
-class Administration:
+class AdminMixin:
     """The part of `AsyncClient` that is about the cluster and not about keys."""
 
     _cluster: Cluster
@@ -25,14 +25,14 @@ class Administration:
         `request` has what `POST /cluster/members` and its kin take, and says with `do` what is asked. Raises
         ChangeRefused if nothing was changed, and OutcomeUnknown if the answer was lost: look before you try again.
         """
-        asks = request.get("do") in ("members", "access")
+        is_read = request.get("do") in ("members", "access")
         reply = await self._cluster.request(
-            Opcode.ADMIN, json.dumps(request).encode(), writes=not asks, timeout_s=timeout
+            Opcode.ADMIN, json.dumps(request).encode(), writes=not is_read, timeout_s=timeout
         )
         try:
             answer = json.loads(reply.body)
         except ValueError:
-            raise answer_error(reply) from None
+            raise error_from_reply(reply) from None
         if reply.status != Status.OK:
             raise error_for(reply.status, str(answer.get("error", "")))
         if not isinstance(answer, dict):
@@ -41,7 +41,7 @@ class Administration:
 
     async def status(self, *, timeout: float | None = None) -> dict[str, Any]:  # noqa: ASYNC109
         """The cluster as the connected node sees it: `GET /cluster/status`, `leader`, and the node's own `health`."""
-        return await self._described(Opcode.STATUS, b"", timeout)
+        return await self._request_json(Opcode.STATUS, b"", timeout)
 
     async def log(
         self, first: int = 0, limit: int = LOG_ENTRIES, *, timeout: float | None = None  # noqa: ASYNC109
@@ -53,13 +53,13 @@ class Administration:
         """
         if not 0 <= first < 1 << 64 or not 1 <= limit <= MAX_LOG_ENTRIES:
             raise ValueError(f"first is an index, and limit 1 to {MAX_LOG_ENTRIES}, not {first} and {limit}")
-        return await self._described(Opcode.LOG, encode_log_request(first, limit), timeout)
+        return await self._request_json(Opcode.LOG, encode_log_request(first, limit), timeout)
 
-    async def _described(self, opcode: int, body: bytes, timeout_s: float | None) -> dict[str, Any]:
+    async def _request_json(self, opcode: int, body: bytes, timeout_s: float | None) -> dict[str, Any]:
         """An answer that is a JSON object."""
         reply = await self._cluster.request(opcode, body, writes=False, timeout_s=timeout_s)
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         try:
             answer = json.loads(reply.body)
         except ValueError as error:

@@ -9,42 +9,49 @@ from types import TracebackType
 from typing import Any, Self, SupportsIndex
 
 from fastkv.client.addresses import DEFAULT_ENDPOINT, parse_endpoints
-from fastkv.client.admin import Administration
-from fastkv.client.batch_sender import Reader, Sender
-from fastkv.client.bulk_writes import Tally, Writes, as_values, delete_range, read_all
+from fastkv.client.admin import AdminMixin
+from fastkv.client.batch_sender import BatchReader, BatchWriter
+from fastkv.client.bulk_writes import BulkWriter, WriteTally, delete_individually, normalize_pairs, read_all
 from fastkv.client.cluster import Cluster
-from fastkv.client.coalescing import SMALL_BYTES, Joined, joined_item, joined_revision
+from fastkv.client.coalescing import SMALL_BYTES, RequestCoalescer, unwrap_item, unwrap_revision
 from fastkv.client.connection import Reply
-from fastkv.client.leases import Leasing
+from fastkv.client.leases import LeaseMixin
 from fastkv.client.marshalling import (
-    answer_error,
+    check_if_revision,
     consistency_code,
-    former_item,
-    item_read,
+    error_from_reply,
+    item_from_reply,
     key_bytes,
     number_of,
     past_revision,
-    revision_bound,
+    previous_item,
     revision_of,
     text_bytes,
 )
-from fastkv.client.multi_key import READ_TOGETHER, delete_together, read_together
-from fastkv.client.recipes.factory import Recipes
+from fastkv.client.multi_key import MAX_ATOMIC_READ_KEYS, delete_range, read_atomically
+from fastkv.client.recipes.factory import RecipesMixin
 from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
 from fastkv.client.scan import Scan, scan_request
 from fastkv.client.session import Sessions
 from fastkv.client.settings import Settings
-from fastkv.client.tls import Proof, Trust, context_of, credentials_of
-from fastkv.client.transaction import AsyncTransaction, Transaction, addend, lease_field, range_of, warn_if_empty
+from fastkv.client.tls import ClientCert, TlsOption, create_tls_context, encode_credentials
+from fastkv.client.transaction import (
+    AsyncTransaction,
+    Transaction,
+    encode_increment,
+    lease_field,
+    prefix_range,
+    warn_if_empty,
+)
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.client.watch import Watch, watch_request
-from fastkv.client.watch_stream import Feed
+from fastkv.client.watch_stream import ChangeFeed
 from fastkv.codec import Consistency, FrameFlag, Kind, Opcode, Status, encode_command
 from fastkv.errors import AnswerLost, PreconditionFailed, Unsupported
-from fastkv.wire.client import decode_told, encode_addition, encode_get, encode_get_as_of
+from fastkv.wire.client import decode_write_result, encode_append_argument, encode_get, encode_get_as_of
 
 
-class AsyncClient(Administration, Leasing, Recipes):
+class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     """A client of a cluster for one event loop: pipelined, follows the leader, reconnects.
 
     `endpoints` are raw-TCP addresses, `"h1:9001,h2:9001"` or a list; one that answers is enough. At most
@@ -73,8 +80,8 @@ class AsyncClient(Administration, Leasing, Recipes):
         max_in_flight: int = 4096,
         cluster: str = "",
         credentials: Text = b"",
-        tls: Trust = False,
-        cert: Proof | None = None,
+        tls: TlsOption = False,
+        cert: ClientCert | None = None,
         user: str = "",
         password: str = "",
         token: str = "",
@@ -86,15 +93,15 @@ class AsyncClient(Administration, Leasing, Recipes):
             connect_timeout_s=connect_timeout,
             max_in_flight=max_in_flight,
             cluster=cluster,
-            credentials=text_bytes(credentials, "credentials") or credentials_of(user, password, token),
-            tls=context_of(tls, cert),
+            credentials=text_bytes(credentials, "credentials") or encode_credentials(user, password, token),
+            tls=create_tls_context(tls, cert),
             follow_leader=follow_leader,
         )
         self._cluster = Cluster(parse_endpoints(endpoints), settings)
         self._sessions = Sessions(self._cluster, max_in_flight) if exactly_once else None
-        self._puts = Joined(self._cluster, Sender(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT))
-        self._gets = Joined(self._cluster, Reader(self._cluster, Consistency.LINEARIZABLE))
-        self._feeds: set[Feed] = set()
+        self._puts = RequestCoalescer(self._cluster, BatchWriter(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT))
+        self._gets = RequestCoalescer(self._cluster, BatchReader(self._cluster, Consistency.LINEARIZABLE))
+        self._feeds: set[ChangeFeed] = set()
 
     async def connect(self, timeout: float | None = None) -> None:  # noqa: ASYNC109
         """Connect to some node, so that problems show here. Calls also connect by themselves.
@@ -147,13 +154,13 @@ class AsyncClient(Administration, Leasing, Recipes):
         """
         encoded, data = key_bytes(key), text_bytes(value, "a value")
         if if_revision is None and ttl is None and lease is None and timeout is None:
-            joined = self._puts.join((encoded, data), len(data) <= SMALL_BYTES)
-            if joined is not None:
-                return joined_revision(await joined)
-        compare, ends = revision_bound(if_revision), lease_field(ttl, lease)
-        reply = await self._write(Opcode.PUT, Kind.ENTRY_PUT, encoded, data, compare, timeout, ends)
+            coalesced = self._puts.join((encoded, data), len(data) <= SMALL_BYTES)
+            if coalesced is not None:
+                return unwrap_revision(await coalesced)
+        compare, expiry = check_if_revision(if_revision), lease_field(ttl, lease)
+        reply = await self._write(Opcode.PUT, Kind.ENTRY_PUT, encoded, data, compare, timeout, expiry)
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         return revision_of(reply)
 
     async def put_many(
@@ -172,10 +179,10 @@ class AsyncClient(Administration, Leasing, Recipes):
         PartlyDone if only some were written. It names the others, and says of each whether it was certainly not written
         or may have been. If all ended alike, it is the error that `put` raises.
         """
-        values, ends = as_values(items), lease_field(ttl, lease)
-        tally = Tally()
-        puts = Writes(Sender(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT, ends))
-        await puts.carry_out(values, self._part_of(timeout), tally)
+        values, expiry = normalize_pairs(items), lease_field(ttl, lease)
+        tally = WriteTally()
+        puts = BulkWriter(BatchWriter(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT, expiry))
+        await puts.execute(values, self._remaining_timeout(timeout), tally)
         tally.finish()
         return Written(tally.done, tally.created, tally.revision)
 
@@ -191,14 +198,14 @@ class AsyncClient(Administration, Leasing, Recipes):
         Up to 1024 keys are read as of one moment, if their values have less than 4 MiB together, and `consistency` is
         not another. Otherwise each is read by itself.
         """
-        part_s, encoded = self._part_of(timeout), [key_bytes(key) for key in keys]
-        if consistency == "linearizable" and 1 < len(encoded) <= READ_TOGETHER:
-            items = await read_together(self._cluster, encoded, part_s())
+        remaining_s, encoded = self._remaining_timeout(timeout), [key_bytes(key) for key in keys]
+        if consistency == "linearizable" and 1 < len(encoded) <= MAX_ATOMIC_READ_KEYS:
+            items = await read_atomically(self._cluster, encoded, remaining_s())
             if items is not None:
                 return items
-        return await read_all(Reader(self._cluster, consistency_code(consistency)), encoded, part_s)
+        return await read_all(BatchReader(self._cluster, consistency_code(consistency)), encoded, remaining_s)
 
-    def _part_of(self, timeout_s: float | None) -> Callable[[], float | None]:
+    def _remaining_timeout(self, timeout_s: float | None) -> Callable[[], float | None]:
         """The time for each part of a call that makes many requests: what is left of its own limit, if it has one."""
         until = self._cluster.deadline(timeout_s)
         if timeout_s is None:
@@ -214,10 +221,10 @@ class AsyncClient(Administration, Leasing, Recipes):
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> bool:
         """Delete a key, and return whether it existed. `if_revision` as for `put`."""
-        encoded, compare = key_bytes(key), revision_bound(if_revision)
+        encoded, compare = key_bytes(key), check_if_revision(if_revision)
         reply = await self._write(Opcode.DELETE, Kind.ENTRY_DELETE, encoded, b"", compare, timeout)
         if reply.status not in (Status.OK, Status.KEY_NOT_FOUND):
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         return reply.status == Status.OK
 
     async def delete_prefix(
@@ -240,12 +247,12 @@ class AsyncClient(Administration, Leasing, Recipes):
         return await self._delete_prefix(b"", timeout)
 
     async def _delete_prefix(self, prefix: Text, timeout_s: float | None) -> int:
-        part_s, (first, end) = self._part_of(timeout_s), range_of(prefix)
+        remaining_s, (first, end) = self._remaining_timeout(timeout_s), prefix_range(prefix)
         try:
-            return await delete_together(self, first, end, part_s)
+            return await delete_range(self, first, end, remaining_s)
         except Unsupported:
-            deletes = Writes(Sender(self._cluster, self._sessions, Opcode.DELETE, Kind.ENTRY_DELETE))
-            return await delete_range(self, deletes, key_bytes(prefix, bound=True), part_s)
+            deletes = BulkWriter(BatchWriter(self._cluster, self._sessions, Opcode.DELETE, Kind.ENTRY_DELETE))
+            return await delete_individually(self, deletes, key_bytes(prefix, bound=True), remaining_s)
 
     async def incr(
         self, key: Text, by: int = 1, *, ttl: float | None = None, timeout: float | None = None  # noqa: ASYNC109
@@ -256,10 +263,10 @@ class AsyncClient(Administration, Leasing, Recipes):
 
         NotANumber if something else is stored, or if the sum has more than 64 bits.
         """
-        number, ends = addend(by), lease_field(ttl, None)
-        reply = await self._write(Opcode.INCR, Kind.ENTRY_INCR, key_bytes(key), number, None, timeout, ends)
+        number, expiry = encode_increment(by), lease_field(ttl, None)
+        reply = await self._write(Opcode.INCR, Kind.ENTRY_INCR, key_bytes(key), number, None, timeout, expiry)
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         return number_of(reply)
 
     async def append(
@@ -271,10 +278,10 @@ class AsyncClient(Administration, Leasing, Recipes):
 
         ValueTooLarge if the value would be too long: nothing was changed.
         """
-        addition, ends = encode_addition(text_bytes(value, "a value")), lease_field(ttl, None)
-        reply = await self._write(Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, key_bytes(key), addition, None, timeout, ends)
+        addition, expiry = encode_append_argument(text_bytes(value, "a value")), lease_field(ttl, None)
+        reply = await self._write(Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, key_bytes(key), addition, None, timeout, expiry)
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         return number_of(reply)
 
     async def get_and_set(
@@ -292,12 +299,12 @@ class AsyncClient(Administration, Leasing, Recipes):
         `if_revision`, `ttl` and `lease` as for `put`. AnswerLost if the write was done, but its answer was lost, and
         was too long to be kept.
         """
-        encoded, data, compare = key_bytes(key), text_bytes(value, "a value"), revision_bound(if_revision)
-        ends = lease_field(ttl, lease)
-        reply = await self._write(Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, encoded, data, compare, timeout, ends)
+        encoded, data, compare = key_bytes(key), text_bytes(value, "a value"), check_if_revision(if_revision)
+        expiry = lease_field(ttl, lease)
+        reply = await self._write(Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, encoded, data, compare, timeout, expiry)
         if reply.status != Status.OK:
-            raise answer_error(reply)
-        return former_item(encoded, reply)
+            raise error_from_reply(reply)
+        return previous_item(encoded, reply)
 
     async def get_and_delete(
         self,
@@ -310,13 +317,13 @@ class AsyncClient(Administration, Leasing, Recipes):
 
         `if_revision` as for `put`, AnswerLost as for `get_and_set`.
         """
-        encoded, compare = key_bytes(key), revision_bound(if_revision)
+        encoded, compare = key_bytes(key), check_if_revision(if_revision)
         reply = await self._write(Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, encoded, b"", compare, timeout)
         if reply.status == Status.KEY_NOT_FOUND:
             return Item(encoded, None)
         if reply.status != Status.OK:
-            raise answer_error(reply)
-        return former_item(encoded, reply)
+            raise error_from_reply(reply)
+        return previous_item(encoded, reply)
 
     def _write(
         self,
@@ -350,15 +357,15 @@ class AsyncClient(Administration, Leasing, Recipes):
         """
         encoded = key_bytes(key)
         if consistency == "linearizable" and revision is None and timeout is None:
-            joined = self._gets.join(encoded)
-            if joined is not None:
-                return joined_item(await joined)
+            coalesced = self._gets.join(encoded)
+            if coalesced is not None:
+                return unwrap_item(await coalesced)
         request = encode_get(encoded, consistency_code(consistency))
         if revision is not None:
             past_revision(revision)
             request = encode_get_as_of(encoded, revision)
         reply = await self._cluster.request(Opcode.GET, request, writes=False, timeout_s=timeout)
-        return item_read(encoded, reply)
+        return item_from_reply(encoded, reply)
 
     def scan(
         self,
@@ -405,11 +412,11 @@ class AsyncClient(Administration, Leasing, Recipes):
         else:
             reply = await self._write(Opcode.TXN, Kind.ENTRY_TXN, b"", encoded, None, timeout)
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         if reply.flags & FrameFlag.UNTOLD:
             transaction.done(revision_of(reply))
             raise AnswerLost(f"the transaction was done at revision {transaction.revision}, and its answer is lost")
-        transaction.committed(*decode_told(reply.body))
+        transaction.committed(*decode_write_result(reply.body))
         if not transaction.succeeded and not transaction.decides:
             raise PreconditionFailed("something that the transaction requires is not so; nothing was changed")
         return transaction
@@ -428,7 +435,7 @@ class AsyncClient(Administration, Leasing, Recipes):
         Each comes once, in order, whatever becomes of connections and nodes. With `prev`, each has the item that was
         there before. Compacted if no node keeps the changes behind that revision any more.
         """
-        return Watch(Feed(self._cluster, watch_request(key, prefix, after, prev or former)), self._feeds)
+        return Watch(ChangeFeed(self._cluster, watch_request(key, prefix, after, prev or former)), self._feeds)
 
     def go_on_with(self, watch: Watch) -> Watch:
         """The same watch for this client, behind what was taken, where it was made by the client of another process."""

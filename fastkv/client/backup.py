@@ -17,12 +17,12 @@ from collections.abc import Callable, Iterator
 
 from fastkv.client.addresses import Address
 from fastkv.client.connection import Connection
-from fastkv.client.dialer import Dialler
+from fastkv.client.dialer import Dialer
 from fastkv.client.settings import Settings
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError
 from fastkv.codec import FRAME_HEADER_BYTES, FrameReader, FrameTooLarge, Opcode, Status, encode_frame
 from fastkv.errors import ProtocolError, Timeout, Unavailable, error_for
-from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_offer, encode_backup_ask
+from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_offer, encode_backup_request
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 
 RECEIVE_BYTES = 256 * 1024
@@ -50,7 +50,7 @@ class Download:
         backup, WrongCluster, and whatever else it refuses with.
         """
         try:
-            connection = await Dialler(settings).open(address)
+            connection = await Dialer(settings).open(address)
             try:
                 taken = await _blocking(connection, settings)
             finally:
@@ -62,8 +62,8 @@ class Download:
             raise Unavailable(f"{address} cannot be reached: {str(error) or type(error).__name__}") from None
         download = cls(address, connection.hello.node_id, taken)
         try:
-            download._wait_at_most(timeout_s)
-            download.offer = await asyncio.to_thread(download._have_made, stale)
+            download._set_timeout(timeout_s)
+            download.offer = await asyncio.to_thread(download._request_offer, stale)
         except Timeout:
             taken.close()
             raise Timeout(f"{address} has not answered within {timeout_s:g} s") from None
@@ -74,20 +74,20 @@ class Download:
             raise
         return download
 
-    def pieces(self, room: Callable[[], memoryview]) -> Iterator[int]:
-        """Receive the whole backup, in order, into the memory that `room()` returns; yields the length of each piece.
+    def pieces(self, buffer: Callable[[], memoryview]) -> Iterator[int]:
+        """Receive the whole backup, in order, into the memory that `buffer()` returns; yields the length of each piece.
 
         Unavailable, Timeout, ProtocolError, and whatever the node refuses with: then the pieces so far are of no use.
         """
         try:
-            if self._ask(BackupAsk(self.offer.index, self.offer.state_hash)):
+            if self._send_request(BackupRequest(self.offer.index, self.offer.state_hash)):
                 raise ProtocolError(f"{self._address} says something else before its snapshot")
             left = self.offer.nbytes
             while left:
-                got = self._receive(room()[: min(left, RECEIVE_BYTES)])
+                got = self._receive(buffer()[: min(left, RECEIVE_BYTES)])
                 left -= got
                 yield got
-        except _Ended:
+        except _ConnectionClosed:
             raise Unavailable(
                 f"{self.node_id} ended the connection before the last byte of its snapshot: it stops, or it needed the "
                 "room that the snapshot held (its log says so). Begin again; a faster disk or network helps"
@@ -97,17 +97,17 @@ class Download:
         """End the connection; the node lets go of the backup. Idempotent."""
         self._socket.close()
 
-    def _have_made(self, stale: bool) -> BackupOffer:
+    def _request_offer(self, stale: bool) -> BackupOffer:
         try:
-            return decode_backup_offer(self._ask(BackupAsk(0, 0, stale)))
-        except _Ended:
+            return decode_backup_offer(self._send_request(BackupRequest(0, 0, stale)))
+        except _ConnectionClosed:
             raise Unavailable(f"{self._address} is gone: it closed the connection") from None
         except ValueError as error:
             raise ProtocolError(f"{self._address} offers something else than a snapshot: {error}") from None
 
-    def _ask(self, ask: BackupAsk) -> bytes:
+    def _send_request(self, request: BackupRequest) -> bytes:
         """Ask for a backup, or for its bytes; the body of the answer."""
-        self._say(encode_frame(Opcode.BACKUP, 0, 0, 1, encode_backup_ask(ask)))
+        self._send(encode_frame(Opcode.BACKUP, 0, 0, 1, encode_backup_request(request)))
         reader = FrameReader(ANSWER_LIMIT_BYTES)
         head = self._receive_all(FRAME_HEADER_BYTES)
         try:
@@ -116,20 +116,20 @@ class Download:
             raise ProtocolError(f"{self._address}: {error}") from None
         ((opcode, _, status, _, body),) = frames
         if opcode == Opcode.GOODBYE:
-            raise _Ended
+            raise _ConnectionClosed
         _check(status, body)
         if opcode != Opcode.BACKUP:
             raise ProtocolError(f"{self._address} answers something else than was asked: opcode {opcode:#x}")
         return body
 
-    def _wait_at_most(self, timeout_s: float) -> None:
+    def _set_timeout(self, timeout_s: float) -> None:
         if isinstance(self._socket, ssl.SSLSocket) or sys.platform != "linux":  # SO_RCVTIMEO's format varies
             self._socket.settimeout(timeout_s)
         else:       # so that MSG_WAITALL fills the room
-            patience = struct.pack("@ll", int(timeout_s), int(timeout_s % 1 * 1e6))
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, patience)
+            timeval = struct.pack("@ll", int(timeout_s), int(timeout_s % 1 * 1e6))
+            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, timeval)
 
-    def _say(self, frame: bytes) -> None:
+    def _send(self, frame: bytes) -> None:
         try:
             self._socket.sendall(frame)
         except OSError as error:
@@ -137,27 +137,27 @@ class Download:
 
     def _receive_all(self, nbytes: int) -> bytes:
         received = bytearray(nbytes)
-        with memoryview(received) as room:
+        with memoryview(received) as buffer:
             done = 0
             while done < nbytes:
-                done += self._receive(room[done:])
+                done += self._receive(buffer[done:])
         return bytes(received)
 
-    def _receive(self, room: memoryview) -> int:
-        """Fill `room`, or as much of it as comes in time, and return how much that is. Timeout if nothing comes."""
+    def _receive(self, buffer: memoryview) -> int:
+        """Fill `buffer`, or as much of it as comes in time, and return how much that is. Timeout if nothing comes."""
         try:
-            whole = socket.MSG_WAITALL if self._socket.gettimeout() is None else 0
-            got = self._socket.recv_into(room, 0, whole)
+            flags = socket.MSG_WAITALL if self._socket.gettimeout() is None else 0
+            got = self._socket.recv_into(buffer, 0, flags)
         except (BlockingIOError, TimeoutError):
             raise Timeout(f"{self._address} has sent nothing more in time") from None
         except OSError as error:
             raise Unavailable(f"{self._address} is gone: {error}") from None
         if not got:
-            raise _Ended
+            raise _ConnectionClosed
         return got
 
 
-class _Ended(Exception):
+class _ConnectionClosed(Exception):
     """The other side has closed the connection."""
 
 
@@ -169,12 +169,12 @@ async def _blocking(connection: Connection, settings: Settings) -> socket.socket
     """
     if settings.tls is None:
         return connection.detach()
-    return await asyncio.to_thread(_connected_again, connection.far_end, connection.address.host, settings)
+    return await asyncio.to_thread(_reconnect_with_tls, connection.peer_address, connection.address.host, settings)
 
 
-def _connected_again(far_end: tuple[str, int], host: str, settings: Settings) -> socket.socket:
+def _reconnect_with_tls(peer_address: tuple[str, int], host: str, settings: Settings) -> socket.socket:
     assert settings.tls is not None
-    connected = socket.create_connection(far_end, timeout=settings.connect_timeout_s)
+    connected = socket.create_connection(peer_address, timeout=settings.connect_timeout_s)
     try:
         encrypted = settings.tls.wrap_socket(connected, server_hostname=host)
         hello = encode_hello_body(CLIENT_ROLE, "", settings.cluster, settings.credentials)

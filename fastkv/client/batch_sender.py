@@ -14,26 +14,26 @@ from typing import Any, NamedTuple
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
-from fastkv.client.marshalling import ITEMS, answer_error, item_read
+from fastkv.client.marshalling import ITEMS, error_from_reply, item_from_reply
 from fastkv.client.results import Item
-from fastkv.client.retry import Tried, Tries
+from fastkv.client.retry import AttemptResult, RetryState
 from fastkv.client.session import Session, Sessions
 from fastkv.codec import Batch, Opcode, Status, encode_command, encode_reads, encode_writes
 from fastkv.errors import FastKVError
 from fastkv.wire.client import encode_get
 
-TOGETHER = 256
+DEFAULT_BATCH_SIZE = 256
 """Requests of a batch, if nobody asks for another number: while one is answered, others are on their way."""
 
-Told = Callable[[int, Reply | FastKVError], None]
+OutcomeCallback = Callable[[int, Reply | FastKVError], None]
 """Hears what came of a write that had no ordinary answer at first, by its number in the batch."""
 
 
-class Room(NamedTuple):
+class SendPermit(NamedTuple):
     """Leave to send so many writes until a deadline, and their numbers in the session, if there is one."""
 
     deadline: float
-    most: int
+    max_count: int
     session: Session | None
     first: int
 
@@ -42,7 +42,7 @@ class Room(NamedTuple):
         return None if self.session is None else (self.session.id, self.first + number)
 
 
-class Sender:
+class BatchWriter:
     """Sends writes of one kind."""
 
     def __init__(
@@ -55,114 +55,114 @@ class Sender:
         self._lease = lease
 
     @asynccontextmanager
-    async def room(self, timeout_s: float | None, most: int = TOGETHER) -> AsyncIterator[Room]:
+    async def permit(self, timeout_s: float | None, max_count: int = DEFAULT_BATCH_SIZE) -> AsyncIterator[SendPermit]:
         """Wait until at least one write may be sent. Errors as of `Sessions.write` before it sends anything."""
-        async with several_turns(self._cluster, timeout_s, most) as (deadline, count):
+        async with _acquire_slots(self._cluster, timeout_s, max_count) as (deadline, count):
             if self._sessions is None:
-                yield Room(deadline, count, None, 0)
+                yield SendPermit(deadline, count, None, 0)
                 return
-            session, first, count = await self._sessions.begin_up_to(deadline, count)
+            session, first, count = await self._sessions.reserve_sequences(deadline, count)
             try:
-                yield Room(deadline, count, session, first)
+                yield SendPermit(deadline, count, session, first)
             finally:
                 self._sessions.end(session, first)
 
     async def send(
         self,
-        room: Room,
+        permit: SendPermit,
         part: list[tuple[bytes, bytes]],
-        told: Told,
+        on_outcome: OutcomeCallback,
         waiting: list[asyncio.Future[Any]] | None = None,
     ) -> Batch:
-        """Write some pairs of a key and an argument, at most `room.most`, and wait until all have ended.
+        """Write some pairs of a key and an argument, at most `permit.max_count`, and wait until all have ended.
 
-        The batch has counted the ordinary answers; their revisions go to the futures in `waiting`, if given. `told`
+        The batch has counted the ordinary answers; their revisions go to the futures in `waiting`, if given. `on_outcome`
         hears of the others. Raises where no node could take any of them: nothing was sent.
         """
-        batch = encode_writes(self._opcode, part, room.numbers(), self._lease, waiting)
-        tries = Tries(writes=True, repeatable=room.session is not None)
-        unusual = await self._cluster.try_all(room.deadline, batch, tries)
-        await go_on(unusual, waiting, lambda number, tried: self._finish(room, number, part[number], tried, told))
+        batch = encode_writes(self._opcode, part, permit.numbers(), self._lease, waiting)
+        retry = RetryState(writes=True, idempotent=permit.session is not None)
+        unfinished = await self._cluster.send_batch(permit.deadline, batch, retry)
+        await _retry_individually(unfinished, waiting, lambda number, attempt: self._finish(permit, number, part[number], attempt, on_outcome))
         return batch
 
-    async def _finish(self, room: Room, number: int, pair: tuple[bytes, bytes], tried: Tried, told: Told) -> None:
+    async def _finish(self, permit: SendPermit, number: int, pair: tuple[bytes, bytes], attempt: AttemptResult, on_outcome: OutcomeCallback) -> None:
         """Go on with one write behind its first try, and tell what comes of it."""
         try:
-            reply = await self._go_on(room, pair, room.numbers(number), tried)
+            reply = await self._retry_write(permit, pair, permit.numbers(number), attempt)
             if reply.status != Status.OK and (self._opcode, reply.status) != (Opcode.DELETE, Status.KEY_NOT_FOUND):
-                raise answer_error(reply)
+                raise error_from_reply(reply)
         except FastKVError as error:
-            told(number, error)
+            on_outcome(number, error)
         else:
-            told(number, reply)
+            on_outcome(number, reply)
 
-    async def _go_on(
-        self, room: Room, pair: tuple[bytes, bytes], numbers: tuple[int, int] | None, tried: Tried
+    async def _retry_write(
+        self, permit: SendPermit, pair: tuple[bytes, bytes], numbers: tuple[int, int] | None, attempt: AttemptResult
     ) -> Reply:
         key, value = pair
         command = encode_command(self._kind, key, value, lease=self._lease, session=numbers)
-        if self._sessions is None or room.session is None:
-            return await self._cluster.try_until(room.deadline, self._opcode, command, Tries(writes=True), tried)
-        reply = await self._sessions.go_on(room.session, room.deadline, self._opcode, command, tried)
-        return reply or await self._sessions.carry_out(
-            room.deadline, self._opcode, self._kind, key, value, None, self._lease
+        if self._sessions is None or permit.session is None:
+            return await self._cluster.request_with_retries(permit.deadline, self._opcode, command, RetryState(writes=True), attempt)
+        reply = await self._sessions.send_until_answered(permit.session, permit.deadline, self._opcode, command, attempt)
+        return reply or await self._sessions.execute(
+            permit.deadline, self._opcode, self._kind, key, value, None, self._lease
         )
 
 
-class Reader:
-    """Sends GETs in batches, as `Sender` does writes. `part` has keys, and `told` and `waiting` get items."""
+class BatchReader:
+    """Sends GETs in batches, as `BatchWriter` does writes. `part` has keys, and `on_outcome` and `waiting` get items."""
 
     def __init__(self, cluster: Cluster, consistency: int) -> None:
         self._cluster = cluster
         self._consistency = consistency
 
     @asynccontextmanager
-    async def room(self, timeout_s: float | None) -> AsyncIterator[Room]:
+    async def permit(self, timeout_s: float | None) -> AsyncIterator[SendPermit]:
         """Wait until at least one GET may be sent."""
-        async with several_turns(self._cluster, timeout_s, TOGETHER) as (deadline, most):
-            yield Room(deadline, most, None, 0)
+        async with _acquire_slots(self._cluster, timeout_s, DEFAULT_BATCH_SIZE) as (deadline, max_count):
+            yield SendPermit(deadline, max_count, None, 0)
 
     async def send(
         self,
-        room: Room,
+        permit: SendPermit,
         part: list[bytes],
-        told: Callable[[int, Item | FastKVError], None],
+        on_outcome: Callable[[int, Item | FastKVError], None],
         waiting: list[asyncio.Future[Any]] | None = None,
     ) -> Batch:
-        """Read some keys, at most `room.most`, and wait until all have ended. Raises where no node could take any."""
+        """Read some keys, at most `permit.max_count`, and wait until all have ended. Raises where no node could take any."""
         batch = encode_reads(part, self._consistency, ITEMS, waiting)
-        unusual = await self._cluster.try_all(room.deadline, batch, Tries(writes=False))
+        unfinished = await self._cluster.send_batch(permit.deadline, batch, RetryState(writes=False))
 
-        async def finish(number: int, tried: Tried) -> None:
-            key, tries = part[number], Tries(writes=False)
+        async def finish(number: int, attempt: AttemptResult) -> None:
+            key, retry = part[number], RetryState(writes=False)
             request = encode_get(key, self._consistency)
             try:
-                reply = await self._cluster.try_until(room.deadline, Opcode.GET, request, tries, tried)
-                item = item_read(key, reply)
+                reply = await self._cluster.request_with_retries(permit.deadline, Opcode.GET, request, retry, attempt)
+                item = item_from_reply(key, reply)
             except FastKVError as error:
-                told(number, error)
+                on_outcome(number, error)
             else:
-                told(number, item)
+                on_outcome(number, item)
 
-        await go_on(unusual, waiting, finish)
+        await _retry_individually(unfinished, waiting, finish)
         return batch
 
 
-async def go_on(
-    unusual: list[tuple[int, Tried]],
+async def _retry_individually(
+    unfinished: list[tuple[int, AttemptResult]],
     waiting: list[asyncio.Future[Any]] | None,
-    finish: Callable[[int, Tried], Coroutine[Any, Any, None]],
+    finish: Callable[[int, AttemptResult], Coroutine[Any, Any, None]],
 ) -> None:
     """Finish each request of a batch that had no ordinary answer, unless nobody waits for it any more."""
-    if not unusual:
+    if not unfinished:
         return
-    async with asyncio.TaskGroup() as singly:
-        for number, tried in unusual:
+    async with asyncio.TaskGroup() as tasks:
+        for number, attempt in unfinished:
             if waiting is None:
-                singly.create_task(finish(number, tried))
+                tasks.create_task(finish(number, attempt))
             elif not waiting[number].done():        # one that was cancelled is forgotten, and never sent again
-                going_on = singly.create_task(finish(number, tried))
-                waiting[number].add_done_callback(partial(_cancel, going_on))
+                task = tasks.create_task(finish(number, attempt))
+                waiting[number].add_done_callback(partial(_cancel, task))
 
 
 def _cancel(task: asyncio.Task[None], _: object) -> None:
@@ -170,15 +170,15 @@ def _cancel(task: asyncio.Task[None], _: object) -> None:
 
 
 @asynccontextmanager
-async def several_turns(cluster: Cluster, timeout_s: float | None, most: int) -> AsyncIterator[tuple[float, int]]:
+async def _acquire_slots(cluster: Cluster, timeout_s: float | None, max_count: int) -> AsyncIterator[tuple[float, int]]:
     """Wait for a turn, and take further ones as far as they are free: the deadline, and how many requests may go."""
-    turn = cluster.begin(timeout_s)
+    slot = cluster.acquire_slot(timeout_s)
     more = 0
     try:
-        if not isinstance(turn, float):
-            turn = await turn
-        more = cluster.take_more(most - 1)
-        yield turn, 1 + more
+        if not isinstance(slot, float):
+            slot = await slot
+        more = cluster.acquire_extra(max_count - 1)
+        yield slot, 1 + more
     finally:
-        cluster.give_back(more)
-        cluster.end(turn)
+        cluster.release_extra(more)
+        cluster.release_slot(slot)

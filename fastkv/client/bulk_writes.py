@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from fastkv.client.batch_sender import TOGETHER, Reader, Sender
+from fastkv.client.batch_sender import DEFAULT_BATCH_SIZE, BatchReader, BatchWriter
 from fastkv.client.connection import Reply
 from fastkv.client.marshalling import key_bytes, revision_of, text_bytes
 from fastkv.client.results import Item, Pairs
@@ -22,26 +22,26 @@ if TYPE_CHECKING:
 
 WORKERS = 4
 """Batches of one call that are under way at once."""
-WRITES_TOGETHER = 1024
+MAX_BATCH_WRITES = 1024
 """The most writes of a batch. The nodes spend a fixed time on each batch, whatever is in it."""
-BYTES_TOGETHER = 1 << 20
+MAX_BATCH_BYTES = 1 << 20
 """About so many bytes of keys and values are in a batch at most, unless a single one has more."""
 
-Pairing = Mapping[bytes, bytes]
+EncodedPairs = Mapping[bytes, bytes]
 """Keys, each with the argument of its write."""
-PartS = Callable[[], float | None]
+RemainingTimeout = Callable[[], float | None]
 """Says how many seconds the next request of a call may take; None for the client's own limit."""
-NOTHING = Item(b"", None)
+PLACEHOLDER = Item(b"", None)
 """Stands where an item is yet to come."""
 
 
-def as_values(items: Pairs) -> dict[bytes, bytes]:
+def normalize_pairs(items: Pairs) -> dict[bytes, bytes]:
     """Keys and values as bytes; of a key that comes twice, the last value. Errors as for a single write."""
     pairs = items.items() if isinstance(items, Mapping) else items
     return encode_pairs(pairs, key_bytes, partial(text_bytes, what="a value"))
 
 
-class Tally:
+class WriteTally:
     """The outcomes of the writes so far."""
 
     def __init__(self) -> None:
@@ -71,48 +71,48 @@ class Tally:
         ) from first
 
 
-class _Left:
+class _UnsentWrites:
     """The writes that have not begun. Their pairs are made batch by batch, while the nodes work on those before."""
 
-    def __init__(self, pairs: Pairing) -> None:
+    def __init__(self, pairs: EncodedPairs) -> None:
         self._pairs: Iterator[tuple[bytes, bytes]] = iter(pairs.items())
         self._count = len(pairs)
 
     def __len__(self) -> int:
         return self._count
 
-    def take(self, most: int) -> list[tuple[bytes, bytes]]:
+    def take(self, max_count: int) -> list[tuple[bytes, bytes]]:
         """The next ones."""
-        part = list(islice(self._pairs, most))
+        part = list(islice(self._pairs, max_count))
         self._count -= len(part)
         return part
 
 
-class Writes:
+class BulkWriter:
     """Carries out writes of one kind for many keys, in batches.
 
     A write that the cluster could not take in its time ends all: what was not begun is not done.
     """
 
-    def __init__(self, sender: Sender) -> None:
+    def __init__(self, sender: BatchWriter) -> None:
         self._sender = sender
         self._stopped: FastKVError | None = None
 
-    async def carry_out(self, pairs: Pairing, part_s: PartS, tally: Tally) -> None:
-        """Write all pairs of a key and an argument. `part_s` says how long the next batch may take."""
-        left = _Left(pairs)
+    async def execute(self, pairs: EncodedPairs, remaining_s: RemainingTimeout, tally: WriteTally) -> None:
+        """Write all pairs of a key and an argument. `remaining_s` says how long the next batch may take."""
+        left = _UnsentWrites(pairs)
         nbytes = sum(map(len, pairs)) + sum(map(len, pairs.values()))
-        together = max(1, min(WRITES_TOGETHER, BYTES_TOGETHER * len(left) // max(1, nbytes)))
+        batch_size = max(1, min(MAX_BATCH_WRITES, MAX_BATCH_BYTES * len(left) // max(1, nbytes)))
         async with asyncio.TaskGroup() as workers:
-            for _ in range(min(WORKERS, -(-len(left) // together))):
-                workers.create_task(self._work(left, together, part_s, tally))
+            for _ in range(min(WORKERS, -(-len(left) // batch_size))):
+                workers.create_task(self._work(left, batch_size, remaining_s, tally))
         for key, _ in left.take(len(left)):
             tally.failed[key] = NotDone(f"not begun, because another write failed: {self._stopped}")
 
-    async def _work(self, left: _Left, together: int, part_s: PartS, tally: Tally) -> None:
+    async def _work(self, left: _UnsentWrites, batch_size: int, remaining_s: RemainingTimeout, tally: WriteTally) -> None:
         part: list[tuple[bytes, bytes]] = []
 
-        def told(number: int, outcome: Reply | FastKVError) -> None:
+        def on_outcome(number: int, outcome: Reply | FastKVError) -> None:
             if isinstance(outcome, FastKVError):
                 tally.failed[part[number][0]] = outcome
                 if isinstance(outcome, (NotDone, OutcomeUnknown)):
@@ -125,10 +125,10 @@ class Writes:
         while left and self._stopped is None:
             part = []
             try:
-                async with self._sender.room(part_s(), together) as room:
+                async with self._sender.permit(remaining_s(), batch_size) as permit:
                     if left and self._stopped is None:      # others may have taken all meanwhile
-                        part = left.take(room.most)
-                        batch = await self._sender.send(room, part, told)
+                        part = left.take(permit.max_count)
+                        batch = await self._sender.send(permit, part, on_outcome)
                         tally.done += batch.done
                         tally.created += batch.created
                         tally.revision = max(tally.revision, batch.revision)
@@ -138,35 +138,35 @@ class Writes:
                 tally.failed.update(dict.fromkeys([key for key, _ in part], error))
 
 
-async def read_all(reader: Reader, keys: list[bytes], part_s: PartS) -> list[Item]:
+async def read_all(reader: BatchReader, keys: list[bytes], remaining_s: RemainingTimeout) -> list[Item]:
     """Read many keys, in batches, each key by itself. The first error ends all."""
-    items: list[Item] = [NOTHING] * len(keys)
+    items: list[Item] = [PLACEHOLDER] * len(keys)
     places = deque(range(len(keys)))
 
     async def work() -> None:
         first = 0
         failed: list[FastKVError] = []
 
-        def told(number: int, outcome: Item | FastKVError) -> None:
+        def on_outcome(number: int, outcome: Item | FastKVError) -> None:
             if isinstance(outcome, FastKVError):
                 failed.append(outcome)
             else:
                 items[first + number] = outcome
 
         while places:
-            async with reader.room(part_s()) as room:
-                part = [places.popleft() for _ in range(min(room.most, len(places)))]
+            async with reader.permit(remaining_s()) as permit:
+                part = [places.popleft() for _ in range(min(permit.max_count, len(places)))]
                 if not part:
                     return
                 first = part[0]
-                batch = await reader.send(room, keys[first : first + len(part)], told)
+                batch = await reader.send(permit, keys[first : first + len(part)], on_outcome)
                 if failed:
                     raise failed[0]
                 for place, answer in zip(part, batch.results, strict=True):
                     if isinstance(answer, Item):
                         items[place] = answer
 
-    workers = [asyncio.create_task(work()) for _ in range(min(WORKERS, -(-len(keys) // TOGETHER)))]
+    workers = [asyncio.create_task(work()) for _ in range(min(WORKERS, -(-len(keys) // DEFAULT_BATCH_SIZE)))]
     try:
         await asyncio.gather(*workers)
     finally:
@@ -175,14 +175,14 @@ async def read_all(reader: Reader, keys: list[bytes], part_s: PartS) -> list[Ite
     return items
 
 
-async def delete_range(kv: AsyncClient, deletes: Writes, prefix: bytes, part_s: PartS) -> int:
-    """Delete the present keys with a prefix, and count them. `part_s` says how long the next request may take."""
-    tally = Tally()
+async def delete_individually(kv: AsyncClient, deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout) -> int:
+    """Delete the present keys with a prefix, and count them. `remaining_s` says how long the next request may take."""
+    tally = WriteTally()
     start, end = prefix, prefix_end(prefix)
     began_at: int | None = None
     while True:
         # Each page is a listing of its own, so that no node has to keep anything for the next one.
-        page = kv.scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=part_s())
+        page = kv.scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=remaining_s())
         try:
             items = await page.next_page()
         except FastKVError as error:
@@ -194,6 +194,6 @@ async def delete_range(kv: AsyncClient, deletes: Writes, prefix: bytes, part_s: 
         if began_at is None:
             began_at = page.revision or 0
         there = {item.key: b"" for item in items if item.create_revision <= began_at}
-        await deletes.carry_out(there, part_s, tally)
+        await deletes.execute(there, remaining_s, tally)
         tally.finish()
         start = items[-1].key + b"\0"

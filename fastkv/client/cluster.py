@@ -25,10 +25,10 @@ from collections.abc import Sequence
 
 from fastkv.client.addresses import Address
 from fastkv.client.backoff import Backoff
-from fastkv.client.concurrency_limit import Turn, Turns
+from fastkv.client.concurrency_limit import ConcurrencyLimiter, Slot
 from fastkv.client.connection import Connection, Reply
-from fastkv.client.dialer import Dialler
-from fastkv.client.retry import TRY_AGAIN, Tried, Tries
+from fastkv.client.dialer import Dialer
+from fastkv.client.retry import RETRYABLE_STATUSES, AttemptResult, RetryState
 from fastkv.client.settings import Settings
 from fastkv.client.status import parse_status
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
@@ -46,14 +46,14 @@ from fastkv.errors import (
 from fastkv.net.happy_eyeballs import AllFailed
 from fastkv.wire.client import encode_get
 
-FOLLOWED_UP_S = 1.0
+FOLLOW_UP_LINGER_S = 1.0
 """For so long a connection that was opened for a `follow_up` takes more of them."""
 # Of what may be tried again, the ones that another node may not have.
-_TRY_ELSEWHERE = (TRY_AGAIN - {Status.OVERLOADED}) | {Status.OUTCOME_UNKNOWN}
+_FAILOVER_STATUSES = (RETRYABLE_STATUSES - {Status.OVERLOADED}) | {Status.OUTCOME_UNKNOWN}
 # A server that answers one of these would answer the same again.
-_REFUSALS = (Unauthenticated, Unsupported, WrongCluster)
-_LOOK_CAP_S = 5.0
-_ANY_READ = encode_get(b"any")
+_PERMANENT_ERRORS = (Unauthenticated, Unsupported, WrongCluster)
+_LEADER_SEARCH_CAP_S = 5.0
+_PROBE_READ = encode_get(b"any")
 
 
 class Cluster:
@@ -66,16 +66,16 @@ class Cluster:
         self._learned: list[Address] = []  # where a node said that nodes are
         self._leader_address: Address | None = None
         self._avoided: Address | None = None  # the last node that had no leader
-        self._turns = Turns(settings.max_in_flight, settings.timeout_s)
-        self._dialler = Dialler(settings, self._lost, self._silent)
+        self._limiter = ConcurrencyLimiter(settings.max_in_flight, settings.timeout_s)
+        self._dialer = Dialer(settings, self._lost, self._silent)
         self._connections: set[Connection] = set()
         self._current: Connection | None = None
-        self._leads = False  # whether the current connection's node is known to lead
+        self._on_leader = False  # whether the current connection's node is known to lead
         self._leaderless = False  # whether the node that was asked last knew no leader
-        self._dialling: asyncio.Task[FastKVError | None] | None = None
+        self._dial_task: asyncio.Task[FastKVError | None] | None = None
         self._dial_backoff = Backoff(self._rng)
         self._unreachable: Unavailable | None = None  # why the last attempt to reach any node failed
-        self._looking: asyncio.Task[None] | None = None
+        self._leader_search: asyncio.Task[None] | None = None
         self._closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
 
@@ -87,17 +87,17 @@ class Cluster:
         Timeout, Unavailable, Overloaded: not done within the deadline. OutcomeUnknown: a write that was sent and not
         answered. ClientClosed: after `close`.
         """
-        deadline = self.begin(timeout_s)
+        deadline = self.acquire_slot(timeout_s)
         try:
             if not isinstance(deadline, float):
                 deadline = await deadline
-            return await self.try_until(deadline, opcode, body, Tries(writes=writes))
+            return await self.request_with_retries(deadline, opcode, body, RetryState(writes=writes))
         finally:
-            self.end(deadline)
+            self.release_slot(deadline)
 
     async def follow_up(self, before: Connection, opcode: int, body: bytes, *, timeout_s: float | None = None) -> Reply:
         """A read that only the node of an earlier answer can serve. Unavailable if that node cannot be reached."""
-        deadline = self.begin(timeout_s)
+        deadline = self.acquire_slot(timeout_s)
         try:
             if not isinstance(deadline, float):
                 deadline = await deadline
@@ -106,44 +106,44 @@ class Cluster:
                 connection.retire()
                 raise Unavailable(f"{before.address} is now node {connection.hello.node_id!r}")
             if connection is not before:
-                asyncio.get_running_loop().call_later(FOLLOWED_UP_S, connection.retire)
+                asyncio.get_running_loop().call_later(FOLLOW_UP_LINGER_S, connection.retire)
             return await connection.request(opcode, body, deadline)
         except (OSError, ConnectionLostError) as error:
             raise Unavailable(f"{before.address} is gone: {error}") from None
         except DeadlinePassedError:
             raise Timeout from None
         finally:
-            self.end(deadline)
+            self.release_slot(deadline)
 
-    def begin(self, timeout_s: float | None) -> Turn:
-        """Ask for a turn. Returns the request's deadline, by the loop's clock, or a future of it; see `turns`.
+    def acquire_slot(self, timeout_s: float | None) -> Slot:
+        """Ask for a turn. Returns the request's deadline, by the loop's clock, or a future of it; see `count`.
 
         The caller has to call `end`, whatever comes of the request.
         """
         deadline = self.deadline(timeout_s)
-        return deadline if self._turns.take() else self._turns.wait(None if timeout_s is None else deadline)
+        return deadline if self._limiter.try_acquire() else self._limiter.wait(None if timeout_s is None else deadline)
 
     @property
     def is_idle(self) -> bool:
         """Whether no request has a turn."""
-        return self._turns.all_free
+        return self._limiter.is_idle
 
     @property
-    def answers(self) -> int:
+    def response_count(self) -> int:
         """How many times something was answered: as long as this stays the same, nothing moves."""
-        return self._turns.answers
+        return self._limiter.response_count
 
-    def take_more(self, most: int) -> int:
-        """Further turns for a request that has its own, as many as are free; to be given back to `give_back`."""
-        return self._turns.take_more(most)
+    def acquire_extra(self, max_count: int) -> int:
+        """Further turns for a request that has its own, as many as are free; to be given back to `release_extra`."""
+        return self._limiter.acquire_extra(max_count)
 
-    def give_back(self, turns: int) -> None:
-        """Give back what `take_more` has taken."""
-        self._turns.give_back(turns)
+    def release_extra(self, count: int) -> None:
+        """Give back what `acquire_extra` has taken."""
+        self._limiter.release_extra(count)
 
-    def end(self, turn: Turn) -> None:
+    def release_slot(self, slot: Slot) -> None:
         """The request that began so has ended."""
-        self._turns.end(turn)
+        self._limiter.release(slot)
 
     def deadline(self, timeout_s: float | None) -> float:
         """When a request that begins now has to be done, by the loop's clock."""
@@ -154,10 +154,10 @@ class Cluster:
             raise ValueError(f"a timeout is a number of seconds above 0, not {timeout_s}")
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
-            self._live_on(loop)
+            self._bind_to_loop(loop)
         return loop.time() + timeout_s
 
-    def _live_on(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _bind_to_loop(self, loop: asyncio.AbstractEventLoop) -> None:
         """Bind the client to the event loop of its first request."""
         if self._loop is not None:
             raise RuntimeError(
@@ -166,98 +166,98 @@ class Cluster:
             )
         self._loop = loop
 
-    async def try_until(self, deadline: float, opcode: int, body: bytes, tries: Tries, tried: Tried = None) -> Reply:
-        """Carry out a request that has its turn: again and again, as far as `tries` allows, until its deadline.
+    async def request_with_retries(self, deadline: float, opcode: int, body: bytes, retry: RetryState, attempt: AttemptResult = None) -> Reply:
+        """Carry out a request that has its turn: again and again, as far as `retry` allows, until its deadline.
 
-        `tried` is what came of a first try, if there was one. Errors as of `request`.
+        `attempt` is what came of a first try, if there was one. Errors as of `request`.
         """
         loop = asyncio.get_running_loop()
         backoff: Backoff | None = None
         while True:
-            if tried is None:
+            if attempt is None:
                 connection = self._current
                 if connection is None or not connection.usable or self._leaderless:
                     try:
-                        connection = await self._ready(deadline, tries)
+                        connection = await self._ready(deadline, retry)
                     except FastKVError as error:
-                        raise tries.outcome(error) from None
+                        raise retry.outcome(error) from None
                 try:
-                    tried = await connection.request(opcode, body, deadline, repeatable=tries.harmless)
+                    attempt = await connection.request(opcode, body, deadline, idempotent=retry.safe_to_resend)
                 except (DeadlinePassedError, ConnectionLostError) as failed:
-                    tried = failed
-            if isinstance(tried, DeadlinePassedError):
-                tries.unanswered(sent=tried.sent)
-                raise tries.outcome(Timeout("no answer within the deadline")) from None
-            if isinstance(tried, ConnectionLostError):
-                tries.unanswered(sent=tried.sent)
-                if self._closed or (tries.may_be_done and not tries.repeatable):
-                    raise tries.outcome(ClientClosed() if self._closed else Unavailable(str(tried))) from None
-                failure: FastKVError = Unavailable(str(tried))
+                    attempt = failed
+            if isinstance(attempt, DeadlinePassedError):
+                retry.record_no_response(sent=attempt.sent)
+                raise retry.outcome(Timeout("no answer within the deadline")) from None
+            if isinstance(attempt, ConnectionLostError):
+                retry.record_no_response(sent=attempt.sent)
+                if self._closed or (retry.may_be_applied and not retry.idempotent):
+                    raise retry.outcome(ClientClosed() if self._closed else Unavailable(str(attempt))) from None
+                failure: FastKVError = Unavailable(str(attempt))
             else:
-                self._learn_from(tried)
-                if tries.is_answer(tried):
-                    self._turns.moved()
-                    return tried
-                tries.unanswered(sent=tried.status == Status.OUTCOME_UNKNOWN)
-                failure = error_for(tried.status, tried.body.decode(errors="replace"))
-            tried = None
+                self._track_leadership(attempt)
+                if retry.is_final(attempt):
+                    self._limiter.record_response()
+                    return attempt
+                retry.record_no_response(sent=attempt.status == Status.OUTCOME_UNKNOWN)
+                failure = error_for(attempt.status, attempt.body.decode(errors="replace"))
+            attempt = None
             backoff = backoff or Backoff(self._rng)
             pause_s = backoff.next_s()
             if loop.time() + pause_s >= deadline:
-                raise tries.outcome(failure)
+                raise retry.outcome(failure)
             await asyncio.sleep(pause_s)
 
-    async def try_all(self, deadline: float, batch: Batch, tries: Tries) -> list[tuple[int, Tried]]:
+    async def send_batch(self, deadline: float, batch: Batch, retry: RetryState) -> list[tuple[int, AttemptResult]]:
         """Send the requests of a batch together, once, where a node can take them.
 
-        Returns those without an ordinary answer, by their number, with what came of each, for `try_until` to go on.
+        Returns those without an ordinary answer, by their number, with what came of each, for `request_with_retries` to go on.
         Raises where no node can take any of them: nothing was sent.
         """
-        connection = await self._ready(deadline, tries)
-        failure: Tried = None
+        connection = await self._ready(deadline, retry)
+        failure: AttemptResult = None
         try:
-            self._learn_from(await connection.request_all(batch, deadline, repeatable=tries.harmless))
+            self._track_leadership(await connection.request_all(batch, deadline, idempotent=retry.safe_to_resend))
         except TooLarge:
             return [(number, None) for number in range(len(batch))]     # each by itself: which one it is shows then
         except (DeadlinePassedError, ConnectionLostError) as failed:
             failure = failed
         if batch.outstanding < len(batch):
-            self._turns.moved()
+            self._limiter.record_response()
         return [
             (number, failure if answer is None else Reply(answer[0], answer[1], answer[2], connection))
             for number, answer in enumerate(batch.results)
             if answer is None or type(answer) is tuple
         ]
 
-    async def _ready(self, deadline: float, tries: Tries) -> Connection:
+    async def _ready(self, deadline: float, retry: RetryState) -> Connection:
         """The connection to a node that can take such a request."""
         while True:
             connection = await self._connected(deadline)
-            if not (self._leaderless and tries.writes):
+            if not (self._leaderless and retry.writes):
                 return connection
-            await self._until_led(deadline)
+            await self._wait_for_leader(deadline)
 
-    async def _until_led(self, deadline: float) -> None:
+    async def _wait_for_leader(self, deadline: float) -> None:
         """Wait until a read succeeds. Raises the read's error or, if its time runs out, that there is no leader."""
         try:
-            await self.try_until(deadline, Opcode.GET, _ANY_READ, Tries(writes=False))
+            await self.request_with_retries(deadline, Opcode.GET, _PROBE_READ, RetryState(writes=False))
         except Timeout:
             raise error_for(Status.NO_LEADER, "the cluster has no leader; nothing was done") from None
         self._leaderless = False
 
-    def _learn_from(self, reply: Reply) -> None:
+    def _track_leadership(self, reply: Reply) -> None:
         """Notice from an answer that the connection's node does not lead."""
         connection = reply.connection
         if connection is not self._current:
             return
-        if reply.status in _TRY_ELSEWHERE:
+        if reply.status in _FAILOVER_STATUSES:
             self._leaderless = reply.status == Status.NO_LEADER
             self._avoided = connection.address
             self._current = None
             connection.retire()
-        elif reply.flags & FrameFlag.FORWARDED and self._leads:
-            self._leads = False
-            self._look_for_leader()
+        elif reply.flags & FrameFlag.FORWARDED and self._on_leader:
+            self._on_leader = False
+            self._start_leader_search()
 
     # -- connecting --------------------------------------------------------------------------------------------------
 
@@ -292,36 +292,36 @@ class Cluster:
                 raise ClientClosed
             if self._current is not None and self._current.usable:
                 return self._current
-            if self._dialling is None or self._dialling.done():
-                self._dialling = asyncio.create_task(self._dial())
-            dialling = self._dialling
+            if self._dial_task is None or self._dial_task.done():
+                self._dial_task = asyncio.create_task(self._dial())
+            dial_task = self._dial_task
             left_s = deadline - asyncio.get_running_loop().time()
-            done, _ = await asyncio.wait((dialling,), timeout=max(left_s, 0))
-            if self._closed or dialling.cancelled():
+            done, _ = await asyncio.wait((dial_task,), timeout=max(left_s, 0))
+            if self._closed or dial_task.cancelled():
                 raise ClientClosed
             if done:
-                failure = dialling.result()
-                if isinstance(failure, _REFUSALS):
+                failure = dial_task.result()
+                if isinstance(failure, _PERMANENT_ERRORS):
                     raise failure
             elif left_s <= 0:
-                silent = self._dialler.waits_for
+                silent = self._dialer.pending_attempts
                 raise failure or self._unreachable or Unavailable(f"no node answered in time: {silent}")
 
     async def _dial(self) -> FastKVError | None:
         """Try every known node once. If none accepts, pause and return the error."""
         candidates = self._candidates()
         try:
-            self._adopt(self._owned(await self._dialler.first(candidates)))
+            self._adopt(self._owned(await self._dialer.first(candidates)))
         except AllFailed as failed:
             for error in failed.errors:
-                if isinstance(error, _REFUSALS):
+                if isinstance(error, _PERMANENT_ERRORS):
                     return error
             reasons = zip(candidates, failed.errors, strict=True)
             tried = "; ".join(f"{node}: {error}" for node, error in reasons)
             self._unreachable = Unavailable(f"no node could be reached: {tried}")
             await asyncio.sleep(self._dial_backoff.next_s())
             return self._unreachable
-        self._look_for_leader()
+        self._start_leader_search()
         return None
 
     def _candidates(self) -> list[Address]:
@@ -333,7 +333,7 @@ class Cluster:
         return list(dict.fromkeys(known))
 
     async def _open(self, address: Address) -> Connection:
-        return self._owned(await self._dialler.open(address))
+        return self._owned(await self._dialer.open(address))
 
     def _owned(self, connection: Connection) -> Connection:
         """Let this client close the connection when it ends. ClientClosed if it has ended already."""
@@ -349,11 +349,11 @@ class Cluster:
         self._dial_backoff.reset()
         self._unreachable = None
         hello = connection.hello
-        self._leads = hello.leader_id == hello.node_id
+        self._on_leader = hello.leader_id == hello.node_id
         self._leaderless = not hello.leader_id
         if before is not None and before is not connection:
             before.retire()
-        if self._leads:
+        if self._on_leader:
             self._leader_address = connection.address
             self._avoided = None
 
@@ -379,16 +379,16 @@ class Cluster:
 
     # -- finding the leader ------------------------------------------------------------------------------------------
 
-    def _look_for_leader(self) -> None:
+    def _start_leader_search(self) -> None:
         """Begin to look, at once: a search under way may be pausing."""
-        if self._looking is not None:
-            self._looking.cancel()
+        if self._leader_search is not None:
+            self._leader_search.cancel()
         if self._settings.follow_leader and not self._closed:
-            self._looking = asyncio.create_task(self._look())
+            self._leader_search = asyncio.create_task(self._search_for_leader())
 
-    async def _look(self) -> None:
+    async def _search_for_leader(self) -> None:
         """Ask the current node where the nodes and the leader are, and move there, until the current one leads."""
-        backoff = Backoff(self._rng, cap_s=_LOOK_CAP_S)
+        backoff = Backoff(self._rng, cap_s=_LEADER_SEARCH_CAP_S)
         while True:
             asked = self._current
             if asked is None or not asked.usable:
@@ -396,7 +396,7 @@ class Cluster:
             # Unreachable for now is no failure: the node that we have goes on forwarding.
             with contextlib.suppress(OSError, ConnectionLostError, DeadlinePassedError, FastKVError):
                 await self._move_to_leader(asked)
-            if self._leads:
+            if self._on_leader:
                 return
             await asyncio.sleep(backoff.next_s())
 
@@ -408,7 +408,7 @@ class Cluster:
         if leader is None or asked is not self._current:
             return
         if leader_id == asked.hello.node_id:
-            self._leads = True
+            self._on_leader = True
             self._leader_address = asked.address
             return
         connection = await self._open(leader)
@@ -422,7 +422,7 @@ class Cluster:
     async def close(self) -> None:
         """Close every connection and end every task. Requests in flight end with ClientClosed or OutcomeUnknown."""
         self._closed = True
-        tasks = [task for task in (self._dialling, self._looking) if task is not None and not task.done()]
+        tasks = [task for task in (self._dial_task, self._leader_search) if task is not None and not task.done()]
         for task in tasks:
             task.cancel()
         connections = list(self._connections)

@@ -17,13 +17,13 @@ from collections.abc import Callable
 from typing import NamedTuple, cast
 
 from fastkv.client.addresses import Address
-from fastkv.client.fork_safety import leave_to_parent
-from fastkv.client.keepalive import Watchdog
-from fastkv.client.pending import Pending
+from fastkv.client.fork_safety import close_after_fork
+from fastkv.client.keepalive import Keepalive
+from fastkv.client.pending import PendingRequest
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
-from fastkv.client.timer import Alarm
-from fastkv.client.tls import why_not_encrypted
+from fastkv.client.timer import Timer
+from fastkv.client.tls import describe_tls_error
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Batch, FrameFlag, FrameReader, FrameTooLarge, Opcode, Status, dispatch_responses, encode_frame
 from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
@@ -31,9 +31,9 @@ from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, deco
 
 HELLO_LIMIT_BYTES = 64 * 1024
 """The largest frame taken from a server before its HELLO has said what it may send."""
-HTTP_BEGINS = f"a frame of {int.from_bytes(b'HTTP', 'little')} bytes"
+HTTP_RESPONSE_MARKER = f"a frame of {int.from_bytes(b'HTTP', 'little')} bytes"
 """How the answer of an HTTP server looks to a client that expects a frame."""
-STOOD_STILL_S = 0.1
+STALL_THRESHOLD_S = 0.1
 """If a timer rings this late, or a request is sent this late, this process itself stood still."""
 
 
@@ -73,19 +73,19 @@ class Connection(asyncio.BufferedProtocol):
         self._reader = FrameReader(HELLO_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
         self._last_id = 0
-        self._pending: dict[int, Pending] = {}
-        self._batches: list[tuple[Batch, Pending]] = []
+        self._pending: dict[int, PendingRequest] = {}
+        self._batches: list[tuple[Batch, PendingRequest]] = []
         self._subscriptions: dict[int, Subscriber] = {}
-        self._unsent: list[Pending] = []
+        self._unsent: list[PendingRequest] = []
         self._frame_limit_bytes = HELLO_LIMIT_BYTES
-        self._greeted = False
+        self._handshake_done = False
         self._flush_due = False
         self._next_deadline = math.inf
-        self._expiry = Alarm(self._expire)  # one for all requests: one for each would cost as much as the request
+        self._expiry = Timer(self._expire)  # one for all requests: one for each would cost as much as the request
         self._writing_paused = False
         self._retired = False
         self._reason: Exception | None = None  # why no request can be made any more
-        self._watchdog = Watchdog(
+        self._keepalive = Keepalive(
             ping_after_s=settings.ping_after_s,
             silence_limit_s=settings.silence_limit_s,
             is_waiting=lambda: bool(self._pending or self._subscriptions),
@@ -125,9 +125,9 @@ class Connection(asyncio.BufferedProtocol):
                 )  # fmt: skip
                 limit_s = settings.hello_timeout_s
                 limit.reschedule(begun + limit_s)
-                await connection._greet()
+                await connection._handshake()
         except ssl.SSLError as error:
-            raise ConnectionError(why_not_encrypted(error)) from None
+            raise ConnectionError(describe_tls_error(error)) from None
         except BaseException as error:
             if connection is not None:
                 connection.lose(ConnectionError("the connection was given up during HELLO"))
@@ -141,7 +141,7 @@ class Connection(asyncio.BufferedProtocol):
         return None if self._transport is None else self._transport.get_extra_info("socket").fileno()
 
     @property
-    def far_end(self) -> tuple[str, int]:
+    def peer_address(self) -> tuple[str, int]:
         """The address and the port that the connection leads to. ConnectionError if it is closed."""
         peer = None if self._transport is None else self._transport.get_extra_info("peername")
         if peer is None:
@@ -149,7 +149,7 @@ class Connection(asyncio.BufferedProtocol):
         host, port = peer[:2]
         return host, port
 
-    async def _greet(self) -> None:
+    async def _handshake(self) -> None:
         hello = encode_hello_body(CLIENT_ROLE, "", self._settings.cluster, self._settings.credentials)
         try:
             reply = await self.request(Opcode.HELLO, hello, self._loop.time() + self._settings.hello_timeout_s)
@@ -163,7 +163,7 @@ class Connection(asyncio.BufferedProtocol):
             self.hello = decode_hello_reply(reply.body)
         except ValueError as error:
             raise ProtocolError(f"{self.address} answered HELLO with something else: {error}") from None
-        self._greeted = True
+        self._handshake_done = True
         self._frame_limit_bytes = self.hello.max_frame_bytes
         self._reader.limit_bytes = ANSWER_LIMIT_BYTES
 
@@ -174,10 +174,10 @@ class Connection(asyncio.BufferedProtocol):
         """Whether new requests may be made."""
         return self._reason is None and not self._retired
 
-    async def request(self, opcode: int, body: bytes, deadline: float, *, repeatable: bool = False) -> Reply:
+    async def request(self, opcode: int, body: bytes, deadline: float, *, idempotent: bool = False) -> Reply:
         """Send a request and wait for its answer until `deadline`, a time of the loop's clock.
 
-        A `repeatable` request does not wait in vain: if the node has gone silent and another one can be asked, it ends
+        A `idempotent` request does not wait in vain: if the node has gone silent and another one can be asked, it ends
         with ConnectionLostError.
 
         ConnectionLostError and DeadlinePassedError say whether the request was sent. A cancelled request is forgotten:
@@ -187,7 +187,7 @@ class Connection(asyncio.BufferedProtocol):
         self._last_id += 1
         request_id = self._last_id
         frame = encode_frame(opcode, 0, 0, request_id, body)
-        pending = self._begin(request_id, Pending(opcode, frame, self._loop, deadline, repeatable))
+        pending = self._begin(request_id, PendingRequest(opcode, frame, self._loop, deadline, idempotent))
         try:
             outcome: Reply | Exception = await pending.future
         finally:
@@ -196,7 +196,7 @@ class Connection(asyncio.BufferedProtocol):
             raise outcome
         return outcome
 
-    async def request_all(self, batch: Batch, deadline: float, *, repeatable: bool = False) -> Reply:
+    async def request_all(self, batch: Batch, deadline: float, *, idempotent: bool = False) -> Reply:
         """Send many requests together, and wait until the batch has all answers. Errors as of `request`.
 
         The reply stands for all of them, and has their flags. After an error the batch has the answers that came
@@ -206,7 +206,7 @@ class Connection(asyncio.BufferedProtocol):
         request_id = self._last_id + 1
         self._last_id += len(batch)
         batch.assign_ids(request_id)
-        pending = Pending(batch.opcode, batch.frames, self._loop, deadline, repeatable)
+        pending = PendingRequest(batch.opcode, batch.frames, self._loop, deadline, idempotent)
         self._batches.append((batch, self._begin(request_id, pending)))
         try:
             outcome: Reply | Exception = await pending.future
@@ -223,7 +223,7 @@ class Connection(asyncio.BufferedProtocol):
         if body_bytes > self._frame_limit_bytes:
             raise TooLarge(f"the request has {body_bytes} bytes; {self.address} takes {self._frame_limit_bytes}")
 
-    def _begin(self, request_id: int, pending: Pending) -> Pending:
+    def _begin(self, request_id: int, pending: PendingRequest) -> PendingRequest:
         self._pending[request_id] = pending
         self._unsent.append(pending)
         if not self._flush_due:
@@ -237,17 +237,17 @@ class Connection(asyncio.BufferedProtocol):
         if self._retired:
             self._close_if_retired()
 
-    def subscribe(self, opcode: int, body: bytes, heard: Subscriber) -> int:
-        """Send a request that has any number of answers, and return its id. `heard` gets each, until `unsubscribe`.
+    def subscribe(self, opcode: int, body: bytes, on_reply: Subscriber) -> int:
+        """Send a request that has any number of answers, and return its id. `record_activity` gets each, until `unsubscribe`.
 
-        If the connection is lost or retired, `heard` gets ConnectionLostError last.
+        If the connection is lost or retired, `record_activity` gets ConnectionLostError last.
         """
         if self._reason is not None or self._transport is None:
             raise ConnectionLostError(self._reason or ClientClosed(), sent=False)
         self._last_id += 1
-        self._subscriptions[self._last_id] = heard
+        self._subscriptions[self._last_id] = on_reply
         self._transport.write(encode_frame(opcode, 0, 0, self._last_id, body))
-        self._watchdog.wake()
+        self._keepalive.wake()
         return self._last_id
 
     def unsubscribe(self, request_id: int, opcode: int, body: bytes) -> None:
@@ -263,15 +263,15 @@ class Connection(asyncio.BufferedProtocol):
     def _expire(self, late_s: float) -> None:
         """End the requests whose deadline has come, and look again at the next one."""
         now = self._loop.time()
-        if late_s > STOOD_STILL_S:
+        if late_s > STALL_THRESHOLD_S:
             self._flush()
-            self._expire_at(now + STOOD_STILL_S)    # what came meanwhile is yet to be read
+            self._expire_at(now + STALL_THRESHOLD_S)    # what came meanwhile is yet to be read
             return
         self._next_deadline = math.inf
         due = math.inf
         for pending in self._pending.values():
             if pending.deadline <= now:
-                pending.settle(DeadlinePassedError(sent=pending.sent))
+                pending.set_result(DeadlinePassedError(sent=pending.sent))
             elif pending.deadline < due:
                 due = pending.deadline
         if due < math.inf:
@@ -294,14 +294,14 @@ class Connection(asyncio.BufferedProtocol):
         for pending in unsent:
             if not pending.future.done():
                 pending.sent = True
-                if late_s > STOOD_STILL_S:
+                if late_s > STALL_THRESHOLD_S:
                     pending.began += late_s
                     pending.deadline += late_s
                 frames.append(pending.frame)
         if frames:
             self._transport.write(b"".join(frames))
-            self._watchdog.wake()
-            if self._greeted:
+            self._keepalive.wake()
+            if self._handshake_done:
                 self._request_watchdog.wake()
 
     # -- ends --------------------------------------------------------------------------------------------------------
@@ -334,16 +334,16 @@ class Connection(asyncio.BufferedProtocol):
         if self._reason is not None:
             return
         self._reason = reason
-        self._watchdog.stop()
+        self._keepalive.stop()
         self._request_watchdog.stop()
         self._expiry.stop()
         if self._transport is not None:
             self._transport.abort()
         for pending in self._pending.values():
-            pending.settle(ConnectionLostError(reason, sent=pending.sent))
+            pending.set_result(ConnectionLostError(reason, sent=pending.sent))
         subscribers, self._subscriptions = self._subscriptions, {}
-        for heard in subscribers.values():
-            heard(ConnectionLostError(reason, sent=True))
+        for on_reply in subscribers.values():
+            on_reply(ConnectionLostError(reason, sent=True))
         self._on_lost(self)
 
     def _ping(self) -> None:
@@ -363,15 +363,15 @@ class Connection(asyncio.BufferedProtocol):
             return
         silent = ConnectionError(f"{self.address} answered no request for {self._settings.answer_limit_s} s")
         for pending in self._pending.values():
-            if pending.repeatable:
-                pending.settle(ConnectionLostError(silent, sent=pending.sent))
+            if pending.idempotent:
+                pending.set_result(ConnectionLostError(silent, sent=pending.sent))
 
     # -- what asyncio calls ------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by inheritance
         self._transport.set_write_buffer_limits(high=1 << 20, low=1 << 18)
-        leave_to_parent(self)
+        close_after_fork(self)
 
     def connection_lost(self, error: Exception | None) -> None:
         self.lose(error or ConnectionError(f"{self.address} closed the connection"))
@@ -390,18 +390,18 @@ class Connection(asyncio.BufferedProtocol):
         return self._reader.get_buffer(hint)  # the reader's own memory: nothing is copied on the way in
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._watchdog.heard()
+        self._keepalive.record_activity()
         try:
             self._reader.received(nbytes)
-            frames = self._sorted_out() if self._batches else self._reader.frames()
+            frames = self._dispatch_batch_responses() if self._batches else self._reader.frames()
             for opcode, flags, status, request_id, body in frames:
-                self._answered(opcode, flags, status, request_id, body)
+                self._handle_frame(opcode, flags, status, request_id, body)
         except FrameTooLarge as error:
-            self.lose(ProtocolError(self._foreign(error)))
+            self.lose(ProtocolError(self._describe_bad_frame(error)))
         except FastKVError as error:
             self.lose(error)
 
-    def _sorted_out(self) -> list[tuple[int, int, int, int, bytes]]:
+    def _dispatch_batch_responses(self) -> list[tuple[int, int, int, int, bytes]]:
         """The frames that are no answers to batches, which have taken theirs."""
         due = sum(batch.outstanding for batch, _ in self._batches)
         others = dispatch_responses(self._reader, [batch for batch, _ in self._batches])
@@ -409,16 +409,16 @@ class Connection(asyncio.BufferedProtocol):
             self._request_watchdog.answered()
         for batch, pending in self._batches:
             if not batch.outstanding:
-                pending.settle(Reply(Status.OK, batch.flags, b"", self))
+                pending.set_result(Reply(Status.OK, batch.flags, b"", self))
         return others
 
-    def _foreign(self, error: FrameTooLarge) -> str:
+    def _describe_bad_frame(self, error: FrameTooLarge) -> str:
         """What the other side is, judging by bytes that make no frame."""
-        if HTTP_BEGINS in str(error):
+        if HTTP_RESPONSE_MARKER in str(error):
             return f"{self.address} speaks HTTP: name a node's raw-TCP port (by default 9001), not its HTTP port (8081)"
         return f"{self.address}: {error}"
 
-    def _answered(self, opcode: int, flags: int, status: int, request_id: int, body: bytes) -> None:
+    def _handle_frame(self, opcode: int, flags: int, status: int, request_id: int, body: bytes) -> None:
         if not flags & FrameFlag.RESPONSE:
             raise ProtocolError(f"{self.address} sent a request (opcode {opcode:#x}) to a client")
         if opcode == Opcode.ERROR:
@@ -430,9 +430,9 @@ class Connection(asyncio.BufferedProtocol):
                 open_request.sent = False       # it says so: what is not answered was not done
             self.lose(ConnectionError(f"{self.address} stops"))
             return
-        heard = self._subscriptions.get(request_id)
-        if heard is not None:
-            heard(Reply(status, flags, body, self))
+        on_reply = self._subscriptions.get(request_id)
+        if on_reply is not None:
+            on_reply(Reply(status, flags, body, self))
             return
         pending = self._pending.get(request_id)
         if self._batches and pending is None:
@@ -444,4 +444,4 @@ class Connection(asyncio.BufferedProtocol):
         if pending.opcode != opcode:
             raise ProtocolError(f"{self.address} answered opcode {pending.opcode:#x} with {opcode:#x}")
         self._request_watchdog.answered()
-        pending.settle(Reply(status, flags, body, self))
+        pending.set_result(Reply(status, flags, body, self))

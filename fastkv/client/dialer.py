@@ -19,7 +19,7 @@ from fastkv.net.happy_eyeballs import AllFailed, race
 from fastkv.net.resolver import Names
 
 
-class Dialler:
+class Dialer:
     """Opens connections for one client, which is told of their ends as `Connection` says."""
 
     def __init__(
@@ -33,16 +33,16 @@ class Dialler:
         self._on_lost = on_lost
         self._on_silent = on_silent
         self._names = names or Names()
-        self._under_way: list[str] = []
+        self._in_progress: list[str] = []
 
     @property
-    def waits_for(self) -> str:
+    def pending_attempts(self) -> str:
         """The nodes that have not answered yet, for people; empty while the client dials none."""
-        return "; ".join(self._under_way)
+        return "; ".join(self._in_progress)
 
     async def first(self, addresses: Sequence[Address]) -> Connection:
         """Connect to one of several nodes; early ones of the list come first. AllFailed says why none answered."""
-        return await race([partial(self.open, address) for address in addresses], _give_up)
+        return await race([partial(self.open, address) for address in addresses], _close_loser)
 
     async def open(self, address: Address) -> Connection:
         """A connection to the node at an address. Errors as of `Connection.open`."""
@@ -50,7 +50,7 @@ class Dialler:
         with self._waiting_for(f"the name server has not answered for {address.host}"):
             found = await self._names.addresses(address.host, timeout_s)
         try:
-            return await race([partial(self._open_at, address, numeric) for numeric in found], _give_up)
+            return await race([partial(self._open_at, address, numeric) for numeric in found], _close_loser)
         except AllFailed as failed:
             refusals = [error for error in failed.errors if isinstance(error, FastKVError)]
             if refusals or len(found) == 1:
@@ -65,12 +65,12 @@ class Dialler:
 
     @contextlib.contextmanager
     def _waiting_for(self, what: str) -> Iterator[None]:
-        self._under_way.append(what)
+        self._in_progress.append(what)
         try:
             yield
         finally:
-            self._under_way.remove(what)
+            self._in_progress.remove(what)
 
 
-def _give_up(connection: Connection) -> None:
+def _close_loser(connection: Connection) -> None:
     connection.lose(ClientClosed("another address has answered first"))

@@ -11,24 +11,24 @@ import weakref
 from typing import Protocol
 
 
-class Holder(Protocol):
+class SocketOwner(Protocol):
     """Somebody who has a socket."""
 
     def fileno(self) -> int | None:
         """The socket's number; None once it is closed."""
 
 
-_parents: weakref.WeakSet[Holder] = weakref.WeakSet()
+_socket_owners: weakref.WeakSet[SocketOwner] = weakref.WeakSet()
 
 
-def leave_to_parent(holder: Holder) -> None:
+def close_after_fork(holder: SocketOwner) -> None:
     """Have every process that is forked from now on let go of this socket."""
-    _parents.add(holder)
+    _socket_owners.add(holder)
 
 
-def _let_go() -> None:
+def _close_inherited_sockets() -> None:
     null = os.open(os.devnull, os.O_RDWR)
-    for holder in list(_parents):
+    for holder in list(_socket_owners):
         number = holder.fileno()
         if number is not None:
             os.dup2(null, number, inheritable=False)
@@ -36,4 +36,4 @@ def _let_go() -> None:
 
 
 if hasattr(os, "register_at_fork"):  # Windows does not fork
-    os.register_at_fork(after_in_child=_let_go)
+    os.register_at_fork(after_in_child=_close_inherited_sockets)

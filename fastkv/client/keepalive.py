@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from fastkv.client.timer import Alarm
+from fastkv.client.timer import Timer
 
 
-class Watchdog:
+class Keepalive:
     """Watches one connection while `is_waiting()`; sleeps otherwise.
 
     After `ping_after_s` of silence it calls `ping()`, after `silence_limit_s` it calls `gone(seconds)` and is done.
@@ -33,34 +33,34 @@ class Watchdog:
         self._is_waiting = is_waiting
         self._ping = ping
         self._gone = gone
-        self._heard_at = 0.0
+        self._last_activity = 0.0
         self._pinged = False
-        self._alarm = Alarm(self._look)
+        self._timer = Timer(self._check)
 
     def wake(self) -> None:
         """Begin to watch, because an answer is due."""
-        if not self._alarm.is_set:
-            self.heard()
-            self._alarm.set(self._heard_at + self._ping_after_s)
+        if not self._timer.is_set:
+            self.record_activity()
+            self._timer.set(self._last_activity + self._ping_after_s)
 
-    def heard(self) -> None:
+    def record_activity(self) -> None:
         """Note that the node has sent something."""
-        self._heard_at = self._loop.time()
+        self._last_activity = self._loop.time()
         self._pinged = False
 
     def stop(self) -> None:
         """Stop watching."""
-        self._alarm.stop()
+        self._timer.stop()
 
-    def _look(self, late_s: float) -> None:
+    def _check(self, late_s: float) -> None:
         if not self._is_waiting():
             return
         now = self._loop.time()
         if late_s > self._ping_after_s:
             # It was this process that stood still, and what came meanwhile is yet to be read: begin with a new PING.
-            self._heard_at = now - self._ping_after_s
+            self._last_activity = now - self._ping_after_s
             self._pinged = False
-        silent_s = now - self._heard_at
+        silent_s = now - self._last_activity
         if silent_s >= self._silence_limit_s:
             self._gone(silent_s)
             return
@@ -70,4 +70,4 @@ class Watchdog:
                 self._pinged = True
                 self._ping()
             next_s = self._silence_limit_s
-        self._alarm.set(self._heard_at + next_s)
+        self._timer.set(self._last_activity + next_s)

@@ -10,15 +10,15 @@ from typing import Any, Protocol, Self, SupportsIndex
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Reply
-from fastkv.client.marshalling import answer_error
-from fastkv.client.recipes.client_protocol import Store
-from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.retry import Tries
-from fastkv.client.transaction import lease_id, milliseconds
+from fastkv.client.marshalling import error_from_reply
+from fastkv.client.recipes.client_protocol import RecipeClient
+from fastkv.client.recipes.lease import LeaseKeeper
+from fastkv.client.retry import RetryState
+from fastkv.client.transaction import lease_id, ttl_to_ms
 from fastkv.codec import Kind, LeaseDeed, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
-from fastkv.wire.client import decode_told
-from fastkv.wire.transactions import lease_term
+from fastkv.wire.client import decode_write_result
+from fastkv.wire.transactions import encode_lease_argument
 from fastkv.wire.watches import Leases, decode_leases
 
 
@@ -29,20 +29,20 @@ class Lease:
     paused for so long, or if somebody revokes it. Then its keys end, and the block ends with LeaseNotFound.
     """
 
-    def __init__(self, store: Store, ttl: float) -> None:
-        milliseconds(ttl)
+    def __init__(self, store: RecipeClient, ttl: float) -> None:
+        ttl_to_ms(ttl)
         self._store = store
         self._ttl_s = ttl
-        self._kept: KeptLease | None = None
+        self._keeper: LeaseKeeper | None = None
         self._ended = False
         self._changed = asyncio.Event()
 
     @property
     def id(self) -> int:
         """The lease's number, by which others can find it."""
-        if self._kept is None:
+        if self._keeper is None:
             raise RuntimeError("a lease is granted at the beginning of its block")
-        return self._kept.id
+        return self._keeper.id
 
     def __index__(self) -> int:
         return self.id
@@ -50,7 +50,7 @@ class Lease:
     @property
     def left(self) -> float:
         """For how many seconds its keys are there unless it is revoked; 0 once it is lost, or has ended."""
-        return 0.0 if self._kept is None or self._ended else self._kept.left_s
+        return 0.0 if self._keeper is None or self._ended else self._keeper.left_s
 
     def check(self) -> None:
         """LeaseNotFound if it is lost, or has ended."""
@@ -66,17 +66,17 @@ class Lease:
                     await self._changed.wait()
 
     async def __aenter__(self) -> Self:
-        if self._kept is not None:
+        if self._keeper is not None:
             raise RuntimeError("this lease had its block: make another one")
-        self._kept = await KeptLease.grant(self._store, self._ttl_s)
-        self._kept.on_change = self._changed.set
+        self._keeper = await LeaseKeeper.grant(self._store, self._ttl_s)
+        self._keeper.on_change = self._changed.set
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        assert self._kept is not None
-        lasted = await self._kept.end()
+        assert self._keeper is not None
+        lasted = await self._keeper.end()
         self._ended = True
         self._changed.set()
         if not lasted and error is None:
@@ -100,30 +100,30 @@ class Writer(Protocol):
     ) -> Coroutine[Any, Any, Reply]: ...
 
 
-class Leasing:
+class LeaseMixin:
     """The part of `AsyncClient` that is about leases."""
 
-    def lease(self: Store, ttl: float) -> Lease:
+    def lease(self: RecipeClient, ttl: float) -> Lease:
         """A lease of `ttl` seconds, kept alive in the background: `async with kv.lease(10) as lease:`."""
         return Lease(self, ttl)
 
     async def grant(self: Writer, ttl: float, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
         """Grant a lease of `ttl` seconds, and return its id. It ends, with its keys, unless it is kept alive."""
-        return int.from_bytes(await _do(self, LeaseDeed.GRANT, 0, milliseconds(ttl), timeout), "little")
+        return int.from_bytes(await _write_lease_op(self, LeaseDeed.GRANT, 0, ttl_to_ms(ttl), timeout), "little")
 
     async def keep_alive(
         self: Writer, lease: SupportsIndex, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> float:
         """Let a lease begin anew, and return for how many seconds. LeaseNotFound if it has ended."""
         # Twice is the same as once, so it needs no session. And it takes no turn: the lease could end while it waits.
-        command = encode_command(Kind.ENTRY_LEASE, b"", lease_term(LeaseDeed.KEEP_ALIVE, lease_id(lease)))
-        tries = Tries(writes=True, repeatable=True)
-        reply = await self._cluster.try_until(self._cluster.deadline(timeout), Opcode.LEASE, command, tries)
-        return int.from_bytes(_answer(reply), "little") / 1000
+        command = encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(LeaseDeed.KEEP_ALIVE, lease_id(lease)))
+        retry = RetryState(writes=True, idempotent=True)
+        reply = await self._cluster.request_with_retries(self._cluster.deadline(timeout), Opcode.LEASE, command, retry)
+        return int.from_bytes(_payload(reply), "little") / 1000
 
     async def revoke(self: Writer, lease: SupportsIndex, *, timeout: float | None = None) -> None:  # noqa: ASYNC109
         """End a lease, and its keys. LeaseNotFound if it has ended already."""
-        await _do(self, LeaseDeed.REVOKE, lease_id(lease), 0, timeout)
+        await _write_lease_op(self, LeaseDeed.REVOKE, lease_id(lease), 0, timeout)
 
     async def leases(
         self: Writer, lease: SupportsIndex = 0, *, timeout: float | None = None  # noqa: ASYNC109
@@ -132,16 +132,16 @@ class Leasing:
         body = lease_id(lease).to_bytes(8, "little")
         reply = await self._cluster.request(Opcode.LEASES, body, writes=False, timeout_s=timeout)
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         return decode_leases(reply.body)
 
 
-async def _do(writer: Writer, deed: int, lease: int, ttl_ms: int, timeout_s: float | None) -> bytes:
-    term = lease_term(deed, lease, ttl_ms)
-    return _answer(await writer._write(Opcode.LEASE, Kind.ENTRY_LEASE, b"", term, None, timeout_s))
+async def _write_lease_op(writer: Writer, op: int, lease: int, ttl_ms: int, timeout_s: float | None) -> bytes:
+    term = encode_lease_argument(op, lease, ttl_ms)
+    return _payload(await writer._write(Opcode.LEASE, Kind.ENTRY_LEASE, b"", term, None, timeout_s))
 
 
-def _answer(reply: Reply) -> bytes:
+def _payload(reply: Reply) -> bytes:
     if reply.status != Status.OK:
-        raise answer_error(reply)
-    return decode_told(reply.body)[1]
+        raise error_from_reply(reply)
+    return decode_write_result(reply.body)[1]

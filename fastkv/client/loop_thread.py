@@ -23,7 +23,7 @@ _WAIT_S = 0.2 if sys.platform == "win32" else -1.0
 """On Windows, Ctrl-C does not interrupt a wait for a lock, so callers wait in slices. -1 means no limit."""
 
 
-class _Handed(Generic[T]):
+class _LoopCall(Generic[T]):
     """A coroutine that the loop makes and runs, and whose outcome another thread waits for."""
 
     def __init__(self, make: Callable[[], Coroutine[Any, Any, T]]) -> None:
@@ -66,7 +66,7 @@ class _Handed(Generic[T]):
         finally:
             self._error = None      # it knows this frame, which knows us
 
-    def give_up(self) -> None:
+    def cancel(self) -> None:
         """Nobody waits any more: end it, if it has begun and is not done."""
         if self._loop is not None:
             with contextlib.suppress(RuntimeError):     # the loop has ended, and everything with it
@@ -109,38 +109,38 @@ class LoopThread:
 
     def call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run a coroutine on the loop and wait for its result. ClientClosed once the thread is stopped."""
-        _refuse_green_threads()
-        handed = _Handed(make)
+        _reject_green_threads()
+        call = _LoopCall(make)
         try:
             with self._lock:  # so that no call slips in behind the stop and waits for ever
                 if self._stopped:
                     raise ClientClosed
                 if self._thread is None:
                     self._start()
-                handed.begin(self._loop)
-            return handed.wait()
+                call.begin(self._loop)
+            return call.wait()
         except BaseException:
-            handed.give_up()  # KeyboardInterrupt while waiting; no effect if it is done
+            call.cancel()  # KeyboardInterrupt while waiting; no effect if it is done
             raise
 
     def stop(self, last: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """Run `last`, then end the loop and the thread. Does nothing the second time."""
-        handed = _Handed(last)
+        call = _LoopCall(last)
         with self._lock:
             if self._stopped:
                 return
             self._stopped = True
             if self._thread is None:
                 return
-            handed.begin(self._loop)
+            call.begin(self._loop)
         try:
-            handed.wait()
+            call.wait()
         finally:
             self._loop.call_soon_threadsafe(self._stop.set)
             self._thread.join()
 
 
-def _refuse_green_threads() -> None:
+def _reject_green_threads() -> None:
     """RuntimeError if a package has replaced the system's threads with threads of its own."""
     package = type(threading.Lock()).__module__.partition(".")[0]
     if package != "_thread":

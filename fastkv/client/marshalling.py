@@ -24,7 +24,7 @@ from fastkv.wire.client import (
     decode_record,
     decode_revision,
     decode_stale_prefix,
-    decode_told,
+    decode_write_result,
 )
 from fastkv.wire.counter import decode_number
 from fastkv.wire.transactions import OWN_TIME
@@ -58,7 +58,7 @@ def key_bytes(key: Text, *, bound: bool = False) -> bytes:
     return encoded
 
 
-def revision_bound(if_revision: int | None) -> int | None:
+def check_if_revision(if_revision: int | None) -> int | None:
     """The revision that a conditional write asks for. ValueError if it cannot be a revision."""
     if if_revision is not None and not 0 <= if_revision < 1 << 64:
         raise ValueError(f"if_revision is 0 (must not exist) or a revision, not {if_revision}")
@@ -91,7 +91,7 @@ def revision_of(reply: Reply) -> int:
 def number_of(reply: Reply) -> Number:
     """What an INCR or APPEND_VALUE answers. ProtocolError if it carries something else."""
     try:
-        revision, answer = decode_told(reply.body)
+        revision, answer = decode_write_result(reply.body)
         number = Number(decode_number(answer))
     except ValueError as error:
         raise ProtocolError(f"the server's answer to a write cannot be read: {error}") from None
@@ -112,19 +112,19 @@ def item_of(key: bytes, record: Record, *, with_value: bool = True) -> Item:
     )
 
 
-def former_item(key: bytes, reply: Reply) -> Item:
+def previous_item(key: bytes, reply: Reply) -> Item:
     """The former item, from the answer to a write that tells it. AnswerLost if the node has not kept it."""
     if reply.flags & FrameFlag.UNTOLD:
         raise AnswerLost(f"the write was done at revision {revision_of(reply)}, and what was there before is not known")
     try:
-        revision, record = decode_told(reply.body)
+        revision, record = decode_write_result(reply.body)
         item = item_of(key, decode_record(record)) if record else Item(key, None)
     except ValueError as error:
         raise ProtocolError(f"the server's answer to a write cannot be read: {error}") from None
     return replace(item, replaced_at=revision)
 
 
-def item_answered(key: bytes, reply: Reply) -> Item:
+def _decode_item(key: bytes, reply: Reply) -> Item:
     """What a GET's answer, OK or KEY_NOT_FOUND, says of the key. ProtocolError if it cannot be read."""
     body = reply.body
     try:
@@ -138,14 +138,14 @@ def item_answered(key: bytes, reply: Reply) -> Item:
         raise ProtocolError(f"the server's record cannot be read: {error}") from None
 
 
-def item_read(key: bytes, reply: Reply) -> Item:
+def item_from_reply(key: bytes, reply: Reply) -> Item:
     """The item that a GET's answer tells. Raises the error that the answer stands for, if it is one."""
     if reply.status not in (Status.OK, Status.KEY_NOT_FOUND):
-        raise answer_error(reply)
-    return item_answered(key, reply)
+        raise error_from_reply(reply)
+    return _decode_item(key, reply)
 
 
-def answer_error(reply: Reply) -> FastKVError:
+def error_from_reply(reply: Reply) -> FastKVError:
     """The error that an answer other than OK and KEY_NOT_FOUND stands for."""
     if reply.status == Status.PRECONDITION_FAILED:
         revision = revision_of(reply)

@@ -6,23 +6,23 @@ import asyncio
 from typing import Any
 
 
-class Pending:
+class PendingRequest:
     """A request whose answer is due."""
 
-    __slots__ = ("began", "deadline", "frame", "future", "opcode", "repeatable", "sent")
+    __slots__ = ("began", "deadline", "frame", "future", "idempotent", "opcode", "sent")
 
     def __init__(
-        self, opcode: int, frame: bytes, loop: asyncio.AbstractEventLoop, deadline: float, repeatable: bool
+        self, opcode: int, frame: bytes, loop: asyncio.AbstractEventLoop, deadline: float, idempotent: bool
     ) -> None:
         self.opcode = opcode
         self.frame = frame
         self.future: asyncio.Future[Any] = loop.create_future()
         self.deadline = deadline
-        self.repeatable = repeatable
+        self.idempotent = idempotent
         self.began = loop.time()
         self.sent = False
 
-    def settle(self, outcome: object) -> None:
+    def set_result(self, outcome: object) -> None:
         # A failure travels as a result: a future's unretrieved exception would be logged after a cancellation.
         if not self.future.done():
             self.future.set_result(outcome)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from fastkv.client.timer import Alarm
+from fastkv.client.timer import Timer
 
 
 class RequestWatchdog:
@@ -28,12 +28,12 @@ class RequestWatchdog:
         self._oldest = oldest
         self._give_up = give_up
         self._since = 0.0
-        self._alarm = Alarm(self._look)
+        self._timer = Timer(self._check)
 
     def wake(self) -> None:
         """A request waits from now on."""
-        if not self._alarm.is_set:
-            self._alarm.set(self._loop.time() + self._limit_s)
+        if not self._timer.is_set:
+            self._timer.set(self._loop.time() + self._limit_s)
 
     def answered(self) -> None:
         """The node has answered a request."""
@@ -41,9 +41,9 @@ class RequestWatchdog:
 
     def stop(self) -> None:
         """Watch no more."""
-        self._alarm.stop()
+        self._timer.stop()
 
-    def _look(self, late_s: float) -> None:
+    def _check(self, late_s: float) -> None:
         oldest = self._oldest()
         if oldest is None:
             return
@@ -55,4 +55,4 @@ class RequestWatchdog:
             self._since = now
             self._give_up()
             return
-        self._alarm.set(waited_since + self._limit_s)
+        self._timer.set(waited_since + self._limit_s)

@@ -17,7 +17,7 @@ from typing import TypeVar
 
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
-from fastkv.client.marshalling import ITEMS, answer_error, key_bytes
+from fastkv.client.marshalling import ITEMS, error_from_reply, key_bytes
 from fastkv.client.results import Item, Text
 from fastkv.codec import Consistency, Opcode, Status, format_page, prefix_end
 from fastkv.errors import ProtocolError, Unavailable
@@ -27,7 +27,7 @@ T = TypeVar("T")
 
 PAGE_ITEMS = 1000
 """Items asked for in one page; the server's byte limit may end a page earlier."""
-TURNS_TO_SEND = 2
+ITERATIONS_TO_SEND = 2
 """Turns of the event loop until the request of a new task has left: one makes it, and the next writes it."""
 
 
@@ -42,8 +42,8 @@ class Scan:
         self._connection: Connection | None = None  # the node that holds the view
         self._finished = limit == 0  # whether no page is left to ask for
         self._page: Iterator[Item] = iter(())
-        self._ahead: asyncio.Task[Reply] | None = None  # the answer with the next page
-        self._come: tuple[bytes, int] | None = None  # a page that is not read yet, and how much of it is wanted
+        self._prefetch: asyncio.Task[Reply] | None = None  # the answer with the next page
+        self._fetched: tuple[bytes, int] | None = None  # a page that is not read yet, and how much of it is wanted
         self.revision: int | None = None
         """The revision of the view; None until the first page is there."""
 
@@ -54,7 +54,7 @@ class Scan:
         while True:
             for item in self._page:
                 return item
-            if self._finished and self._come is None:
+            if self._finished and self._fetched is None:
                 raise StopAsyncIteration
             self._page = iter(await self.next_page())
 
@@ -68,35 +68,35 @@ class Scan:
 
     async def fetch(self) -> None:
         """Wait until the next page is here, if there is one. Any thread may take it then. Errors as of `next_page`."""
-        if self._come is None and not self._finished:
-            reads_on, ahead = self.revision is not None, self._ahead
-            self._ahead = None
-            self._keep(await (self._ask() if ahead is None else ahead))
-            if reads_on and not self._finished:
-                self._ahead = asyncio.create_task(self._ask())
-                self._ahead.add_done_callback(_heard)
-                for _ in range(TURNS_TO_SEND):      # so the node makes the next page while this one is read
+        if self._fetched is None and not self._finished:
+            past_first_page, prefetch = self.revision is not None, self._prefetch
+            self._prefetch = None
+            self._store_page(await (self._request_page() if prefetch is None else prefetch))
+            if past_first_page and not self._finished:
+                self._prefetch = asyncio.create_task(self._request_page())
+                self._prefetch.add_done_callback(_consume_exception)
+                for _ in range(ITERATIONS_TO_SEND):      # so the node makes the next page while this one is read
                     await asyncio.sleep(0)
 
     def take_items(self) -> list[Item]:
         """The items of the page that was fetched."""
-        return self._hand_out(_items) or []
+        return self._decode_page(_items) or []
 
     def take_lines(self) -> bytes:
         """The page that was fetched as `fastkv scan` prints it, in UTF-8: no item is made."""
-        return self._hand_out(format_page) or b""
+        return self._decode_page(format_page) or b""
 
-    def _hand_out(self, read: Callable[[bytes, int, bool], T]) -> T | None:
-        if self._come is None:
+    def _decode_page(self, read: Callable[[bytes, int, bool], T]) -> T | None:
+        if self._fetched is None:
             return None
         try:
-            page = read(*self._come, self._request.keys_only)
+            page = read(*self._fetched, self._request.keys_only)
         except ValueError as error:
             raise ProtocolError(f"the server's page cannot be read: {error}") from None
-        self._come = None
+        self._fetched = None
         return page
 
-    async def _ask(self) -> Reply:
+    async def _request_page(self) -> Reply:
         body = encode_scan_request(self._request)
         if self._connection is None:
             reply = await self._cluster.request(Opcode.SCAN, body, writes=False, timeout_s=self._timeout_s)
@@ -105,14 +105,14 @@ class Scan:
                 reply = await self._cluster.follow_up(self._connection, Opcode.SCAN, body, timeout_s=self._timeout_s)
             except Unavailable:
                 self._connection = None     # a balancer may have led there; any other node can fetch the page from it
-                return await self._ask()
+                return await self._request_page()
         self._connection = reply.connection
         return reply
 
-    def _keep(self, reply: Reply) -> None:
+    def _store_page(self, reply: Reply) -> None:
         """Keep the page of an answer, and note where the scan goes on."""
         if reply.status != Status.OK:
-            raise answer_error(reply)
+            raise error_from_reply(reply)
         try:
             self.revision, count, cursor = decode_scan_head(reply.body)
         except ValueError as error:
@@ -124,7 +124,7 @@ class Scan:
             count = min(count, self._left)
             self._left -= count
         self._finished = not cursor or self._left == 0
-        self._come = reply.body, count
+        self._fetched = reply.body, count
 
 
 def _items(page: bytes, count: int, keys_only: bool) -> list[Item]:
@@ -133,10 +133,10 @@ def _items(page: bytes, count: int, keys_only: bool) -> list[Item]:
     return items
 
 
-def _heard(ahead: asyncio.Task[Reply]) -> None:
+def _consume_exception(prefetch: asyncio.Task[Reply]) -> None:
     """Its error is for whoever wants that page. Nobody may, and then it is none."""
-    if not ahead.cancelled():
-        ahead.exception()
+    if not prefetch.cancelled():
+        prefetch.exception()
 
 
 def scan_request(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass, field
 
-PASSWORD_S = 4.0
+PASSWORD_CHECK_S = 4.0
 """How much longer the answer to a HELLO with a password may take. Checking one keeps a processor busy for a while, by
 intention, and a node that is busy otherwise takes a multiple of that."""
 
@@ -37,7 +37,7 @@ class Settings:
     @property
     def hello_timeout_s(self) -> float:
         """`connect_timeout_s`, and what a password takes to check."""
-        return self.connect_timeout_s + (PASSWORD_S if self.credentials.startswith(b"Basic ") else 0)
+        return self.connect_timeout_s + (PASSWORD_CHECK_S if self.credentials.startswith(b"Basic ") else 0)
 
     def __post_init__(self) -> None:
         for name in ("timeout_s", "connect_timeout_s", "max_in_flight", "ping_after_s", "answer_limit_s"):

@@ -10,20 +10,20 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 
-def taking_those_of(source: Callable[P, object]) -> Callable[[Callable[..., T]], Callable[P, T]]:
+def signature_from(source: Callable[P, object]) -> Callable[[Callable[..., T]], Callable[P, T]]:
     """Decorates a function that hands its arguments on to `source`."""
-    return lambda function: _described(function, source)
+    return lambda function: _copy_signature(function, source)
 
 
-def made_like(
+def init_signature_from(
     init: Callable[Concatenate[Any, P], None],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
     """Decorates an `__init__` that hands its arguments on to the class whose own is `init`."""
-    return lambda function: _described(function, init)
+    return lambda function: _copy_signature(function, init)
 
 
-def _described(function: Callable[..., Any], source: Callable[..., object]) -> Any:
+def _copy_signature(function: Callable[..., Any], source: Callable[..., object]) -> Any:
     """The same function, which says that it takes what `source` does."""
-    answers = inspect.signature(function).return_annotation
-    function.__signature__ = inspect.signature(source).replace(return_annotation=answers)  # type: ignore[attr-defined]
+    return_annotation = inspect.signature(function).return_annotation
+    function.__signature__ = inspect.signature(source).replace(return_annotation=return_annotation)  # type: ignore[attr-defined]
     return function

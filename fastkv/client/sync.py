@@ -20,9 +20,9 @@ from typing import Any, Self, SupportsIndex, TypeVar
 from fastkv.client.addresses import DEFAULT_ENDPOINT
 from fastkv.client.aio import AsyncClient
 from fastkv.client.loop_thread import LoopThread
-from fastkv.client.recipes.blocking import BlockingRecipes
+from fastkv.client.recipes.blocking import BlockingRecipesMixin
 from fastkv.client.results import ConsistencyName, Item, Number, Pairs, Text, Written
-from fastkv.client.signatures import made_like, taking_those_of
+from fastkv.client.signatures import init_signature_from, signature_from
 from fastkv.client.sync_wrappers import SyncLease, SyncScan, SyncTransaction, SyncWatch
 from fastkv.client.transaction import Transaction, warn_if_empty
 from fastkv.wire.client import LOG_ENTRIES
@@ -31,17 +31,17 @@ from fastkv.wire.watches import Leases
 T = TypeVar("T")
 
 
-def _stop_forgotten(thread: LoopThread, client: AsyncClient) -> None:
+def _stop_unclosed(thread: LoopThread, client: AsyncClient) -> None:
     """Stop the thread of a client that nobody has closed, when it is dropped or the interpreter ends."""
     if thread.started:
         warnings.warn("a fastkv.Client was not closed; use it in a `with` block", ResourceWarning, stacklevel=2)
     thread.stop(client.close)
 
 
-class Client(BlockingRecipes):
+class Client(BlockingRecipesMixin):
     """A synchronous client of a cluster; may be used from several threads at once. The parameters of `AsyncClient`."""
 
-    @made_like(AsyncClient.__init__)
+    @init_signature_from(AsyncClient.__init__)
     def __init__(self, endpoints: str | Iterable[str] = DEFAULT_ENDPOINT, **options: Any) -> None:
         self._make: Callable[[], AsyncClient] = lambda: AsyncClient(endpoints, **options)
         self._watches: weakref.WeakSet[SyncWatch] = weakref.WeakSet()
@@ -51,9 +51,9 @@ class Client(BlockingRecipes):
     def _begin(self) -> None:
         self._client = self._make()
         self._thread = LoopThread()
-        self._finalizer = weakref.finalize(self, _stop_forgotten, self._thread, self._client)
+        self._finalizer = weakref.finalize(self, _stop_unclosed, self._thread, self._client)
 
-    def _begin_anew(self) -> None:
+    def _reset_after_fork(self) -> None:
         """In a forked child: neither the thread nor its locks can be used."""
         was_open = self._finalizer.detach()
         self._begin()
@@ -260,16 +260,16 @@ class Client(BlockingRecipes):
 _clients: weakref.WeakSet[Client] = weakref.WeakSet()
 
 
-def _begin_in_child() -> None:
+def _reset_clients_after_fork() -> None:
     for client in list(_clients):
-        client._begin_anew()
+        client._reset_after_fork()
 
 
 if hasattr(os, "register_at_fork"):  # Windows does not fork
-    os.register_at_fork(after_in_child=_begin_in_child)
+    os.register_at_fork(after_in_child=_reset_clients_after_fork)
 
 
-@taking_those_of(Client)
+@signature_from(Client)
 def connect(endpoints: str | Iterable[str] = DEFAULT_ENDPOINT, **options: Any) -> Client:
     """A connected synchronous client, to be used in a `with` block. The parameters and errors of `AsyncClient`."""
     client = Client(endpoints, **options)

@@ -6,12 +6,12 @@ import asyncio
 from collections.abc import Callable
 
 
-class Alarm:
-    """Calls `ring(late_s)` once, `late_s` seconds after the time it is set to. Lives on the running event loop."""
+class Timer:
+    """Calls `callback(late_s)` once, `late_s` seconds after the time it is set to. Lives on the running event loop."""
 
-    def __init__(self, ring: Callable[[float], None]) -> None:
+    def __init__(self, callback: Callable[[float], None]) -> None:
         self._loop = asyncio.get_running_loop()
-        self._ring = ring
+        self._callback = callback
         self._due_at = 0.0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -24,7 +24,7 @@ class Alarm:
         """Ring at `when`, a time of the loop's clock, and at no other."""
         self.stop()
         self._due_at = when
-        self._timer = self._loop.call_at(when, self._due)
+        self._timer = self._loop.call_at(when, self._fire)
 
     def stop(self) -> None:
         """Do not ring."""
@@ -32,6 +32,6 @@ class Alarm:
             self._timer.cancel()
             self._timer = None
 
-    def _due(self) -> None:
+    def _fire(self) -> None:
         self._timer = None
-        self._ring(self._loop.time() - self._due_at)
+        self._callback(self._loop.time() - self._due_at)

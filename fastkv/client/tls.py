@@ -6,13 +6,13 @@ import os
 import ssl
 from base64 import b64encode
 
-Trust = bool | str | os.PathLike[str] | ssl.SSLContext
+TlsOption = bool | str | os.PathLike[str] | ssl.SSLContext
 """Whom to believe: True for the authorities of the system, a file or a directory of others, or a context as it is."""
-Proof = str | os.PathLike[str] | tuple[str | os.PathLike[str], str | os.PathLike[str]]
+ClientCert = str | os.PathLike[str] | tuple[str | os.PathLike[str], str | os.PathLike[str]]
 """A file with a certificate and its key, or one for each."""
 
 
-def context_of(tls: Trust, cert: Proof | None) -> ssl.SSLContext | None:
+def create_tls_context(tls: TlsOption, cert: ClientCert | None) -> ssl.SSLContext | None:
     """The context for `tls` and `cert`; None for clear text. OSError where a file cannot be used."""
     if isinstance(tls, ssl.SSLContext):
         if cert is not None:
@@ -36,7 +36,7 @@ def context_of(tls: Trust, cert: Proof | None) -> ssl.SSLContext | None:
     return context
 
 
-def credentials_of(user: str, password: str, token: str) -> bytes:
+def encode_credentials(user: str, password: str, token: str) -> bytes:
     """What a HELLO says of who asks, as HTTP does in `Authorization`; nothing where there is no user and no token."""
     if token and (user or password):
         raise ValueError("a token stands for its user: give it alone")
@@ -49,7 +49,7 @@ def credentials_of(user: str, password: str, token: str) -> bytes:
     return b"Basic " + b64encode(f"{user}:{password}".encode()) if user else b""
 
 
-def why_not_encrypted(error: ssl.SSLError) -> str:
+def describe_tls_error(error: ssl.SSLError) -> str:
     """What went wrong between two ends, for people."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"its certificate is not to be believed: {error.verify_message}"

@@ -12,7 +12,7 @@ from fastkv.client.marshalling import item_of, key_bytes, text_bytes
 from fastkv.client.results import Item, Text
 from fastkv.codec import Compared, Opcode, Relation, Status, prefix_end
 from fastkv.errors import ProtocolError, WrittenTwice
-from fastkv.wire.client import ScanRequest, decode_record, decode_scan_page, encode_addition
+from fastkv.wire.client import ScanRequest, decode_record, decode_scan_page, encode_append_argument
 from fastkv.wire.counter import HIGH, LOW, decode_number, encode_number
 from fastkv.wire.transactions import (
     OWN_TIME,
@@ -40,7 +40,7 @@ def lease_field(ttl: float | None, lease: SupportsIndex | None) -> int | None:
     if ttl is not None and lease is not None:
         raise ValueError("a key has a ttl of its own or a lease, not both")
     if ttl is not None:
-        return OWN_TIME | milliseconds(ttl)
+        return OWN_TIME | ttl_to_ms(ttl)
     return None if lease is None else lease_id(lease) or None
 
 
@@ -52,7 +52,7 @@ def lease_id(lease: SupportsIndex) -> int:
     return number
 
 
-def milliseconds(ttl: float) -> int:
+def ttl_to_ms(ttl: float) -> int:
     """A time to live as the wire has it: whole milliseconds, at least one. ValueError if it cannot be one."""
     if not 0 < ttl < 1e10:
         raise ValueError(f"a ttl is a number of seconds above 0, not {ttl}")
@@ -139,7 +139,7 @@ class Steps:
         return self._delete_prefix(b"")
 
     def _delete_prefix(self, prefix: Text) -> Deferred[int]:
-        first, last = range_of(prefix)
+        first, last = prefix_range(prefix)
         step = write_step(Opcode.DELETE_RANGE, first, last)
         return self._add(step, lambda result: int.from_bytes(result.answer, "little"))
 
@@ -147,13 +147,13 @@ class Steps:
         self, key: Text, by: int = 1, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
         """Add to a whole number. The result is the sum."""
-        return self._write(Opcode.INCR, key, addend(by), lambda result: decode_number(result.answer), ttl, lease)
+        return self._write(Opcode.INCR, key, encode_increment(by), lambda result: decode_number(result.answer), ttl, lease)
 
     def append(
         self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
         """Append to a value. The result is how many bytes it has then."""
-        addition = encode_addition(text_bytes(value, "a value"))
+        addition = encode_append_argument(text_bytes(value, "a value"))
         return self._write(Opcode.APPEND_VALUE, key, addition, lambda result: decode_number(result.answer), ttl, lease)
 
     def get_and_set(
@@ -198,7 +198,7 @@ class Steps:
         step = transaction_step(within._compares, within._steps, within.otherwise._steps)
         return self._add(step, lambda result: within._read(result.answer))
 
-    def _settle(self, results: list[StepResult]) -> list[Any]:
+    def _set_results(self, results: list[StepResult]) -> list[Any]:
         if len(self._deferred) != len(results):
             raise ProtocolError(f"{len(results)} results for {len(self._deferred)} steps")
         return [deferred.settle(result) for deferred, result in zip(self._deferred, results, strict=True)]
@@ -262,7 +262,7 @@ class Transaction(Steps):
                 wanted.append((what, relation, number))
         if not wanted:
             raise ValueError("a requirement names a revision, a value, a version, a lease or whether the key exists")
-        first, last = range_of(prefix) if key is None and prefix is not None else (key_bytes(key or b""), None)
+        first, last = prefix_range(prefix) if key is None and prefix is not None else (key_bytes(key or b""), None)
         for each in wanted:
             self.compare(Compare(first, *each, last))
 
@@ -291,7 +291,7 @@ class Transaction(Steps):
     def _read(self, answer: bytes) -> tuple[bool, list[Any]]:
         outcome = decode_outcome(answer)
         self.succeeded = outcome.succeeded
-        self.results = (self if outcome.succeeded else self.otherwise)._settle(outcome.results)
+        self.results = (self if outcome.succeeded else self.otherwise)._set_results(outcome.results)
         return outcome.succeeded, self.results
 
     def done(self, revision: int) -> None:
@@ -333,7 +333,7 @@ class AsyncTransaction(Transaction):
         """There is only for Python to call `__enter__`, which explains."""
 
 
-def range_of(prefix: Text) -> tuple[bytes, bytes]:
+def prefix_range(prefix: Text) -> tuple[bytes, bytes]:
     """The first key that may begin with a prefix, and the end of those that do; empty where there is none."""
     first = key_bytes(prefix, bound=True)
     return first or b"\0", prefix_end(first)
@@ -349,7 +349,7 @@ def warn_if_empty(prefix: Text) -> bool:
     return True
 
 
-def addend(by: int) -> bytes:
+def encode_increment(by: int) -> bytes:
     """What INCR adds. ValueError if it has more than 64 bits."""
     if not LOW <= by <= HIGH:
         raise ValueError(f"`by` is a whole number of 64 bits, not {by}")

@@ -10,7 +10,7 @@ from typing import Self
 
 from fastkv.client.marshalling import key_bytes, past_revision
 from fastkv.client.results import Change, Text
-from fastkv.client.watch_stream import Feed
+from fastkv.client.watch_stream import ChangeFeed
 from fastkv.codec import prefix_end
 from fastkv.wire.watches import WatchRequest
 
@@ -22,10 +22,10 @@ class Watch:
     the first change that is waited for, without a block.
     """
 
-    def __init__(self, feed: Feed, feeds: set[Feed]) -> None:
+    def __init__(self, feed: ChangeFeed, feeds: set[ChangeFeed]) -> None:
         self.feed = feed
         self._feeds = feeds
-        self._forgotten: weakref.finalize[..., Watch] | None = None
+        self._finalizer: weakref.finalize[..., Watch] | None = None
 
     @property
     def revision(self) -> int | None:
@@ -53,30 +53,30 @@ class Watch:
 
     async def more(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109
         """Wait until there are changes to take. False if none comes in that time, and once the watch was closed."""
-        self._hold()
+        self._register()
         try:
             async with asyncio.timeout(timeout):
                 return await self.feed.more()
         except TimeoutError:
             return False
 
-    def _hold(self) -> None:
+    def _register(self) -> None:
         """See to it that the watch ends with the client, or when nobody has it any more."""
-        if self._forgotten is None:
+        if self._finalizer is None:
             self._feeds.add(self.feed)
             loop = asyncio.get_running_loop()
-            self._forgotten = weakref.finalize(self, _forget, self.feed, self._feeds, loop, os.getpid())
-            self._forgotten.atexit = False
+            self._finalizer = weakref.finalize(self, _close_abandoned, self.feed, self._feeds, loop, os.getpid())
+            self._finalizer.atexit = False
 
     async def close(self) -> None:
         """End the watch, and whoever waits for its changes in another task. Changes that nobody has taken are gone."""
-        if self._forgotten is not None:
-            self._forgotten.detach()
+        if self._finalizer is not None:
+            self._finalizer.detach()
         self._feeds.discard(self.feed)
         await self.feed.end()
 
     async def __aenter__(self) -> Self:
-        self._hold()
+        self._register()
         try:
             await self.feed.begin()
         except BaseException:
@@ -90,24 +90,24 @@ class Watch:
         await self.close()
 
 
-def _forget(feed: Feed, feeds: set[Feed], loop: asyncio.AbstractEventLoop, process: int) -> None:
+def _close_abandoned(feed: ChangeFeed, feeds: set[ChangeFeed], loop: asyncio.AbstractEventLoop, process: int) -> None:
     """End a watch that was dropped without being closed, on whichever thread that is noticed."""
     if process == os.getpid() and not loop.is_closed():
         loop.call_soon_threadsafe(_end, feed, feeds)
 
 
-def _end(feed: Feed, feeds: set[Feed]) -> None:
+def _end(feed: ChangeFeed, feeds: set[ChangeFeed]) -> None:
     feeds.discard(feed)
     feed.stop()
 
 
-def watch_request(key: Text | None, prefix: Text | None, after: int | None, former: bool) -> WatchRequest:
+def watch_request(key: Text | None, prefix: Text | None, after: int | None, prev: bool) -> WatchRequest:
     """What to watch. ValueError if the parameters contradict each other."""
     if key is not None and prefix is not None:
         raise ValueError("a watch has a key or a prefix, not both")
     past_revision(after, "after")
     if key is not None:
-        return WatchRequest(key_bytes(key), None, after, former)
+        return WatchRequest(key_bytes(key), None, after, prev)
     start = key_bytes(prefix or b"", bound=True)
-    return WatchRequest(start, prefix_end(start), after, former)
+    return WatchRequest(start, prefix_end(start), after, prev)
 

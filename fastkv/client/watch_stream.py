@@ -1,6 +1,6 @@
 """What a watch hears: a task that keeps it going at one node or another, and the changes that nobody has taken yet.
 
-What counts is `_told`, the revision up to which everything has arrived here. Wherever the watch goes on, it goes on
+What counts is `_received_revision`, the revision up to which everything has arrived here. Wherever the watch goes on, it goes on
 behind that one. So nothing is lost or told twice, whatever becomes of connections and nodes.
 """
 
@@ -15,12 +15,12 @@ from contextlib import suppress
 from fastkv.client.backoff import Backoff
 from fastkv.client.cluster import Cluster
 from fastkv.client.connection import Connection, Reply
-from fastkv.client.marshalling import answer_error, item_of, revision_of
+from fastkv.client.marshalling import error_from_reply, item_of, revision_of
 from fastkv.client.results import Change, ChangeKind, Item
 from fastkv.client.transport_errors import ConnectionLostError
 from fastkv.codec import Cause, Opcode, Status
 from fastkv.errors import FastKVError, NotDone, ProtocolError, Timeout
-from fastkv.wire.client import decode_told, encode_get
+from fastkv.wire.client import decode_write_result, encode_get
 from fastkv.wire.watches import WatchRequest, decode_events, encode_cancel, encode_watch
 
 UNREAD_BYTES = 4 << 20
@@ -29,9 +29,9 @@ CHANGE_BYTES = 500
 """What a change takes in memory beside its key and its values, roughly."""
 
 _KINDS: dict[int, ChangeKind] = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
-_ANY_READ = encode_get(b"any")
+_PROBE_READ = encode_get(b"any")
 # Another node may be able to do what this one refuses.
-_ASK_OTHERS = frozenset({Status.COMPACTED, Status.TOO_MANY_WATCHES})
+_NODE_SPECIFIC_STATUSES = frozenset({Status.COMPACTED, Status.TOO_MANY_WATCHES})
 # The node is of no use for now.
 _NOT_SERVING = frozenset(
     {
@@ -41,7 +41,7 @@ _NOT_SERVING = frozenset(
 )  # fmt: skip
 
 
-class Feed:
+class ChangeFeed:
     """The changes behind a revision, or from now on. `start` begins to fetch them, and `end` has to be called then."""
 
     def __init__(self, cluster: Cluster, request: WatchRequest) -> None:
@@ -50,12 +50,12 @@ class Feed:
         self.ended = False
         self._cluster = cluster
         self._request = request
-        self._told = request.after
+        self._received_revision = request.after
         self._unread: deque[tuple[Change | None, int | None]] = deque()
         """Changes, each with the revision of which it is the last one; without a change, how far there is nothing."""
         self._unread_bytes = 0      # that came since all was taken for the last time
-        self._heard = 0             # answers so far; the first one says where the watch begins
-        self._unreadable: int | None = -1       # the revision behind which an answer has broken the connection
+        self._response_count = 0             # answers so far; the first one says where the watch begins
+        self._undecodable_after: int | None = -1       # the revision behind which an answer has broken the connection
         self._failure: Exception | None = None
         self._news = asyncio.Event()
         self._wanted = asyncio.Event()
@@ -103,7 +103,7 @@ class Feed:
 
     async def begin(self) -> None:
         """Wait until a node tells us of changes. Errors as of a read if that takes longer than a request may."""
-        if self._heard or self._over:
+        if self._response_count or self._over:
             return
         until = self._cluster.deadline(None)
         await self._cluster.connect()
@@ -111,7 +111,7 @@ class Feed:
             self._task = asyncio.create_task(self._follow())
         try:
             async with asyncio.timeout_at(until):
-                while not self._heard and not self._over:
+                while not self._response_count and not self._over:
                     self._wanted.set()
                     self._news.clear()
                     await self._news.wait()
@@ -139,9 +139,9 @@ class Feed:
         if self._task is not None:
             await asyncio.wait((self._task,))
 
-    def copy(self, cluster: Cluster) -> Feed:
+    def copy(self, cluster: Cluster) -> ChangeFeed:
         """The same watch for a client of another process: it has what is here, and goes on by itself."""
-        feed = Feed(cluster, self._request._replace(after=self._told))
+        feed = ChangeFeed(cluster, self._request._replace(after=self._received_revision))
         feed.revision, feed.ended, feed._failure = self.revision, self.ended, self._failure
         feed._unread.extend(self._unread)
         return feed
@@ -154,28 +154,28 @@ class Feed:
         try:
             while True:
                 await self._wanted.wait()
-                heard = self._heard
+                response_count = self._response_count
                 refused = await self._listen(await self._cluster.connected())
-                if refused is not None and refused.status in _ASK_OTHERS:
-                    refused = await self._ask_others(refused)
+                if refused is not None and refused.status in _NODE_SPECIFIC_STATUSES:
+                    refused = await self._try_other_nodes(refused)
                 if refused is not None and refused.status not in _NOT_SERVING:
-                    raise answer_error(refused)
-                if self._heard != heard:
+                    raise error_from_reply(refused)
+                if self._response_count != response_count:
                     backoff.reset()
                     continue
                 await asyncio.sleep(backoff.next_s())
                 if refused is not None:
                     with suppress(NotDone):     # the client moves to a node that can answer
-                        await self._cluster.request(Opcode.GET, _ANY_READ, writes=False)
+                        await self._cluster.request(Opcode.GET, _PROBE_READ, writes=False)
         except Exception as error:              # whoever waits for changes has to hear of it, whatever it is
             self._failure = error
             self._news.set()
 
-    async def _ask_others(self, refused: Reply) -> Reply | None:
+    async def _try_other_nodes(self, refused: Reply) -> Reply | None:
         """Listen to another node until this one can go on. Answers the refusal if no other node can do better."""
         asked = {refused.connection.hello.node_id}
         until = revision_of(refused) if refused.status == Status.COMPACTED else None
-        patience = self._cluster.deadline(None)
+        deadline = self._cluster.deadline(None)
         backoff = Backoff(random.Random())
         while True:
             silent = False
@@ -191,13 +191,13 @@ class Feed:
                     if connection.hello.node_id not in asked:
                         asked.add(connection.hello.node_id)
                         answer = await self._listen(connection, until)
-                        if answer is None or answer.status not in _ASK_OTHERS:
+                        if answer is None or answer.status not in _NODE_SPECIFIC_STATUSES:
                             return answer
                         if answer.status == refused.status == Status.COMPACTED:
                             refused = min(refused, answer, key=revision_of)
                 finally:
                     connection.retire()
-            if not silent or asyncio.get_running_loop().time() > patience:
+            if not silent or asyncio.get_running_loop().time() > deadline:
                 return refused
             await asyncio.sleep(backoff.next_s())
 
@@ -208,7 +208,7 @@ class Feed:
         """
         ended: asyncio.Future[Reply | FastKVError | None] = asyncio.get_running_loop().create_future()
 
-        def heard(reply: Reply | Exception) -> None:
+        def on_reply(reply: Reply | Exception) -> None:
             if ended.done():
                 return                          # the next node tells it again
             if isinstance(reply, Exception):
@@ -217,16 +217,16 @@ class Feed:
                 ended.set_result(None if reply.status == Status.WATCH_ENDED else reply)
             else:
                 try:
-                    goes_on = self._take_in(reply.body)
+                    keep_listening = self._enqueue(reply.body)
                 except ValueError as error:
                     ended.set_result(ProtocolError(f"the server's changes cannot be read: {error}"))
                 else:
-                    if not goes_on or (until is not None and self._told is not None and self._told >= until):
+                    if not keep_listening or (until is not None and self._received_revision is not None and self._received_revision >= until):
                         ended.set_result(None)
 
-        body = encode_watch(self._request._replace(after=self._told))
+        body = encode_watch(self._request._replace(after=self._received_revision))
         try:
-            request_id = connection.subscribe(Opcode.WATCH, body, heard)
+            request_id = connection.subscribe(Opcode.WATCH, body, on_reply)
         except ConnectionLostError:
             return None
         try:
@@ -246,12 +246,12 @@ class Feed:
         reason = error.reason if isinstance(error, ConnectionLostError) else error
         if not isinstance(reason, ProtocolError):
             return None
-        before, self._unreadable = self._unreadable, self._told
-        return reason if before == self._told else None
+        before, self._undecodable_after = self._undecodable_after, self._received_revision
+        return reason if before == self._received_revision else None
 
-    def _take_in(self, body: bytes) -> bool:
+    def _enqueue(self, body: bytes) -> bool:
         """Keep what a node has told. False if so much is here that the watch has to pause."""
-        told, events = decode_told(body)
+        revision_received, events = decode_write_result(body)
         if not self._unread:
             self._unread_bytes = 0
         arrived: list[tuple[Change | None, int | None]] = []
@@ -261,12 +261,12 @@ class Feed:
                 arrived.append((before, before.revision if before.revision != change.revision else None))
             before = change
         if before is None and not self._unread:
-            self.revision = told
+            self.revision = revision_received
         else:
-            arrived.append((before, told))
+            arrived.append((before, revision_received))
         self._unread.extend(arrived)        # at once: another thread may be taking what is here
-        self._told = told
-        self._heard += 1
+        self._received_revision = revision_received
+        self._response_count += 1
         self._news.set()
         self._unread_bytes += len(events) + CHANGE_BYTES * len(arrived)
         if self._unread_bytes > UNREAD_BYTES:
@@ -277,5 +277,5 @@ class Feed:
 def _changes(events: bytes) -> Iterator[Change]:
     for event in decode_events(events):
         item = item_of(event.key, event.record) if event.record else Item(event.key, None)
-        former = item_of(event.key, event.former) if event.former else None
-        yield Change(_KINDS[event.cause], event.key, event.revision, item, former)
+        prev = item_of(event.key, event.prev) if event.prev else None
+        yield Change(_KINDS[event.cause], event.key, event.revision, item, prev)

@@ -43,7 +43,7 @@ from fastkv.raft import (
     Remove,
 )
 from fastkv.raft.membership import Change, plan
-from fastkv.wire.members import MemberNow
+from fastkv.wire.members import MemberStatus
 
 Request = dict[str, Any]
 DeliverAdmin = Callable[[int, dict[str, Any]], None]
@@ -187,10 +187,10 @@ class Admin:
         """Whether a change is about to be proposed. It would be refused if another one came before it."""
         return bool(self._considered)
 
-    def members(self) -> list[MemberNow]:
+    def members(self) -> list[MemberStatus]:
         """Every member. `match` is the last entry that the leader knows to be on the member's disk."""
         raft, membership = self._raft, self._raft.membership
-        described: list[MemberNow] = []
+        described: list[MemberStatus] = []
         for member in membership.members:
             progress = raft.progress.get(member.node_id)
             match = raft.log.durable_index if member.node_id == raft.node_id else progress.match if progress else None

@@ -12,7 +12,7 @@ from fastkv.node.peer_identities import PeerIdentities
 from fastkv.node.versions import check_speaks
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
 from fastkv.storage.fsync import is_disk_full
-from fastkv.wire.members import DescribedMember, Role
+from fastkv.wire.members import MemberInfo, Role
 
 
 class Members:
@@ -195,7 +195,7 @@ def part_in(membership: Membership, node_id: str) -> Role:
     return "leaving" if node_id in membership.outgoing else "learner"
 
 
-def describe(member: Member, membership: Membership) -> DescribedMember:
+def describe(member: Member, membership: Membership) -> MemberInfo:
     """A member's id, addresses and role."""
     role = part_in(membership, member.node_id)
     return {"id": member.node_id, "raft": member.raft, "http": member.http, "role": role}

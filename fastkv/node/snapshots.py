@@ -17,13 +17,13 @@ from fastkv.kv.store import Incoming, Snapshot, SnapshotInfo, SnapshotRefused, S
 from fastkv.node.interfaces import NodeParameters
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.peer import (
-    SnapshotAsk,
     SnapshotChunk,
-    decode_snapshot_ask,
+    SnapshotRequest,
     decode_snapshot_chunk,
+    decode_snapshot_request,
     encode_no_snapshot,
-    encode_snapshot_ask,
     encode_snapshot_chunk,
+    encode_snapshot_request,
 )
 
 Send = Callable[[str, bytes], bool]
@@ -48,14 +48,14 @@ class SnapshotServer:
         self._chunk_bytes = parameters.snapshot_chunk_bytes
         self._patience_ticks = KEPT_TIMEOUTS * parameters.snapshot_timeout_ticks
         self._snapshot: Snapshot | None = None
-        self._waiting: dict[str, SnapshotAsk] = {}
+        self._waiting: dict[str, SnapshotRequest] = {}
         self._making = False
         self._unused_ticks = 0
         self.sent_bytes = 0
 
     def asked(self, node_id: str, body: bytes) -> None:
         """Answer a node that asks for a chunk. ValueError if the body is malformed."""
-        ask = decode_snapshot_ask(body)
+        ask = decode_snapshot_request(body)
         snapshot = self._snapshot
         self._unused_ticks = 0
         if snapshot is not None and self._is_asked_for(snapshot.info, ask):
@@ -68,7 +68,7 @@ class SnapshotServer:
                 self._making = True
                 self._store.snapshot(self._made)
 
-    def _is_asked_for(self, info: SnapshotInfo, ask: SnapshotAsk) -> bool:
+    def _is_asked_for(self, info: SnapshotInfo, ask: SnapshotRequest) -> bool:
         if ask.index:
             return (ask.index, ask.checksum) == (info.applied_index, info.checksum)
         return info.applied_index >= ask.min_index
@@ -88,7 +88,7 @@ class SnapshotServer:
                 full = isinstance(error, StoreFull)
                 self._send(node_id, encode_no_snapshot(Status.NO_SPACE if full else Status.KEY_NOT_FOUND))
 
-    def _serve(self, node_id: str, snapshot: Snapshot, ask: SnapshotAsk) -> None:
+    def _serve(self, node_id: str, snapshot: Snapshot, ask: SnapshotRequest) -> None:
         info = snapshot.info
         data = snapshot.read(ask.offset, min(ask.nbytes, self._chunk_bytes))
         chunk = SnapshotChunk(
@@ -230,8 +230,8 @@ class SnapshotFetch:
             self._ask_on()
 
     def _ask_first(self) -> None:
-        ask = SnapshotAsk(self._min_index, 0, 0, 0, self._chunk_bytes)
-        if not self._send(self._sources[0], encode_snapshot_ask(ask)):
+        ask = SnapshotRequest(self._min_index, 0, 0, 0, self._chunk_bytes)
+        if not self._send(self._sources[0], encode_snapshot_request(ask)):
             self._silent_ticks = MAKING_TIMEOUTS * self._timeout_ticks      # ask the next one on the next tick
 
     def _ask_on(self) -> None:
@@ -241,8 +241,8 @@ class SnapshotFetch:
         assert incoming is not None
         while self._asked_to < info.nbytes and self._asked_to - incoming.offset < self._window_bytes:
             nbytes = min(self._chunk_bytes, info.nbytes - self._asked_to)
-            ask = SnapshotAsk(self._min_index, info.applied_index, info.checksum, self._asked_to, nbytes)
-            if not self._send(self._sources[0], encode_snapshot_ask(ask)):
+            ask = SnapshotRequest(self._min_index, info.applied_index, info.checksum, self._asked_to, nbytes)
+            if not self._send(self._sources[0], encode_snapshot_request(ask)):
                 return                  # `tick` asks again
             self._asked_to += nbytes
 

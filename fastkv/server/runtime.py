@@ -25,7 +25,7 @@ from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
 from fastkv.errors import ConfigError, DataElsewhere, FastKVError
-from fastkv.logging_setup import lost_lines, set_node_context, setup_logging, write_last_words
+from fastkv.logging_setup import flush_logs, lost_lines, set_node_context, setup_logging
 from fastkv.node import Addresses, Transport
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import LEADER
@@ -307,7 +307,7 @@ class Runtime:
         """Stop at once: an invariant is broken or the disk has failed, so nothing more may be acknowledged."""
         refused = isinstance(error, DataElsewhere)      # a start-up check that had to wait for PostgreSQL
         log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
-        write_last_words()
+        flush_logs()
         # Not a clean shutdown: threads may hold the failed write, and nothing more may reach the disk or a client.
         os._exit(EXIT_FAILED if refused else EXIT_BROKEN)
 

@@ -31,10 +31,10 @@ from fastkv.service.scan_forwarding import PageRelay, sign, signed_by
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
-from fastkv.wire.members import ClusterStatus, DescribedNode
+from fastkv.wire.members import ClusterStatus, NodeInfo
 from fastkv.wire.peer import encode_publish
 from fastkv.wire.transactions import encode_reads
-from fastkv.wire.watches import Lease, encode_each, encode_head, encode_leases
+from fastkv.wire.watches import Lease, encode_lease_list, encode_leases, encode_leases_header
 
 log = logging.getLogger(__name__)
 
@@ -167,9 +167,9 @@ class LocalService:
                 listed = leases.listed()
 
                 def encoded(some: Sequence[tuple[int, int, int, int]]) -> bytes:
-                    return encode_each([Lease(one, ttl, max(0, due - now_ms), count) for one, ttl, due, count in some])
+                    return encode_lease_list([Lease(one, ttl, max(0, due - now_ms), count) for one, ttl, due, count in some])
 
-                head = encode_head(now_ms, len(listed), 0)
+                head = encode_leases_header(now_ms, len(listed), 0)
                 in_pieces(listed, encoded, lambda made: deliver(Status.OK, 0, 0, b"".join([head, *made])))
             elif (shown := leases.shown(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
@@ -353,7 +353,7 @@ class LocalService:
     def cluster_status(self) -> ClusterStatus:
         """What GET /cluster/status answers. Each node's state is what that node itself last said."""
         node = self._node.status()
-        described: dict[str, DescribedNode] = {}
+        described: dict[str, NodeInfo] = {}
         for member in node.membership.members:
             node_id = member.node_id
             status: PeerStatus | None = None

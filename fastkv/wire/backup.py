@@ -9,13 +9,13 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass
 
-_ASK = struct.Struct("<QQI")
+_REQUEST = struct.Struct("<QQI")
 _OFFER = struct.Struct("<QQQQ")
 STALE_FLAG = 0x01
 
 
 @dataclass(frozen=True, slots=True)
-class BackupAsk:
+class BackupRequest:
     """A request to make a backup (index 0), or to send the one with that index and state."""
 
     index: int
@@ -39,19 +39,19 @@ class BackupOffer:
     """How its bytes are laid out."""
 
 
-def encode_backup_ask(ask: BackupAsk) -> bytes:
+def encode_backup_request(request: BackupRequest) -> bytes:
     """The body of BACKUP."""
-    return _ASK.pack(ask.index, ask.state_hash, STALE_FLAG if ask.stale else 0)
+    return _REQUEST.pack(request.index, request.state_hash, STALE_FLAG if request.stale else 0)
 
 
-def decode_backup_ask(body: bytes) -> BackupAsk:
+def decode_backup_request(body: bytes) -> BackupRequest:
     """Read the body of BACKUP. ValueError if it is none."""
-    if len(body) != _ASK.size:
-        raise ValueError(f"a BACKUP body has {_ASK.size} bytes, not {len(body)}")
-    index, state_hash, flags = _ASK.unpack(body)
+    if len(body) != _REQUEST.size:
+        raise ValueError(f"a BACKUP body has {_REQUEST.size} bytes, not {len(body)}")
+    index, state_hash, flags = _REQUEST.unpack(body)
     if flags & ~STALE_FLAG or (index and flags) or (state_hash and not index):
         raise ValueError("a BACKUP body that asks for nothing that there can be")
-    return BackupAsk(index, state_hash, bool(flags & STALE_FLAG))
+    return BackupRequest(index, state_hash, bool(flags & STALE_FLAG))
 
 
 def encode_backup_offer(offer: BackupOffer) -> bytes:

@@ -261,17 +261,17 @@ def decode_revision(body: bytes) -> int:
     return revision
 
 
-def decode_told(body: bytes) -> tuple[int, bytes]:
+def decode_write_result(body: bytes) -> tuple[int, bytes]:
     """The revision of a write, and what else its operation answers. ValueError if the body is no such answer."""
     return decode_revision(body[: _REVISION.size]), body[_REVISION.size :]
 
 
-def encode_addition(data: bytes) -> bytes:
+def encode_append_argument(data: bytes) -> bytes:
     """The argument of APPEND_VALUE. The node that takes the request fills in how long a value may be."""
     return bytes(4) + data
 
 
-def addition_in(encoded: bytes) -> bytes:
+def decode_append_argument(encoded: bytes) -> bytes:
     """The bytes that an APPEND_VALUE appends."""
     return encoded[4:]
 

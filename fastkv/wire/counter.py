@@ -8,7 +8,7 @@ LOW, HIGH = -(1 << 63), (1 << 63) - 1
 _INTEGER = re.compile(rb"[+-]?[0-9]{1,19}")
 
 
-def number_in(text: bytes) -> int | None:
+def parse_counter(text: bytes) -> int | None:
     """Read a whole number of 64 bits; None if the text is none."""
     if not _INTEGER.fullmatch(text) or not LOW <= int(text) <= HIGH:
         return None

@@ -10,7 +10,7 @@ from typing import Literal, TypedDict
 Role = Literal["voter", "leaving", "learner"]
 
 
-class DescribedMember(TypedDict):
+class MemberInfo(TypedDict):
     """A member of the cluster."""
 
     id: str
@@ -20,7 +20,7 @@ class DescribedMember(TypedDict):
     role: Role
 
 
-class MemberNow(DescribedMember):
+class MemberStatus(MemberInfo):
     """A member as the leader sees it: what `GET /cluster/members` answers."""
 
     promote: bool
@@ -30,13 +30,13 @@ class MemberNow(DescribedMember):
     is_leader: bool
 
 
-class MemberOnDisk(DescribedMember):
+class MemberOnDisk(MemberInfo):
     """A member, as the data of a stopped node describes it."""
 
     disk: int
 
 
-class DescribedNode(TypedDict):
+class NodeInfo(TypedDict):
     """The node of a member, as it last described itself: what `GET /cluster/leader` answers."""
 
     id: str
@@ -58,6 +58,6 @@ class ClusterStatus(TypedDict):
     local_node_id: str
     protocol_version: int
     """The version that the cluster speaks."""
-    nodes: dict[str, DescribedNode]
+    nodes: dict[str, NodeInfo]
     timestamp: int
     """In seconds since 1970."""

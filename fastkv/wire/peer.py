@@ -122,7 +122,7 @@ _CHANNEL = struct.Struct("<I")
 
 
 @dataclass(frozen=True, slots=True)
-class SnapshotAsk:
+class SnapshotRequest:
     """A request for bytes of the snapshot with this index and checksum or, with index 0, of any new enough."""
 
     min_index: int
@@ -146,20 +146,20 @@ class SnapshotChunk:
     """A memoryview on the receiving side, which saves a copy of a quarter of a megabyte."""
 
 
-def encode_snapshot_ask(ask: SnapshotAsk) -> bytes:
+def encode_snapshot_request(request: SnapshotRequest) -> bytes:
     """The frame that asks for bytes of a snapshot."""
-    body = SNAPSHOT_ASK_BODY.pack(ask.min_index, ask.index, ask.checksum, ask.offset, ask.nbytes, 0)
+    body = SNAPSHOT_ASK_BODY.pack(request.min_index, request.index, request.checksum, request.offset, request.nbytes, 0)
     return encode_frame(Opcode.SNAPSHOT_ASK, 0, 0, 0, body)
 
 
-def decode_snapshot_ask(body: bytes) -> SnapshotAsk:
+def decode_snapshot_request(body: bytes) -> SnapshotRequest:
     """Read a SNAPSHOT_ASK frame. ValueError for anything else."""
     if len(body) != SNAPSHOT_ASK_BODY.size:
         raise ValueError(f"a SNAPSHOT_ASK body has {SNAPSHOT_ASK_BODY.size} bytes, not {len(body)}")
     min_index, index, checksum, offset, nbytes, zero = SNAPSHOT_ASK_BODY.unpack(body)
     if zero or not nbytes or (offset and not index):
         raise ValueError("a SNAPSHOT_ASK body that asks for nothing that there can be")
-    return SnapshotAsk(min_index, index, checksum, offset, nbytes)
+    return SnapshotRequest(min_index, index, checksum, offset, nbytes)
 
 
 def encode_snapshot_chunk(chunk: SnapshotChunk) -> bytes:

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, NoReturn
 
 from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Compared, Opcode, Relation, prefix_end
 from fastkv.config.parsers import measured
-from fastkv.wire.client import ScanRequest, encode_addition
+from fastkv.wire.client import ScanRequest, encode_append_argument
 from fastkv.wire.counter import HIGH, LOW, encode_number
 from fastkv.wire.transactions import (
     LONGEST_TTL_MS,
@@ -184,21 +184,21 @@ class _Parser:
         self._steps = 0
 
     def transaction(self, place: str, value: object, depth: int) -> Document:
-        given = _Object(place, value, ("if", "then", "else"))
+        obj = _Object(place, value, ("if", "then", "else"))
         if depth == MAX_DEPTH:
-            given.fail(f"transactions stand at most {MAX_DEPTH} deep in each other", "TRANSACTION_TOO_LARGE")
+            obj.fail(f"transactions stand at most {MAX_DEPTH} deep in each other", "TRANSACTION_TOO_LARGE")
         return Document(
-            [_compare(*each) for each in self._elements(given, "if")],
-            [self._operation(*each, depth) for each in self._elements(given, "then")],
-            [self._operation(*each, depth) for each in self._elements(given, "else")],
+            [_compare(*each) for each in self._elements(obj, "if")],
+            [self._operation(*each, depth) for each in self._elements(obj, "then")],
+            [self._operation(*each, depth) for each in self._elements(obj, "else")],
         )
 
-    def _elements(self, given: _Object, part: str) -> list[tuple[str, object]]:
+    def _elements(self, obj: _Object, part: str) -> list[tuple[str, object]]:
         """Return the location and the value of each element of a list."""
-        elements = given.fields.get(part, [])
+        elements = obj.fields.get(part, [])
         if not isinstance(elements, list):
-            given.fail(f"{part} has to be a list")
-        place = f"{given.place}.{part}" if given.place else part
+            obj.fail(f"{part} has to be a list")
+        place = f"{obj.place}.{part}" if obj.place else part
         self._steps += len(elements)
         if self._steps > MAX_STEPS:
             message = f"{place}: a transaction has at most {MAX_STEPS} comparisons and steps"
@@ -206,10 +206,10 @@ class _Parser:
         return [(f"{place}[{number}]", each) for number, each in enumerate(elements)]
 
     def _operation(self, place: str, value: object, depth: int) -> Operation:
-        given = _Object(place, value, VERBS)
-        named = [(verb, fields) for verb, fields in given.fields.items() if fields is not None]
+        obj = _Object(place, value, VERBS)
+        named = [(verb, fields) for verb, fields in obj.fields.items() if fields is not None]
         if len(named) != 1:
-            given.fail(f"a step has to have one of the members {', '.join(VERBS)}")
+            obj.fail(f"a step has to have one of the members {', '.join(VERBS)}")
         ((verb, fields),) = named
         place = f"{place}.{verb}"
         if verb == "txn":
@@ -219,63 +219,63 @@ class _Parser:
             fields = {FIELDS[verb][0]: fields}
         return Operation(verb, place, *self._step(verb, _Object(place, fields, FIELDS[verb])))
 
-    def _step(self, verb: str, given: _Object) -> tuple[dict[str, Any], Step]:
+    def _step(self, verb: str, obj: _Object) -> tuple[dict[str, Any], Step]:
         if verb == "scan":
-            return _scan(given)
+            return _scan(obj)
         if verb == "delete":
-            return _delete(given)
-        key = given.key()
+            return _delete(obj)
+        key = obj.key()
         if verb == "get":
             return {"key": key}, get_step(key)
-        expiry, lease = given.expiry()
+        expiry, lease = obj.expiry()
         if verb == "incr":
-            by = given.integer("by", LOW, HIGH, default=1)
+            by = obj.integer("by", LOW, HIGH, default=1)
             return {"key": key, "by": by, **expiry}, write_step(Opcode.INCR, key, encode_number(by), lease)
-        value = given.value(self._value_limit_bytes)
+        value = obj.value(self._value_limit_bytes)
         fields = {"key": key, "value": value, **expiry}
         if verb == "append":
-            return fields, write_step(Opcode.APPEND_VALUE, key, encode_addition(value), lease)
-        prev = given.flag("prev")
+            return fields, write_step(Opcode.APPEND_VALUE, key, encode_append_argument(value), lease)
+        prev = obj.flag("prev")
         return {**fields, "prev": prev}, write_step(Opcode.GET_AND_SET if prev else Opcode.PUT, key, value, lease)
 
 
 def _compare(place: str, value: object) -> Compare:
-    given = _Object(place, value, ("key", "prefix", "exists", *COMPARED, "op"))
-    named = [name for name in ("exists", *COMPARED) if given.has(name)]
-    if given.has("key") == given.has("prefix") or len(named) != 1:
-        given.fail(f"this has to have a key or a prefix, and one of exists, {', '.join(COMPARED)}")
-    prefix = given.bound("prefix")
-    start, end = (given.key(), None) if given.has("key") else (prefix or b"\0", prefix_end(prefix))
+    obj = _Object(place, value, ("key", "prefix", "exists", *COMPARED, "op"))
+    named = [name for name in ("exists", *COMPARED) if obj.has(name)]
+    if obj.has("key") == obj.has("prefix") or len(named) != 1:
+        obj.fail(f"this has to have a key or a prefix, and one of exists, {', '.join(COMPARED)}")
+    prefix = obj.bound("prefix")
+    start, end = (obj.key(), None) if obj.has("key") else (prefix or b"\0", prefix_end(prefix))
     (name,) = named
-    op = given.fields.get("op")
+    op = obj.fields.get("op")
     if name == "exists":
         if op not in (None, "="):
-            given.fail("exists is true or false, and takes no op other than =")
-        return Compare(start, Compared.VERSION_OF, RELATIONS[">" if given.flag(name) else "="], 0, end)
+            obj.fail("exists is true or false, and takes no op other than =")
+        return Compare(start, Compared.VERSION_OF, RELATIONS[">" if obj.flag(name) else "="], 0, end)
     if op is not None and (not isinstance(op, str) or op not in RELATIONS):
-        given.fail(f"op has to be one of {' '.join(RELATIONS)}")
-    operand = given.data(name) if name == "value" else given.integer(name, 0, 2**64 - 1)
+        obj.fail(f"op has to be one of {' '.join(RELATIONS)}")
+    operand = obj.data(name) if name == "value" else obj.integer(name, 0, 2**64 - 1)
     return Compare(start, COMPARED[name], RELATIONS[op or "="], operand, end)
 
 
-def _delete(given: _Object) -> tuple[dict[str, Any], Step]:
-    prev = given.flag("prev")
-    if not given.has("prefix"):
-        key = given.key()
+def _delete(obj: _Object) -> tuple[dict[str, Any], Step]:
+    prev = obj.flag("prev")
+    if not obj.has("prefix"):
+        key = obj.key()
         return {"key": key, "prev": prev}, write_step(Opcode.GET_AND_DELETE if prev else Opcode.DELETE, key)
-    prefix = given.bound("prefix")
-    if given.data("key"):
-        given.fail("this has to have a key or a prefix, not both")
+    prefix = obj.bound("prefix")
+    if obj.data("key"):
+        obj.fail("this has to have a key or a prefix, not both")
     if not prefix:
-        given.fail("prefix says which keys to delete; an empty one would be every key")
+        obj.fail("prefix says which keys to delete; an empty one would be every key")
     if prev:
-        given.fail("prev is for a single key")
+        obj.fail("prev is for a single key")
     return {"prefix": prefix}, write_step(Opcode.DELETE_RANGE, prefix, prefix_end(prefix))
 
 
-def _scan(given: _Object) -> tuple[dict[str, Any], Step]:
-    start, end = range_within(given.bound("prefix"), given.bound("start"), given.bound("end"))
-    limit, reverse, keys_only = given.integer("limit", 1, 2**32 - 1), given.flag("reverse"), given.flag("keys_only")
+def _scan(obj: _Object) -> tuple[dict[str, Any], Step]:
+    start, end = range_within(obj.bound("prefix"), obj.bound("start"), obj.bound("end"))
+    limit, reverse, keys_only = obj.integer("limit", 1, 2**32 - 1), obj.flag("reverse"), obj.flag("keys_only")
     fields = {"start": start, "end": end, "reverse": reverse, "keys_only": keys_only}
     step = scan_step(ScanRequest(start, end, limit, reverse=reverse, keys_only=keys_only))
     return {**fields, "limit": limit} if limit else fields, step

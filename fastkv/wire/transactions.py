@@ -120,9 +120,9 @@ def decode_outcome(answer: bytes) -> Outcome:
     return Outcome(answer[:1] == b"\1", results)
 
 
-def lease_term(deed: int, lease_id: int = 0, ttl_ms: int = 0) -> bytes:
+def encode_lease_argument(op: int, lease_id: int = 0, ttl_ms: int = 0) -> bytes:
     """The argument of LEASE."""
-    return struct.pack("<QQQ", deed, lease_id, ttl_ms)
+    return struct.pack("<QQQ", op, lease_id, ttl_ms)
 
 
 def kind_of(opcode: int) -> int:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from fastkv.codec import Cause
 from fastkv.wire.client import Record, decode_record
 
-FROM_REVISION, ONE_KEY, WITH_FORMER, CANCEL = 1, 2, 4, 8
+FROM_REVISION, ONE_KEY, WITH_PREV, CANCEL = 1, 2, 4, 8
 """Flags of WATCH."""
 ALL_CAUSES = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
 
@@ -26,7 +26,7 @@ class WatchRequest(NamedTuple):
     end: bytes | None = None
     after: int | None = None
     """The changes behind this revision; None: from now on."""
-    with_former: bool = False
+    with_prev: bool = False
     causes: int = ALL_CAUSES
 
 
@@ -37,7 +37,7 @@ def encode_watch(request: WatchRequest) -> bytes:
     """
     flags = FROM_REVISION if request.after is not None else 0
     flags |= ONE_KEY if request.end is None else 0
-    flags |= WITH_FORMER if request.with_former else 0
+    flags |= WITH_PREV if request.with_prev else 0
     end = request.end or b""
     return _WATCH.pack(flags, request.causes, len(request.start), len(end), 0, request.after or 0) + request.start + end
 
@@ -63,19 +63,19 @@ def decode_watch(body: bytes) -> WatchRequest | int:
         start,
         None if flags & ONE_KEY else end,
         after if flags & FROM_REVISION else None,
-        bool(flags & WITH_FORMER),
+        bool(flags & WITH_PREV),
         causes,
     )
 
 
 class Event(NamedTuple):
-    """A change of a key. `former` is there only if it was asked for, and if there was a record."""
+    """A change of a key. `prev` is there only if it was asked for, and if there was a record."""
 
     cause: Cause
     revision: int
     key: bytes
     record: Record | None
-    former: Record | None
+    prev: Record | None
 
 
 def decode_events(events: bytes) -> Iterator[Event]:
@@ -84,9 +84,9 @@ def decode_events(events: bytes) -> Iterator[Event]:
     while at < len(events):
         if at + _EVENT.size > len(events):
             raise ValueError(f"{len(events)} bytes of events end within one")
-        cause, _, key_len, record_len, former_len, _, revision = _EVENT.unpack_from(events, at)
+        cause, _, key_len, record_len, prev_len, _, revision = _EVENT.unpack_from(events, at)
         at += _EVENT.size
-        key, former_at, record_at = events[at : at + key_len], at + key_len, at + key_len + former_len
+        key, prev_at, record_at = events[at : at + key_len], at + key_len, at + key_len + prev_len
         at = record_at + record_len
         if at > len(events):
             raise ValueError(f"{len(events)} bytes of events end within one")
@@ -95,7 +95,7 @@ def decode_events(events: bytes) -> Iterator[Event]:
             revision,
             key,
             decode_record(events[record_at:at]) if record_len else None,
-            decode_record(events[former_at:record_at]) if former_len else None,
+            decode_record(events[prev_at:record_at]) if prev_len else None,
         )
 
 
@@ -118,17 +118,17 @@ class Leases(NamedTuple):
 
 def encode_leases(time_ms: int, leases: list[Lease], keys: list[bytes]) -> bytes:
     """`u64 time | u32 leases | u32 keys | leases | keys`, each key behind its length, a u16."""
-    parts = [encode_head(time_ms, len(leases), len(keys)), encode_each(leases)]
+    parts = [encode_leases_header(time_ms, len(leases), len(keys)), encode_lease_list(leases)]
     parts += [len(key).to_bytes(2, "little") + key for key in keys]
     return b"".join(parts)
 
 
-def encode_head(time_ms: int, lease_count: int, key_count: int) -> bytes:
+def encode_leases_header(time_ms: int, lease_count: int, key_count: int) -> bytes:
     """What an answer to LEASES begins with."""
     return _LEASES.pack(time_ms, lease_count, key_count)
 
 
-def encode_each(leases: list[Lease]) -> bytes:
+def encode_lease_list(leases: list[Lease]) -> bytes:
     """Leases as they stand in the answer, one after the other."""
     return b"".join([_LEASE.pack(*lease, 0) for lease in leases])
 
@@ -139,7 +139,7 @@ def lease_count_of(body: bytes) -> int:
     return count
 
 
-def decode_some(body: bytes, numbers: Sequence[int]) -> list[Lease]:
+def decode_leases_at(body: bytes, numbers: Sequence[int]) -> list[Lease]:
     """Some of the leases in an answer to LEASES: there may be a million."""
     return [Lease(*_LEASE.unpack_from(body, _LEASES.size + number * _LEASE.size)[:4]) for number in numbers]
 

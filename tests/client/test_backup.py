@@ -14,12 +14,12 @@ from fastkv.client.backup import RECEIVE_BYTES, Download
 from fastkv.client.settings import Settings
 from fastkv.errors import CorruptState, FastKVError, NoSpace, ProtocolError, Timeout, Unavailable
 from fastkv.wire.backup import (
-    BackupAsk,
     BackupOffer,
-    decode_backup_ask,
+    BackupRequest,
     decode_backup_offer,
-    encode_backup_ask,
+    decode_backup_request,
     encode_backup_offer,
+    encode_backup_request,
 )
 from tests.client.fake_node import FakeNode, Request
 
@@ -33,10 +33,10 @@ class Source:
     def __init__(self, send: Callable[[Request], None] | None = None, offer: BackupOffer = OFFER) -> None:
         self.send = send or (lambda request: behave(request, CONTENT))
         self.offer = offer
-        self.asked: list[BackupAsk] = []
+        self.asked: list[BackupRequest] = []
 
     def __call__(self, request: Request) -> None:
-        ask = decode_backup_ask(request.body)
+        ask = decode_backup_request(request.body)
         self.asked.append(ask)
         if ask.index:
             self.send(request)
@@ -70,7 +70,7 @@ async def test_all_bytes_come_in_order_whatever_the_room(room_bytes: int) -> Non
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = source = Source()
         assert await download(node, room_bytes=room_bytes) == CONTENT
-        assert source.asked == [BackupAsk(0, 0), BackupAsk(OFFER.index, OFFER.state_hash)]
+        assert source.asked == [BackupRequest(0, 0), BackupRequest(OFFER.index, OFFER.state_hash)]
         await node.until_alone()
 
 
@@ -179,14 +179,14 @@ async def test_a_node_that_offers_nonsense() -> None:
         b"",
         bytes(19),
         bytes(21),
-        encode_backup_ask(BackupAsk(0, 5)),
-        encode_backup_ask(BackupAsk(1, 5, True)),
-        encode_backup_ask(BackupAsk(0, 0))[:-4] + b"\x02\0\0\0",
+        encode_backup_request(BackupRequest(0, 5)),
+        encode_backup_request(BackupRequest(1, 5, True)),
+        encode_backup_request(BackupRequest(0, 0))[:-4] + b"\x02\0\0\0",
     ],
 )
 def test_what_is_no_question(body: bytes) -> None:
     with pytest.raises(ValueError, match="BACKUP body"):
-        decode_backup_ask(body)
+        decode_backup_request(body)
 
 
 def test_an_offer_is_what_was_offered() -> None:

@@ -10,8 +10,8 @@ import pytest
 import fastkv
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.client import AsyncClient, Written
-from fastkv.client.batch_sender import TOGETHER, Room
-from fastkv.client.bulk_writes import Tally, Writes
+from fastkv.client.batch_sender import DEFAULT_BATCH_SIZE, SendPermit
+from fastkv.client.bulk_writes import BulkWriter, WriteTally
 from fastkv.client.coalescing import SMALL_BYTES, WORKERS
 from fastkv.codec import encode_writes
 from tests.client.clock import Clock
@@ -39,11 +39,11 @@ async def test_of_a_key_that_comes_twice_the_last_value_is_stored() -> None:
 async def test_more_of_a_gather_is_under_way_where_values_are_small(nbytes: int, batches: int) -> None:
     async with FakeNode() as node, AsyncClient(node.address, exactly_once=False, timeout=60) as kv:
         node.on[Opcode.PUT] = lambda request: None
-        keys = [f"k{number}" for number in range(1 + (WORKERS + 1) * TOGETHER)]     # the first goes by itself
+        keys = [f"k{number}" for number in range(1 + (WORKERS + 1) * DEFAULT_BATCH_SIZE)]     # the first goes by itself
         puts = asyncio.gather(*(kv.put(key, bytes(nbytes)) for key in keys), return_exceptions=True)
-        await node.until_asked(Opcode.PUT, 1 + batches * TOGETHER)
+        await node.until_asked(Opcode.PUT, 1 + batches * DEFAULT_BATCH_SIZE)
         await kv.get("behind them")
-        assert len(node.asked(Opcode.PUT)) == 1 + batches * TOGETHER
+        assert len(node.asked(Opcode.PUT)) == 1 + batches * DEFAULT_BATCH_SIZE
     await puts
 
 
@@ -53,16 +53,16 @@ async def test_whoever_comes_too_late_sends_nothing() -> None:
 
     class Sender:
         @asynccontextmanager
-        async def room(self, timeout_s, most):
+        async def permit(self, timeout_s, max_count):
             await asyncio.sleep(0)
-            yield Room(0, 10 * most, None, 0)       # for one of them to take all
+            yield SendPermit(0, 10 * max_count, None, 0)       # for one of them to take all
 
-        async def send(self, room, part, told):
+        async def send(self, permit, part, on_outcome):
             sent.append(len(part))
             return encode_writes(Opcode.PUT, part)
 
     pairs = {b"%d" % number: b"" for number in range(3000)}
-    await Writes(Sender()).carry_out(pairs, lambda: None, Tally())
+    await BulkWriter(Sender()).execute(pairs, lambda: None, WriteTally())
     assert sent == [3000]
 
 
@@ -106,7 +106,7 @@ async def test_a_cluster_that_takes_nothing_ends_the_call_once_and_not_for_every
 
 
 async def test_only_so_many_bytes_are_sent_before_the_first_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fastkv.client.bulk_writes.BYTES_TOGETHER", 10_000)
+    monkeypatch.setattr("fastkv.client.bulk_writes.MAX_BATCH_BYTES", 10_000)
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         held: list[Request] = []
         node.on[Opcode.PUT] = held.append

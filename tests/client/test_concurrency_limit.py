@@ -9,7 +9,7 @@ import pytest
 import fastkv
 from fastkv._core.codes import Opcode, Status
 from fastkv.client import AsyncClient, ClientClosed, Item
-from fastkv.client.concurrency_limit import Turns
+from fastkv.client.concurrency_limit import ConcurrencyLimiter
 from tests.client.clock import Clock
 from tests.client.fake_node import FakeNode, Request
 
@@ -37,40 +37,40 @@ async def test_a_line_that_stands_still_ends_for_all_who_wait_and_they_have_done
 
 
 async def test_a_request_that_ends_wakes_one_that_waits_and_not_all() -> None:
-    turns = Turns(1, timeout_s=60)
-    assert turns.take()
+    limiter = ConcurrencyLimiter(1, timeout_s=60)
+    assert limiter.try_acquire()
     began: list[int] = []
 
     async def wait(number: int) -> None:
-        turn = turns.wait(None)
+        slot = limiter.wait(None)
         try:
-            await turn
+            await slot
             began.append(number)
         except asyncio.CancelledError:
-            turns.end(turn)
+            limiter.release(slot)
 
     waiting = [asyncio.create_task(wait(number)) for number in range(5)]
     await asyncio.sleep(0)
-    assert not turns.take()
+    assert not limiter.try_acquire()
     waiting[1].cancel()
     for expected in ([0], [0, 2], [0, 2, 3]):
-        turns.end(0.0)
+        limiter.release(0.0)
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert began == expected
     waiting[4].cancel()
     await asyncio.wait(waiting)
-    assert not turns.take(), "who gave up had no turn to give back"
-    turns.end(0.0)
-    assert turns.take()
+    assert not limiter.try_acquire(), "who gave up had no turn to give back"
+    limiter.release(0.0)
+    assert limiter.try_acquire()
 
 
 async def test_a_turn_that_comes_as_its_request_is_cancelled_goes_to_the_next() -> None:
     async with FakeNode() as node, AsyncClient(node.address, max_in_flight=1) as kv:
-        before = kv._cluster.begin(None)
+        before = kv._cluster.acquire_slot(None)
         first, second = (asyncio.create_task(kv.put("k", value)) for value in ("1", "2"))
         await asyncio.sleep(0)
-        kv._cluster.end(before)
+        kv._cluster.release_slot(before)
         first.cancel()
         assert await second == 1
         assert first.cancelled()
@@ -78,15 +78,15 @@ async def test_a_turn_that_comes_as_its_request_is_cancelled_goes_to_the_next() 
 
 
 async def test_a_turn_has_the_deadline_that_its_request_asked_for() -> None:
-    turns = Turns(1, timeout_s=60)
-    assert turns.take()
+    limiter = ConcurrencyLimiter(1, timeout_s=60)
+    assert limiter.try_acquire()
     now = asyncio.get_running_loop().time()
-    own, late = turns.wait(now + 5), turns.wait(now)
+    own, late = limiter.wait(now + 5), limiter.wait(now)
     with pytest.raises(fastkv.Timeout):
         await late
-    turns.end(late)
+    limiter.release(late)
     assert not own.done()
-    turns.end(0.0)
+    limiter.release(0.0)
     assert await own == now + 5
 
 

@@ -55,7 +55,7 @@ def test_a_prefix_is_deleted_at_one_revision(address: str) -> None:
 
 
 async def test_a_range_with_too_many_keys_is_deleted_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(multi_key, "DELETED_TOGETHER", 3)
+    monkeypatch.setattr(multi_key, "DELETE_CHUNK_KEYS", 3)
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         records = node.state.records
 
@@ -93,7 +93,7 @@ async def test_a_range_with_too_many_keys_is_deleted_in_parts(monkeypatch: pytes
 
 async def test_parts_get_smaller_until_the_node_takes_them(monkeypatch: pytest.MonkeyPatch) -> None:
     """A few large values may be as much as thousands of small ones."""
-    monkeypatch.setattr(multi_key, "DELETED_TOGETHER", 8)
+    monkeypatch.setattr(multi_key, "DELETE_CHUNK_KEYS", 8)
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
         records = node.state.records
 

@@ -37,7 +37,7 @@ async def test_a_node_that_answers_pings_may_take_its_time(clock: Clock) -> None
         read = read_of(cluster)
         (held,) = await node.until_asked(Opcode.GET)
         assert cluster._current is not None
-        watchdog = cluster._current._watchdog
+        watchdog = cluster._current._keepalive
         for count in range(1, 5):  # longer than the silence limit
             await clock.advance(0.11)
             await node.until_asked(Opcode.PING, count)

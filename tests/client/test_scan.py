@@ -82,7 +82,7 @@ async def test_all_pages_are_of_the_view_of_the_first() -> None:
 
 @pytest.mark.parametrize("kept_s", [0, 3600])
 async def test_later_pages_are_asked_of_the_node_that_holds_the_view(monkeypatch, kept_s) -> None:
-    monkeypatch.setattr("fastkv.client.cluster.FOLLOWED_UP_S", kept_s)
+    monkeypatch.setattr("fastkv.client.cluster.FOLLOW_UP_LINGER_S", kept_s)
     state = State()
     async with FakeNode("node-1", state) as first, FakeNode("node-2", state) as second:
         state.leader = first

@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.frontend.resp import RequestReader
 from fastkv._core.loadgen.generator import drive
 from fastkv._core.loadgen.redis_workload import RedisGenerator, RedisWorkload
-from fastkv.client.tls import credentials_of
+from fastkv.client.tls import encode_credentials
 from fastkv.loadgen.redis import redis_handshake
 
 ANSWERS = [
@@ -50,7 +50,7 @@ def test_it_signs_in_and_tells_of_a_refusal(who: tuple[str, str, str], words: li
     with client, server, ThreadPoolExecutor() as pool:
         asked = pool.submit(serve, server, [b"+OK\r\n", b"-ERR no\r\n"])
         with pytest.raises(ConnectionError, match="refused READONLY: ERR no"):
-            redis_handshake(client, credentials_of(*who), stale=True)
+            redis_handshake(client, encode_credentials(*who), stale=True)
     assert asked.result() == [[b"AUTH", *words], [b"READONLY"]]
 
 

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import fastkv
-from fastkv.client.recipes.lease import steady_s
+from fastkv.client.recipes.lease import monotonic_s
 
 LOCK, SEMAPHORE, PLACES, TTL_S = "jobs/nightly", "uploads", 2, 1.0
 
@@ -29,7 +29,7 @@ def hold(kv: fastkv.Client, lock: Any) -> dict[str, object]:
     seen: dict[str, object] = {"lost": False, "added": False}
     try:
         with lock:
-            begun = steady_s()
+            begun = monotonic_s()
             sure_until = begun + lock.left
             seen |= {"place": lock.key.decode(), "token": lock.token, "from": begun, "to": sure_until}
             count = kv.get(b"count/" + lock.key)
@@ -43,7 +43,7 @@ def hold(kv: fastkv.Client, lock: Any) -> dict[str, object]:
                 seen["added"] = None
             except fastkv.PreconditionFailed:
                 lock.check()
-            now = steady_s()
+            now = monotonic_s()
             seen["to"] = now if lock.left else min(now, sure_until)
     except fastkv.LockLost:
         seen["lost"] = True

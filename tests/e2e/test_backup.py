@@ -22,7 +22,7 @@ from fastkv.client.backup import Download
 from fastkv.client.connection import Connection
 from fastkv.client.settings import Settings
 from fastkv.errors import Overloaded, Unavailable
-from fastkv.wire.backup import BackupAsk, encode_backup_ask
+from fastkv.wire.backup import BackupRequest, encode_backup_request
 from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
 from tests.e2e.restoring import new_cluster, restore, restored_cluster, save, snapshot
@@ -286,7 +286,7 @@ def test_a_node_serves_a_few_backups_at_a_time_and_goes_on_serving(old: Cluster)
         deadline = asyncio.get_running_loop().time() + 60
         for body, status in (
             (b"", Status.INVALID_REQUEST),
-            (encode_backup_ask(BackupAsk(other.offer.index, other.offer.state_hash)), Status.KEY_NOT_FOUND),
+            (encode_backup_request(BackupRequest(other.offer.index, other.offer.state_hash)), Status.KEY_NOT_FOUND),
         ):
             reply = await connection.request(Opcode.BACKUP, body, deadline)
             assert reply.status == status

@@ -19,7 +19,7 @@ from fastkv.node.snapshots import SnapshotServer
 from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode_meta, encode_meta
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
-from fastkv.wire.peer import SnapshotAsk, encode_snapshot_ask
+from fastkv.wire.peer import SnapshotRequest, encode_snapshot_request
 from tests.node.test_snapshot_fetch import parameters
 from tests.storage.stores import Opened
 
@@ -81,7 +81,7 @@ def test_its_node_serves_nothing_from_then_on(full: Opened, tmp_path: Path) -> N
 
         server = SnapshotServer(full.store, send, parameters(), audit.accuse)
         damage(tmp_path / "one" / "store" / "data.mdb")
-        ((*_, body),) = FrameReader(1 << 20).feed(encode_snapshot_ask(SnapshotAsk(1, 0, 0, 0, 1000)))
+        ((*_, body),) = FrameReader(1 << 20).feed(encode_snapshot_request(SnapshotRequest(1, 0, 0, 0, 1000)))
         server.asked("node-2", body)
         full.run_one()
         assert "data.mdb is damaged" in audit.alarm

@@ -77,8 +77,8 @@ class Decoder(NamedTuple):
 
 ARGUMENTS = {
     "incr": counter.encode_number(-5),
-    "append": client.encode_addition(b"more"),
-    "lease": transactions.lease_term(LeaseDeed.GRANT, ttl_ms=1000),
+    "append": client.encode_append_argument(b"more"),
+    "lease": transactions.encode_lease_argument(LeaseDeed.GRANT, ttl_ms=1000),
     "delete_range": b"z",
     "txn": transactions.encode_transaction(
         [
@@ -273,7 +273,7 @@ def text(read: Callable[[str], object]) -> Callable[[bytes], object]:
 
 APPEND = Message(messages.APPEND, "node-1", "node-2", 3, index=9, log_term=3)
 HEARTBEAT = Message(messages.HEARTBEAT, "node-1", "node-2", 3, index=9)
-WATCH = watches.WatchRequest(b"a", b"b", after=3, with_former=True)
+WATCH = watches.WatchRequest(b"a", b"b", after=3, with_prev=True)
 EVENTS = struct.pack("<BBHIIIQ", 1, 0, 1, len(RECORD), len(RECORD), 0, 9) + b"a" + RECORD + RECORD
 PAGE = struct.pack("<HHI", 1, 0, 4) + RECORD[:32] + b"a" + b"blue"
 
@@ -330,7 +330,7 @@ DECODERS: dict[str, Decoder] = {
     ),
     "watch": Decoder(watches.decode_watch, [watches.encode_watch(WATCH), watches.encode_cancel(7)]),
     "log request": Decoder(client.decode_log_request, [client.encode_log_request(3, 20)]),
-    "backup ask": Decoder(backup.decode_backup_ask, [backup.encode_backup_ask(backup.BackupAsk(0, 0, True))]),
+    "backup ask": Decoder(backup.decode_backup_request, [backup.encode_backup_request(backup.BackupRequest(0, 0, True))]),
     "http cursor": Decoder(decode_cursor, [Range(b"a", b"z", False, True, 1).encode_cursor(b"cursor").encode()]),
     "http json": Decoder(
         lambda data: parse_transaction(json_of(data), VALUE_LIMIT).encode(),
@@ -348,7 +348,7 @@ DECODERS: dict[str, Decoder] = {
     "results": Decoder(count_results, [bytes(32), struct.pack("<HBBIQ", 0, 0, 0, 3, 9) + b"abc"]),
     "publish": Decoder(peer.decode_publish, [body_of(peer.encode_publish(b"news", b"hello"))]),
     "snapshot ask": Decoder(
-        peer.decode_snapshot_ask, [body_of(peer.encode_snapshot_ask(peer.SnapshotAsk(9, 9, 5, 0, 8)))]
+        peer.decode_snapshot_request, [body_of(peer.encode_snapshot_request(peer.SnapshotRequest(9, 9, 5, 0, 8)))]
     ),
     "snapshot chunk": Decoder(
         peer.decode_snapshot_chunk,

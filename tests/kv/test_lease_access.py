@@ -13,7 +13,7 @@ from fastkv._core.log.command import InvalidCommand, encode_command
 from fastkv._core.log.entry import BatchBuilder, Entry
 from fastkv.kv.auth import range_of
 from fastkv.kv.entry_format import describe
-from fastkv.wire.transactions import encode_transaction, lease_term, write_step
+from fastkv.wire.transactions import encode_lease_argument, encode_transaction, write_step
 from tests.kv.machine import Harness
 from tests.reference.entry import may_be_asked_for
 from tests.reference.state_machine import State
@@ -34,7 +34,7 @@ def sent_by(name: str | None, entry: LogEntry) -> LogEntry:
 
 
 def lease_entry(deed: int, lease: int = 0) -> LogEntry:
-    return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", lease_term(deed, lease, 0 if lease else 60_000))
+    return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(deed, lease, 0 if lease else 60_000))
 
 
 def attach(key: bytes, lease: int = LEASE) -> LogEntry:

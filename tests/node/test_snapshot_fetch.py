@@ -13,7 +13,7 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
 from fastkv.node.interfaces import NodeParameters
 from fastkv.node.snapshots import MAKING_TIMEOUTS, SnapshotFetch, SnapshotServer
-from fastkv.wire.peer import decode_snapshot_ask, decode_snapshot_chunk
+from fastkv.wire.peer import decode_snapshot_chunk, decode_snapshot_request
 from tests.node.conftest import Bench
 from tests.sim.memory_store import MemoryIncoming, MemoryStore, StoredState
 
@@ -96,7 +96,7 @@ class Ways:
         for _, to, frame in self.frames:
             for opcode, _, _, _, body in FrameReader(1 << 20).feed(frame):
                 if opcode == Opcode.SNAPSHOT_ASK:
-                    found.append((to, decode_snapshot_ask(body).offset))
+                    found.append((to, decode_snapshot_request(body).offset))
         return found
 
     def installed(self) -> int:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from fastkv._core.codes import Kind, Status
-from fastkv.wire.counter import HIGH, LOW, number_in
+from fastkv.wire.counter import HIGH, LOW, parse_counter
 
 
 class Change(NamedTuple):
@@ -34,7 +34,7 @@ def delete(value: bytes | None, argument: bytes) -> Change:
 
 
 def increase(value: bytes | None, argument: bytes) -> Change:
-    stored = 0 if value is None else number_in(value)
+    stored = 0 if value is None else parse_counter(value)
     total = None if stored is None else stored + int.from_bytes(argument, "little", signed=True)
     if total is None or not LOW <= total <= HIGH:
         return Change(Status.NOT_A_NUMBER, changes=False)

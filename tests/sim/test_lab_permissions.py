@@ -9,7 +9,7 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
 from fastkv.kv.auth import range_of
 from fastkv.service.principal import Caller
-from fastkv.wire.transactions import lease_term
+from fastkv.wire.transactions import encode_lease_argument
 from tests.seeds import seeds
 from tests.sim.clients import NOT_DONE
 from tests.sim.lab import SNAPSHOTS, Lab
@@ -24,7 +24,7 @@ def user(name: str) -> Caller:
 
 
 def lease_request(deed: int, lease: int = 0) -> tuple[int, bytes]:
-    return Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", lease_term(deed, lease, 0 if lease else HOUR_MS))
+    return Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(deed, lease, 0 if lease else HOUR_MS))
 
 
 def attach(key: bytes, lease: int) -> tuple[int, bytes]:

@@ -18,10 +18,10 @@ from fastkv.wire.transactions import (
     OWN_TIME,
     Compare,
     Step,
+    encode_lease_argument,
     encode_transaction,
     get_step,
     kind_of,
-    lease_term,
     transaction_step,
     write_step,
 )  # fmt: skip
@@ -122,9 +122,9 @@ class Worker:
 
     def _deed(self) -> bytes:
         if not self._leases or self._rng.random() < 0.3:
-            return lease_term(LeaseDeed.GRANT, ttl_ms=self._ttl_ms())
+            return encode_lease_argument(LeaseDeed.GRANT, ttl_ms=self._ttl_ms())
         deed = self._rng.choice([LeaseDeed.KEEP_ALIVE, LeaseDeed.KEEP_ALIVE, LeaseDeed.REVOKE])
-        return lease_term(deed, self._rng.choice(self._leases[-2:]))
+        return encode_lease_argument(deed, self._rng.choice(self._leases[-2:]))
 
     def _transaction(self, depth: int) -> bytes:
         """Of any keys, perhaps with one within. Some cannot be done: a text is no number, a lease may have ended."""

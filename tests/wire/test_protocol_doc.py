@@ -30,7 +30,7 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.raft import messages
 from fastkv.raft.messages import Message
 from fastkv.raft_log_types import Segment
-from fastkv.wire.backup import BackupAsk, encode_backup_ask
+from fastkv.wire.backup import BackupRequest, encode_backup_request
 from fastkv.wire.client import (
     CLIENT_ROLE,
     MAGIC,
@@ -49,12 +49,12 @@ from fastkv.wire.client import (
     encode_scan_request,
 )
 from fastkv.wire.peer import (
-    SnapshotAsk,
     SnapshotChunk,
+    SnapshotRequest,
     encode_forward,
     encode_message,
-    encode_snapshot_ask,
     encode_snapshot_chunk,
+    encode_snapshot_request,
 )
 from fastkv.wire.transactions import Compare, encode_transaction, write_step
 from tests import failures_page
@@ -108,9 +108,9 @@ EXAMPLES = {
     "goodbye": encode_frame(Opcode.GOODBYE, ANSWER, Status.OK, 0, b""),
     "txn": encode_frame(Opcode.TXN, 0, 0, 1, encode_command(Kind.ENTRY_TXN, b"", REPLACE_IF_BLUE)),
     "log": encode_frame(Opcode.LOG, 0, 0, 10, encode_log_request(0, 20)),
-    "backup": encode_frame(Opcode.BACKUP, 0, 0, 11, encode_backup_ask(BackupAsk(0, 0))),
+    "backup": encode_frame(Opcode.BACKUP, 0, 0, 11, encode_backup_request(BackupRequest(0, 0))),
     "admin": encode_frame(Opcode.ADMIN, 0, 0, 9, b'{"do":"members"}'),
-    "snapshot-ask": encode_snapshot_ask(SnapshotAsk(900, 1000, 0x55, 4096, 256)),
+    "snapshot-ask": encode_snapshot_request(SnapshotRequest(900, 1000, 0x55, 4096, 256)),
     "snapshot-chunk": encode_snapshot_chunk(SnapshotChunk(1000, 5, 8192, 0x55, "lmdb-0.9", 4096, b"blue")),
     "put": encode_frame(Opcode.PUT, 0, 0, 1, PUT),
     "put-answer": encode_frame(Opcode.PUT, ANSWER | FrameFlag.CREATED, Status.OK, 1, u64(7)),

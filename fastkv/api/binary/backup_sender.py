@@ -24,7 +24,7 @@ from fastkv.kv.store import StoreFull
 from fastkv.node import Node
 from fastkv.storage.lmdb.backup_stream import LmdbStream, StreamAborted, StreamInfo
 from fastkv.storage.lmdb.store import LmdbStore
-from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_ask, encode_backup_offer
+from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_request, encode_backup_offer
 
 log = logging.getLogger(__name__)
 
@@ -76,7 +76,7 @@ class BackupServer:
 
     def asked(self, client: Client, body: bytes, deliver: Deliver) -> None:
         """Carry out a client's BACKUP request. ValueError if the body is none."""
-        ask = decode_backup_ask(body)
+        ask = decode_backup_request(body)
         made = self._made.get(client)
         if not ask.index:
             self._make(client, ask, deliver)
@@ -93,7 +93,7 @@ class BackupServer:
 
     # -- steps -------------------------------------------------------------------------------------------------------
 
-    def _make(self, client: Client, ask: BackupAsk, deliver: Deliver) -> None:
+    def _make(self, client: Client, ask: BackupRequest, deliver: Deliver) -> None:
         self.forget(client)
         if len(self._made) + len(self._sending) >= MAX_BACKUPS:
             deliver(Status.OVERLOADED, f"{MAX_BACKUPS} backups are being taken from this node already".encode())
@@ -188,5 +188,5 @@ def _offer(info: StreamInfo) -> bytes:
     )
 
 
-def _is_of(stream: LmdbStream, ask: BackupAsk) -> bool:
+def _is_of(stream: LmdbStream, ask: BackupRequest) -> bool:
     return (ask.index, ask.state_hash) == (stream.info.applied_index, stream.info.state_hash)

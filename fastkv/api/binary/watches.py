@@ -51,7 +51,7 @@ class RawWatches:
             connection.reply(request_id, Opcode.WATCH, status, 0, said)
             self._flush()
 
-        wanted = Wanted(request.start, request.end, request.with_former, request.causes)
+        wanted = Wanted(request.start, request.end, request.with_prev, request.causes)
         end = self._service.watch(connection.caller, wanted, request.after, tell, lambda: connection.unread)
         if not ended:               # it may have been refused at once
             mine[request_id] = end

@@ -11,8 +11,8 @@ from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, ending, idempotency_key, invalid, key_from_path, write_condition
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import HttpError, etag, set_bytes
-from fastkv.wire.client import encode_addition
-from fastkv.wire.counter import decode_number, encode_number, number_in
+from fastkv.wire.client import encode_append_argument
+from fastkv.wire.counter import decode_number, encode_number, parse_counter
 
 
 def change(context: Context, request: Request) -> None:
@@ -28,7 +28,7 @@ def change(context: Context, request: Request) -> None:
 
 
 def _increase(context: Context, request: Request, params: Params) -> None:
-    by = number_in(params.text("incr").strip())
+    by = parse_counter(params.text("incr").strip())
     if by is None:
         invalid("incr is a whole number of 64 bits, such as 1 or -3")
     request.finish = _increased
@@ -40,7 +40,7 @@ def _append(context: Context, request: Request, params: Params) -> None:
     request.op = "append"
     request.finish = _appended
     data = value.encode() if isinstance(value, str) else value
-    _write(context, request, params, Opcode.APPEND_VALUE, encode_addition(data))
+    _write(context, request, params, Opcode.APPEND_VALUE, encode_append_argument(data))
 
 
 def _write(context: Context, request: Request, params: Params, operation: int, argument: bytes) -> None:

@@ -14,8 +14,8 @@ from fastkv.api.http.params import ttl_ms as checked_ttl_ms
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import error_from_status, json_body, set_bytes
 from fastkv.service.chunked import in_pieces
-from fastkv.wire.transactions import lease_term
-from fastkv.wire.watches import Lease, decode_leases, decode_some, lease_count_of
+from fastkv.wire.transactions import encode_lease_argument
+from fastkv.wire.watches import Lease, decode_leases, decode_leases_at, lease_count_of
 
 PREFIX = b"/lease/"
 
@@ -30,7 +30,7 @@ def grant(context: Context, request: Request) -> None:
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(201, {"lease": int.from_bytes(payload, "little"), "ttl": ttl_ms / 1000})
 
-    _ask(context, request, lease_term(LeaseDeed.GRANT, ttl_ms=ttl_ms), done)
+    _ask(context, request, encode_lease_argument(LeaseDeed.GRANT, ttl_ms=ttl_ms), done)
 
 
 def keep_alive(context: Context, request: Request) -> None:
@@ -40,7 +40,7 @@ def keep_alive(context: Context, request: Request) -> None:
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(200, {"lease": lease_id, "ttl": int.from_bytes(payload, "little") / 1000})
 
-    _ask(context, request, lease_term(LeaseDeed.KEEP_ALIVE, lease_id), done)
+    _ask(context, request, encode_lease_argument(LeaseDeed.KEEP_ALIVE, lease_id), done)
 
 
 def revoke(context: Context, request: Request) -> None:
@@ -50,7 +50,7 @@ def revoke(context: Context, request: Request) -> None:
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(200, {"lease": lease_id, "revoked": True, "revision": revision})
 
-    _ask(context, request, lease_term(LeaseDeed.REVOKE, lease_id), done)
+    _ask(context, request, encode_lease_argument(LeaseDeed.REVOKE, lease_id), done)
 
 
 def _ask(context: Context, request: Request, term: bytes, done: Callable[[int, bytes], None]) -> None:
@@ -73,7 +73,7 @@ def leases(context: Context, request: Request) -> None:
 
     def done(payload: bytes) -> None:
         def written(numbers: Sequence[int]) -> bytes:
-            return json_body([_described(one) for one in decode_some(payload, numbers)]).strip(b"[]\n")
+            return json_body([_described(one) for one in decode_leases_at(payload, numbers)]).strip(b"[]\n")
 
         def answer(made: list[bytes]) -> None:
             request.respond(200, b'{"leases":[%b]}\n' % b",".join(made))

@@ -163,7 +163,7 @@ class Form:
             set_bytes(members, "key", event.key)
             members["revision"] = event.revision
         if with_former:
-            former = event.former
+            former = event.prev
             members["prev"] = None if former is None else shown(None, former, server, with_value=with_value)
         return members if last else {**members, "more": True}
 

@@ -14,7 +14,7 @@ from typing import Any
 from fastkv.cli.local_cluster.plan import Plan, node_environment
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.output import Exit
-from fastkv.nonblocking_stream import BackgroundStream
+from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.server.signals import stopping
 
 STOP_DEADLINE_S = 15.0
@@ -201,7 +201,7 @@ def supervise(plan: Plan, *, say: Say, ready: Callable[[str], None], deadline_s:
             with contextlib.suppress(RuntimeError):         # the loop has ended before the output did
                 loop.call_soon_threadsafe(supervisor.stop)
 
-        output = BackgroundStream(sys.stdout, "cluster | {} lines were not read in time\n".format, on_gone=gone)
+        output = NonblockingStream(sys.stdout, "cluster | {} lines were not read in time\n".format, on_gone=gone)
         with contextlib.redirect_stdout(output):
             status = await supervisor.run()
         output.drain()

@@ -9,23 +9,23 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from fastkv.client.recipes.client_protocol import Store
-from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.lease_holder import this_process
+from fastkv.client.recipes.client_protocol import RecipeClient
+from fastkv.client.recipes.lease import LeaseKeeper
+from fastkv.client.recipes.lease_holder import process_name
 from fastkv.client.results import Item
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LeaseNotFound, PreconditionFailed, Timeout
 
-MOST_PARTIES = 1000
+MAX_PARTIES = 1000
 """A transaction has one comparison for each, and may have 1024."""
 
 
 class Barrier:
     """A place where a number of parties wait for each other, as often as they like. Made by `AsyncClient.barrier`."""
 
-    def __init__(self, store: Store, home: bytes, parties: int, *, ttl: float, wait: float | None) -> None:
-        if not 1 <= parties <= MOST_PARTIES:
-            raise ValueError(f"a barrier is for 1 to {MOST_PARTIES} parties, not {parties}")
+    def __init__(self, store: RecipeClient, home: bytes, parties: int, *, ttl: float, wait: float | None) -> None:
+        if not 1 <= parties <= MAX_PARTIES:
+            raise ValueError(f"a barrier is for 1 to {MAX_PARTIES} parties, not {parties}")
         self._store = store
         self._home = home
         self._keys = [b"%s%d" % (home, number) for number in range(parties)]
@@ -39,35 +39,35 @@ class Barrier:
         """
         until_s = None if self._wait_s is None else asyncio.get_running_loop().time() + self._wait_s
         while True:
-            lease = await KeptLease.grant(self._store, self._ttl_s)
+            lease = await LeaseKeeper.grant(self._store, self._ttl_s)
             try:
                 key, arrived = await self._arrive(lease)
-                if revision := await self._go_on(key, arrived, until_s):
+                if revision := await self._wait_for_opening(key, arrived, until_s):
                     return revision
             except LeaseNotFound:
                 continue                    # paused for too long: arrive anew
             finally:
                 await lease.end()
 
-    async def _arrive(self, lease: KeptLease) -> tuple[bytes, int]:
+    async def _arrive(self, lease: LeaseKeeper) -> tuple[bytes, int]:
         """Make one of the keys, and return it with its revision. Who makes the last one lets all go on."""
         key = self._keys[0]
         while True:
             arrival = Transaction()
             arrival.require(key, exists=False)
-            arrival.put(key, this_process(), lease=lease.id)
+            arrival.put(key, process_name(), lease=lease.id)
             arrival.scan(self._home, keys_only=True)
             arrival.otherwise.scan(self._home, keys_only=True)
             await self._store.commit(arrival)
-            there: list[Item] = arrival.results[-1]
-            free = [each for each in self._keys if each not in {item.key for item in there}]
+            present: list[Item] = arrival.results[-1]
+            free = [each for each in self._keys if each not in {item.key for item in present}]
             if not free:
-                await self._let_go_on()
+                await self._open()
             if arrival.succeeded:
                 return key, arrival.revision
             key = free[0] if free else key
 
-    async def _let_go_on(self) -> None:
+    async def _open(self) -> None:
         """Delete the keys of all parties, if they are still there."""
         opening = Transaction()
         for key in self._keys:
@@ -76,7 +76,7 @@ class Barrier:
         with contextlib.suppress(PreconditionFailed):       # one has gone, or all have gone on
             await self._store.commit(opening)
 
-    async def _go_on(self, key: bytes, arrived: int, until_s: float | None) -> int:
+    async def _wait_for_opening(self, key: bytes, arrived: int, until_s: float | None) -> int:
         """Wait until the key is deleted, and return the revision; 0 if it has expired."""
         async with self._store.watch(key, after=arrived) as changes:
             try:

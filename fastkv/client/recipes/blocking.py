@@ -22,7 +22,7 @@ T = TypeVar("T")
 H = TypeVar("H", bound=Held)
 
 
-LEAVE_S = 2.0
+CLEANUP_TIMEOUT_S = 2.0
 """How long a Ctrl-C waits at most until a place in line is given back. After that it ends with its lease."""
 
 
@@ -85,7 +85,7 @@ class Blocking(Generic[H]):
         try:
             return self._host._thread.call(acquire)
         except KeyboardInterrupt:
-            settled.wait(LEAVE_S)       # who comes next in line is not to wait for us
+            settled.wait(CLEANUP_TIMEOUT_S)       # who comes next in line is not to wait for us
             raise
 
     def release(self) -> None:
@@ -195,7 +195,7 @@ class BlockingCache(View):
         self._host._thread.call(self._cache.close)
 
 
-class BlockingRecipes:
+class BlockingRecipesMixin:
     """The part of `Client` for programs that work together."""
 
     def lock(self: Host, name: Text, *, ttl: float = 10.0, wait: float | None = None) -> Blocking[Lock]:

@@ -11,7 +11,7 @@ from typing import Self
 
 from fastkv.client.backoff import Backoff
 from fastkv.client.marshalling import key_bytes
-from fastkv.client.recipes.client_protocol import Store
+from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.results import Item, Text
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError, NotDone, OutOfHistory, Timeout
@@ -82,7 +82,7 @@ class Cache(View):
     kept any more, it reads all keys anew.
     """
 
-    def __init__(self, store: Store, prefix: Text) -> None:
+    def __init__(self, store: RecipeClient, prefix: Text) -> None:
         super().__init__(State())
         self._store = store
         self._prefix = prefix
@@ -92,10 +92,10 @@ class Cache(View):
     async def _read(self) -> None:
         """Read all keys, and forget those that are gone."""
         scan = self._store.scan(self._prefix)
-        there = {item.key: item async for item in scan}
+        present = {item.key: item async for item in scan}
         assert scan.revision is not None
-        gone = {key: Item(key, None) for key in self.state.items if key not in there}
-        self._take(gone | there, scan.revision)
+        gone = {key: Item(key, None) for key in self.state.items if key not in present}
+        self._take(gone | present, scan.revision)
 
     def _take(self, items: dict[bytes, Item], revision: int) -> None:
         self.state.change(items, revision)
@@ -110,12 +110,12 @@ class Cache(View):
                     await self._read()
                     compacted = False
                 async with self._store.watch(prefix=self._prefix, after=self.revision) as watch:
-                    told = True
-                    while told:
+                    active = True
+                    while active:
                         backoff.reset()
                         changes = watch.feed.take_all()
                         self._take({change.key: change.item for change in changes}, watch.revision or self.revision)
-                        told = await watch.feed.news()
+                        active = await watch.feed.news()
             except OutOfHistory:
                 compacted = True
             except ClientClosed:

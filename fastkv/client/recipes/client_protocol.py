@@ -11,7 +11,7 @@ from fastkv.client.transaction import Transaction
 from fastkv.client.watch import Watch
 
 
-class Store(Protocol):
+class RecipeClient(Protocol):
     """The calls of `AsyncClient` that recipes are made of."""
 
     async def commit(self, transaction: Transaction, *, timeout: float | None = None) -> Transaction:  # noqa: ASYNC109
@@ -33,7 +33,7 @@ class Store(Protocol):
         """End a lease, and its keys."""
 
 
-def home_of(recipe: str, name: Text) -> bytes:
+def recipe_prefix(recipe: str, name: Text) -> bytes:
     """What the keys of a recipe begin with. No name's keys are among those of another: a `#` ends it."""
     quoted = text_bytes(name, "a name").replace(b"%", b"%25").replace(b"#", b"%23")
     if not quoted:

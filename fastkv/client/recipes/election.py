@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator
 
-from fastkv.client.recipes.client_protocol import Store
+from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lock import Lock
 from fastkv.client.results import Item, Text
 from fastkv.client.transaction import Transaction
@@ -13,7 +13,7 @@ from fastkv.client.transaction import Transaction
 class Election:
     """Who leads. Made by `AsyncClient.election`."""
 
-    def __init__(self, store: Store, home: bytes) -> None:
+    def __init__(self, store: RecipeClient, home: bytes) -> None:
         self._store = store
         self._home = home
         self.key = home + b"held/0"

@@ -10,14 +10,14 @@ from collections.abc import Callable
 from types import TracebackType
 from typing import NamedTuple, Self
 
-from fastkv.client.recipes.client_protocol import Store
-from fastkv.client.recipes.lease import KeptLease
+from fastkv.client.recipes.client_protocol import RecipeClient
+from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.results import Change
 from fastkv.client.watch import Watch
 from fastkv.errors import AnswerLost, LeaseNotFound, LockLost, NotDone, OutcomeUnknown, OutOfHistory, Timeout
 
 
-class Taken(NamedTuple):
+class Acquired(NamedTuple):
     """What was taken."""
 
     key: bytes
@@ -35,7 +35,7 @@ class Held(ABC):
     already be the holder.
     """
 
-    def __init__(self, store: Store, *, ttl: float, wait: float | None) -> None:
+    def __init__(self, store: RecipeClient, *, ttl: float, wait: float | None) -> None:
         self.token = 0
         """The fencing token: greater than that of every holder before."""
         self.key = b""
@@ -44,11 +44,11 @@ class Held(ABC):
         self._store = store
         self._ttl_s = ttl
         self._wait_s = wait
-        self._lease: KeptLease | None = None
+        self._lease: LeaseKeeper | None = None
         self._limit: asyncio.Timeout | None = None
 
     @abstractmethod
-    async def _take(self, lease: KeptLease, *, waits: bool) -> Taken | None:
+    async def _acquire_key(self, lease: LeaseKeeper, *, waits: bool) -> Acquired | None:
         """Make the holder's key, in turn. Unless it `waits`, None if that cannot be now."""
 
     @property
@@ -71,15 +71,15 @@ class Held(ABC):
         try:
             async with asyncio.timeout(self._wait_s or None):
                 while True:
-                    lease = await KeptLease.grant(self._store, self._ttl_s)
+                    lease = await LeaseKeeper.grant(self._store, self._ttl_s)
                     try:
-                        taken = await self._take(lease, waits=self._wait_s != 0)
+                        taken = await self._acquire_key(lease, waits=self._wait_s != 0)
                         if taken is None:
                             return False
                         if lease.left_s:
                             self.key, self.token = taken
-                            self._lease, lease.on_change = lease, self._set_limit
-                            self._set_limit()
+                            self._lease, lease.on_change = lease, self._update_timeout
+                            self._update_timeout()
                             return True
                     except (LeaseNotFound, AnswerLost, OutcomeUnknown):
                         continue        # paused for too long, or in doubt: what was done ends with the lease
@@ -97,7 +97,7 @@ class Held(ABC):
     async def release(self) -> None:
         """Give it back. LockLost if it was lost before."""
         lease, self._lease = self._lease, None
-        self._set_limit()
+        self._update_timeout()
         if lease is None or not await lease.end():
             raise LockLost
 
@@ -111,7 +111,7 @@ class Held(ABC):
             if error is None:
                 raise
 
-    def _set_limit(self) -> None:
+    def _update_timeout(self) -> None:
         """Have the block end when the lease does."""
         if self._limit is not None and not self._limit.expired():
             now = asyncio.get_running_loop().time()
@@ -122,7 +122,7 @@ class Held(ABC):
         limit = asyncio.timeout(None)
         await limit.__aenter__()
         self._limit = limit
-        self._set_limit()
+        self._update_timeout()
         return self
 
     async def __aexit__(
@@ -138,7 +138,7 @@ class Held(ABC):
         await self.leave(error)
 
 
-async def until(wanted: Callable[[Change], bool], changes: Watch) -> None:
+async def wait_for_change(wanted: Callable[[Change], bool], changes: Watch) -> None:
     """Wait for a change that is wanted. It may return early, where a watch cannot go on: look again."""
     try:
         async with changes:
@@ -149,11 +149,11 @@ async def until(wanted: Callable[[Change], bool], changes: Watch) -> None:
         return
 
 
-def is_gone(change: Change) -> bool:
+def is_deletion(change: Change) -> bool:
     """Whether the key was deleted, or has expired."""
     return change.kind != "put"
 
 
-def this_process() -> str:
+def process_name() -> str:
     """What a holder is called that has no other name."""
     return f"{socket.gethostname()}:{os.getpid()}"

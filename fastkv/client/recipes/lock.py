@@ -12,9 +12,9 @@ The keys of a lock called NAME:
 
 from __future__ import annotations
 
-from fastkv.client.recipes.client_protocol import Store
-from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.lease_holder import Held, Taken, is_gone, this_process, until
+from fastkv.client.recipes.client_protocol import RecipeClient
+from fastkv.client.recipes.lease import LeaseKeeper
+from fastkv.client.recipes.lease_holder import Acquired, Held, is_deletion, process_name, wait_for_change
 from fastkv.client.results import Item, Text
 from fastkv.client.transaction import Transaction
 from fastkv.codec import Compared, Relation
@@ -26,7 +26,7 @@ class Lock(Held):
 
     def __init__(
         self,
-        store: Store,
+        store: RecipeClient,
         home: bytes,
         *,
         ttl: float,
@@ -38,25 +38,25 @@ class Lock(Held):
         if places < 1:
             raise ValueError(f"there is at least one place, not {places}")
         self._places = [b"%sheld/%d" % (home, number) for number in range(places)]
-        self._held, self._line = home + b"held/", home + b"line/"
-        self._holder = this_process() if holder is None else holder
+        self._held, self._waiters_prefix = home + b"held/", home + b"line/"
+        self._holder = process_name() if holder is None else holder
 
-    async def _take(self, lease: KeptLease, *, waits: bool) -> Taken | None:
-        ticket, in_line, place = b"%s%016x" % (self._line, lease.id), False, self._places[0]
+    async def _acquire_key(self, lease: LeaseKeeper, *, waits: bool) -> Acquired | None:
+        ticket, queued, place = b"%s%016x" % (self._waiters_prefix, lease.id), False, self._places[0]
         while True:
             attempt = Transaction()
             attempt.require(place, exists=False)
-            attempt.compare(Compare(self._line, Compared.VERSION_OF, Relation.EQUAL, 0, end=ticket))
+            attempt.compare(Compare(self._waiters_prefix, Compared.VERSION_OF, Relation.EQUAL, 0, end=ticket))
             attempt.put(place, self._holder, lease=lease.id)
             attempt.delete(ticket)
-            if waits and not in_line:
+            if waits and not queued:
                 attempt.otherwise.put(ticket, self._holder, lease=lease.id)
             attempt.otherwise.scan(self._held, keys_only=True)
-            attempt.otherwise.scan(start=self._line, end=ticket, limit=1, reverse=True, keys_only=True)
+            attempt.otherwise.scan(start=self._waiters_prefix, end=ticket, limit=1, reverse=True, keys_only=True)
             await self._store.commit(attempt)
             if attempt.succeeded:
-                return Taken(place, attempt.revision)
-            in_line = waits
+                return Acquired(place, attempt.revision)
+            queued = waits
             before: list[Item] = attempt.results[-1]
             taken = {item.key for item in attempt.results[-2]}
             free = [key for key in self._places if key not in taken]
@@ -66,4 +66,4 @@ class Lock(Held):
                 return None
             else:
                 one, any_place = (before[0].key, None) if before else (None, self._held)
-                await until(is_gone, self._store.watch(one, prefix=any_place, after=attempt.revision))
+                await wait_for_change(is_deletion, self._store.watch(one, prefix=any_place, after=attempt.revision))

@@ -9,21 +9,21 @@ The items of a queue called NAME, and who has taken them:
 
 from __future__ import annotations
 
-from fastkv.client.recipes.client_protocol import Store
-from fastkv.client.recipes.lease import KeptLease
-from fastkv.client.recipes.lease_holder import Held, Taken, this_process, until
+from fastkv.client.recipes.client_protocol import RecipeClient
+from fastkv.client.recipes.lease import LeaseKeeper
+from fastkv.client.recipes.lease_holder import Acquired, Held, process_name, wait_for_change
 from fastkv.client.results import Change, Item, Text
 from fastkv.client.transaction import Transaction
 from fastkv.errors import LockLost, PreconditionFailed
 
-SPARE = 16
+SCAN_MARGIN = 16
 """So many more items are looked at than there were takers: that many may have come meanwhile."""
 
 
 class Queue:
     """A queue. Made by `AsyncClient.queue`."""
 
-    def __init__(self, store: Store, home: bytes) -> None:
+    def __init__(self, store: RecipeClient, home: bytes) -> None:
         self._store = store
         self._home = home
 
@@ -49,15 +49,15 @@ class Queue:
 class Job(Held):
     """An item of a queue that nobody else has."""
 
-    def __init__(self, store: Store, home: bytes, *, ttl: float, wait: float | None) -> None:
+    def __init__(self, store: RecipeClient, home: bytes, *, ttl: float, wait: float | None) -> None:
         super().__init__(store, ttl=ttl, wait=wait)
         self.value = b""
         """The item."""
         self._home, self._items, self._takers = home, home + b"item/", home + b"taken/"
         self._item = b""
 
-    async def _take(self, lease: KeptLease, *, waits: bool) -> Taken | None:
-        limit = SPARE
+    async def _acquire_key(self, lease: LeaseKeeper, *, waits: bool) -> Acquired | None:
+        limit = SCAN_MARGIN
         while True:
             look = Transaction()
             look.scan(self._takers, keys_only=True)
@@ -69,23 +69,23 @@ class Job(Held):
             free = [key for item in items if (key := item.key.removeprefix(self._items)) not in taken]
             if free:
                 if revision := await self._claim(free[0], lease):
-                    return Taken(self._takers + free[0], revision)
+                    return Acquired(self._takers + free[0], revision)
             elif len(items) == limit:
-                limit = len(taken) + SPARE
+                limit = len(taken) + SCAN_MARGIN
             elif not waits:
                 return None
             else:
-                await until(self._frees_one, self._store.watch(prefix=self._home, after=look.revision))
+                await wait_for_change(self._frees_one, self._store.watch(prefix=self._home, after=look.revision))
 
     def _frees_one(self, change: Change) -> bool:
         return change.key.startswith(self._items if change.kind == "put" else self._takers)
 
-    async def _claim(self, number: bytes, lease: KeptLease) -> int:
+    async def _claim(self, number: bytes, lease: LeaseKeeper) -> int:
         """Take an item, and return the revision of that; 0 if somebody was faster."""
         claim = Transaction()
         claim.require(self._takers + number, exists=False)
         claim.require(self._items + number, exists=True)
-        claim.put(self._takers + number, this_process(), lease=lease.id)
+        claim.put(self._takers + number, process_name(), lease=lease.id)
         claim.get(self._items + number)
         try:
             await self._store.commit(claim)

@@ -19,7 +19,7 @@ from fastkv.api.binary.backup_sender import MAX_BACKUPS, SO_MAX_PACING_RATE, Bac
 from fastkv.kv.store import Changes, StoreMeta
 from fastkv.node import Node
 from fastkv.storage.lmdb.store import LmdbStore
-from fastkv.wire.backup import BackupAsk, BackupOffer, decode_backup_offer, encode_backup_ask
+from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_offer, encode_backup_request
 
 RECORDS: dict[bytes, bytes | None] = {b"%06d" % number: bytes(1000) for number in range(4000)}
 
@@ -53,18 +53,18 @@ class Client:
     def detach(self) -> socket.socket | None:
         return None if self.stuck else self.theirs
 
-    async def ask(self, ask: BackupAsk) -> tuple[int, bytes]:
+    async def ask(self, ask: BackupRequest) -> tuple[int, bytes]:
         answer: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-        self.server.asked(self, encode_backup_ask(ask), lambda status, body: answer.set_result((status, body)))
+        self.server.asked(self, encode_backup_request(ask), lambda status, body: answer.set_result((status, body)))
         return await asyncio.wait_for(answer, 60)
 
     async def begin(self) -> BackupOffer:
-        status, body = await self.ask(BackupAsk(0, 0))
+        status, body = await self.ask(BackupRequest(0, 0))
         assert status == Status.OK
         return decode_backup_offer(body)
 
     async def have_sent(self, offer: BackupOffer) -> None:
-        assert await self.ask(BackupAsk(offer.index, offer.state_hash)) == (Status.OK, b"")
+        assert await self.ask(BackupRequest(offer.index, offer.state_hash)) == (Status.OK, b"")
 
     async def take(self, nbytes: int = 1 << 30) -> bytes:
         """So many bytes, or all up to the end."""
@@ -189,7 +189,7 @@ def test_a_client_that_goes_leaves_nothing(run: Callable[..., Any]) -> None:
         offer = await before.begin()
         before.close()                              # it was not sent yet
         await served.until_nothing_is_read()
-        assert (await before.ask(BackupAsk(offer.index, offer.state_hash)))[0] == Status.KEY_NOT_FOUND
+        assert (await before.ask(BackupRequest(offer.index, offer.state_hash)))[0] == Status.KEY_NOT_FOUND
         meanwhile = served.client()
         await meanwhile.have_sent(await meanwhile.begin())
         await meanwhile.take(1000)
@@ -232,7 +232,7 @@ def test_so_many_at_a_time_and_no_more(run: Callable[..., Any]) -> None:
         offers = [await client.begin() for client in clients]
         await clients[0].have_sent(offers[0])
         late = served.client()
-        assert (await late.ask(BackupAsk(0, 0)))[0] == Status.OVERLOADED
+        assert (await late.ask(BackupRequest(0, 0)))[0] == Status.OVERLOADED
         await clients[0].take()
         await late.begin()
 
@@ -244,9 +244,9 @@ def test_no_other_backup_than_the_one_that_was_made_is_there(run: Callable[..., 
         client, other = served.client(), served.client()
         offer = await client.begin()
         for who, ask in (
-            (client, BackupAsk(offer.index + 1, offer.state_hash)),
-            (client, BackupAsk(offer.index, offer.state_hash ^ 1)),
-            (other, BackupAsk(offer.index, offer.state_hash)),
+            (client, BackupRequest(offer.index + 1, offer.state_hash)),
+            (client, BackupRequest(offer.index, offer.state_hash ^ 1)),
+            (other, BackupRequest(offer.index, offer.state_hash)),
         ):
             assert await who.ask(ask) == (Status.KEY_NOT_FOUND, b"that snapshot is gone; begin again")
         await client.have_sent(offer)
@@ -261,7 +261,7 @@ def test_a_client_that_asks_anew_has_the_new_one(run: Callable[..., Any]) -> Non
     async def work(served: Served) -> None:
         client = served.client()
         answered: list[int] = []
-        served.server.asked(client, encode_backup_ask(BackupAsk(0, 0)), lambda status, body: answered.append(status))
+        served.server.asked(client, encode_backup_request(BackupRequest(0, 0)), lambda status, body: answered.append(status))
         offer = await client.begin()
         await client.have_sent(offer)
         assert len(await client.take()) == offer.nbytes
