@@ -117,7 +117,7 @@ def test_what_nobody_has_caught_is_logged_like_the_rest() -> None:
 LAST_WORDS = """
 import logging, os
 from fastkv.config import LoggingSettings
-from fastkv.logging_setup import setup_logging, write_last_words
+from fastkv.logging_setup import setup_logging, flush_logs
 setup_logging(LoggingSettings(), "node-1")
 logging.getLogger("test").critical("the reason")
 logging.getLogger("test").critical("too %d", "few numbers")
@@ -125,7 +125,7 @@ logging.getLogger("test").critical("too %d", "few numbers")
 """
 
 
-@pytest.mark.parametrize("end", ["write_last_words(); os._exit(70)", "raise SystemExit(70)"])
+@pytest.mark.parametrize("end", ["flush_logs(); os._exit(70)", "raise SystemExit(70)"])
 def test_the_last_words_of_a_process_come_out(end: str) -> None:
     code = LAST_WORDS.format(end=end)
     done = subprocess.run([sys.executable, "-c", code], stderr=subprocess.PIPE, text=True, timeout=60, check=False)
@@ -141,7 +141,7 @@ def test_a_process_whose_last_words_nobody_reads_ends_all_the_same() -> None:
         while True:
             os.write(writer, b"." * 4096)
     os.set_blocking(writer, True)
-    code = LAST_WORDS.format(end="write_last_words(); os._exit(70)")
+    code = LAST_WORDS.format(end="flush_logs(); os._exit(70)")
     assert subprocess.run([sys.executable, "-c", code], stderr=writer, timeout=60, check=False).returncode == 70
     os.close(reader)
     os.close(writer)

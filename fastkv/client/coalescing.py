@@ -80,7 +80,7 @@ class RequestCoalescer:
         self._open: _Group | None = None
         self._workers: set[asyncio.Task[None]] = set()
 
-    def join(self, requests: Any, small: bool = False) -> Outcome | None:
+    def join(self, request: Any, small: bool = False) -> Outcome | None:
         """Join the others, and get a future of what comes of it. None if there are none: it goes by itself.
 
         What is asked is a pair of a key and its value, or the key to read. It is `small` if request and answer are.
@@ -95,7 +95,7 @@ class RequestCoalescer:
         if not small:
             group.workers = WORKERS
         future: Outcome = group.loop.create_future()
-        group.requests.append(requests)
+        group.requests.append(request)
         group.futures.append(future)
         return future
 

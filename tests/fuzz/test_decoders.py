@@ -42,7 +42,7 @@ def test_no_decoder_of_the_protocol_is_left_out(module: ModuleType) -> None:
 
 
 LEFT_OUT = {
-    "client": {"decode_revision", "decode_stale_prefix", "decode_told"},
-    "watches": {"decode_some", "decode_record"},
+    "client": {"decode_revision", "decode_stale_prefix", "decode_write_result"},
+    "watches": {"decode_leases_at", "decode_record"},
 }
 """They take numbers at fixed places, behind a length that was looked at."""
