@@ -38,9 +38,9 @@ from fastkv.api.http.parser import Budget, RequestReader
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.api.http.txn_json import parse as parse_transaction
-from fastkv.api.redis.counters import fraction
+from fastkv.api.redis.counters import parse_float
 from fastkv.api.redis.globs import glob
-from fastkv.api.redis.replies import Refused
+from fastkv.api.redis.replies import CommandError
 from fastkv.cli.import_export.detect_format import read_entries
 from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.transaction.json_format import read_document
@@ -319,8 +319,8 @@ DECODERS: dict[str, Decoder] = {
     "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
     "credentials": Decoder(lambda data: name_and_password(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # what clients may ask
-    "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (Refused,)),
-    "redis number": Decoder(fraction, [b"-1.5e3", b"inf"], (Refused,)),
+    "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
+    "redis number": Decoder(parse_float, [b"-1.5e3", b"inf"], (CommandError,)),
     "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, NotPossibleError)),
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),

@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.connection_commands import as_name, named
-from fastkv.api.redis.counters import whole
-from fastkv.api.redis.replies import OK, SILENCE, SYNTAX, Answer, Refused, quoted
+from fastkv.api.redis.connection_commands import user_name, validate_name
+from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.replies import NO_REPLY, OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 
 TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
@@ -26,7 +26,7 @@ def address_of(name: Any) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def _described(session: Session) -> str:
+def _format_client(session: Session) -> str:
     """A line of CLIENT LIST, with what is known here of Redis' fields."""
     connection = session.connection
     fields = {
@@ -34,13 +34,13 @@ def _described(session: Session) -> str:
         "addr": address_of(connection.get_extra_info("peername")),
         "laddr": address_of(connection.get_extra_info("sockname")),
         "name": session.name.decode(),
-        "age": int(time.monotonic() - session.since),
-        "flags": "P" if session.listens_to else "N",
+        "age": int(time.monotonic() - session.started_at),
+        "flags": "P" if session.subscription_count else "N",
         "db": 0,
         "sub": len(session.channels),
         "psub": len(session.patterns),
         "omem": connection.unread,
-        "user": named(session).decode(),
+        "user": user_name(session).decode(),
         "resp": session.protocol,
         "lib-name": session.library.decode(),
         "lib-ver": session.library_version.decode(),
@@ -48,151 +48,151 @@ def _described(session: Session) -> str:
     return " ".join(f"{name}={value}" for name, value in fields.items())
 
 
-def _visible(session: Session, right: str) -> Iterator[Session]:
+def _visible(session: Session, permission: str) -> Iterator[Session]:
     """The connections that this one may see, or change."""
-    everybody = session.caller.may(right)
-    return (each for each in session.clients.sessions.values() if everybody or each.caller is session.caller)
+    sees_all = session.caller.may(permission)
+    return (each for each in session.clients.sessions.values() if sees_all or each.caller is session.caller)
 
 
-async def client_id(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def client_id(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT ID."""
     return session.id
 
 
-async def get_name(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def get_name(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT GETNAME."""
     return session.name or None
 
 
-async def set_name(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def set_name(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT SETNAME name."""
-    session.name = as_name(arguments[0], "Client names")
+    session.name = validate_name(arguments[0], "Client names")
     return OK
 
 
-async def set_info(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def set_info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT SETINFO LIB-NAME|LIB-VER value: not in Redis 7.0, but many clients say it."""
     what, value = arguments
     if what.lower() == b"lib-name":
-        session.library = as_name(value, "lib-name")
+        session.library = validate_name(value, "lib-name")
     elif what.lower() == b"lib-ver":
-        session.library_version = as_name(value, "lib-ver")
+        session.library_version = validate_name(value, "lib-ver")
     else:
-        raise Refused(f"ERR Unrecognized option '{quoted(what)}'")
+        raise CommandError(f"ERR Unrecognized option '{printable(what)}'")
     return OK
 
 
-async def info(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT INFO."""
-    return f"{_described(session)}\n".encode()
+    return f"{_format_client(session)}\n".encode()
 
 
-async def list_clients(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def list_clients(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT LIST [TYPE type] [ID id …]."""
     shown = _visible(session, "status")
     match [arguments[0].lower() if arguments else b"", *arguments[1:]]:
         case [b""]:
             pass
         case [b"type", kind]:
-            is_meant = _of_type(kind)
-            shown = (each for each in shown if is_meant(each))
+            matches = _of_type(kind)
+            shown = (each for each in shown if matches(each))
         case [b"id", *ids] if ids:
-            wanted = {whole(each, "ERR Invalid client ID") for each in ids}
+            wanted = {parse_int64(each, "ERR Invalid client ID") for each in ids}
             shown = (each for each in shown if each.id in wanted)
         case _:
-            raise Refused(SYNTAX)
-    return "".join(f"{_described(each)}\n" for each in shown).encode()
+            raise CommandError(SYNTAX_ERROR)
+    return "".join(f"{_format_client(each)}\n" for each in shown).encode()
 
 
 def _of_type(kind: bytes) -> Callable[[Session], bool]:
     if kind.lower() not in TYPES:
-        raise Refused(f"ERR Unknown client type '{quoted(kind)}'")
+        raise CommandError(f"ERR Unknown client type '{printable(kind)}'")
     if kind.lower() in (b"normal", b"pubsub"):
-        return lambda session: (session.listens_to > 0) == (kind.lower() == b"pubsub")
+        return lambda session: (session.subscription_count > 0) == (kind.lower() == b"pubsub")
     return lambda session: False
 
 
-async def kill(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT KILL host:port, or with options, of which all have to hold: how many connections it ended."""
     if len(arguments) == 1:
-        meant, skip_me = [_at("peername", arguments[0])], False
+        filters, skip_me = [_with_address("peername", arguments[0])], False
     else:
-        meant, skip_me = _meant_by(arguments)
-    ended = 0
+        filters, skip_me = _parse_kill_filters(arguments)
+    killed = 0
     for each in list(_visible(session, "members")):
-        if all(is_meant(each) for is_meant in meant) and not (skip_me and each is session):
-            ended += 1
+        if all(matches(each) for matches in filters) and not (skip_me and each is session):
+            killed += 1
             if each is session:
-                session.leaving = True      # once this is answered
+                session.close_after_reply = True      # once this is answered
             else:
                 each.connection.close()
     if len(arguments) > 1:
-        return ended
-    if not ended:
-        raise Refused("ERR No such client")
+        return killed
+    if not killed:
+        raise CommandError("ERR No such client")
     return OK
 
 
-def _meant_by(options: Sequence[bytes]) -> tuple[list[Callable[[Session], bool]], bool]:
+def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Session], bool]], bool]:
     """The conditions of CLIENT KILL, and whether it spares whoever asks."""
     if len(options) % 2:
-        raise Refused(SYNTAX)
-    meant: list[Callable[[Session], bool]] = []
+        raise CommandError(SYNTAX_ERROR)
+    filters: list[Callable[[Session], bool]] = []
     skip_me = True
     for name, value in zip(options[::2], options[1::2], strict=True):
         match name.lower(), value.lower():
             case b"id", _:
-                meant.append(_with_id(whole(value, "ERR client-id should be greater than 0")))
+                filters.append(_with_id(parse_int64(value, "ERR client-id should be greater than 0")))
             case b"type", _:
-                meant.append(_of_type(value))
+                filters.append(_of_type(value))
             case b"user", _:
-                meant.append(_of_user(value))
+                filters.append(_of_user(value))
             case b"addr", _:
-                meant.append(_at("peername", value))
+                filters.append(_with_address("peername", value))
             case b"laddr", _:
-                meant.append(_at("sockname", value))
+                filters.append(_with_address("sockname", value))
             case b"skipme", b"yes" | b"no":
                 skip_me = value.lower() == b"yes"
             case _:
-                raise Refused(SYNTAX)
-    return meant, skip_me
+                raise CommandError(SYNTAX_ERROR)
+    return filters, skip_me
 
 
 def _with_id(client: int) -> Callable[[Session], bool]:
     if client <= 0:
-        raise Refused("ERR client-id should be greater than 0")
+        raise CommandError("ERR client-id should be greater than 0")
     return lambda session: session.id == client
 
 
 def _of_user(name: bytes) -> Callable[[Session], bool]:
-    return lambda session: named(session) == name
+    return lambda session: user_name(session) == name
 
 
-def _at(end: str, address: bytes) -> Callable[[Session], bool]:
+def _with_address(end: str, address: bytes) -> Callable[[Session], bool]:
     return lambda session: address_of(session.connection.get_extra_info(end)).encode() == address
 
 
-async def reply(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT REPLY ON|OFF|SKIP: whether commands are answered, or only the next one is not."""
     match arguments[0].lower():
         case b"on":
-            session.silent = False
+            session.replies_off = False
             return OK
         case b"off":
-            session.silent = True
-        case b"skip" if not session.silent:
-            session.skipping = True
+            session.replies_off = True
+        case b"skip" if not session.replies_off:
+            session.skip_next_reply = True
         case b"skip":
             pass
         case _:
-            raise Refused(SYNTAX)
-    return SILENCE
+            raise CommandError(SYNTAX_ERROR)
+    return NO_REPLY
 
 
-async def no_evict(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def no_evict(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CLIENT NO-EVICT ON|OFF: no connection is ever ended to make room for others."""
     if arguments[0].lower() not in (b"on", b"off"):
-        raise Refused(SYNTAX)
+        raise CommandError(SYNTAX_ERROR)
     return OK
 
 
@@ -204,7 +204,7 @@ COMMANDS = (
     Command("client|kill", -3, on_session=kill),
     Command("client|list", -2, on_session=list_clients),
     Command("client|no-evict", 3, on_session=no_evict),
-    Command("client|reply", 3, on_session=reply, alone=True),
+    Command("client|reply", 3, on_session=reply, no_multi=True),
     Command("client|setinfo", 4, on_session=set_info),
     Command("client|setname", 3, on_session=set_name),
 )

@@ -7,32 +7,32 @@ from collections.abc import Iterable, Mapping, Sequence
 from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.limits import check_lookups
-from fastkv.api.redis.replies import SYNTAX, Answer, Refused, Status
+from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply, SimpleString
 from fastkv.api.redis.session import Session
 
 Table = Mapping[bytes, Command]
 
 
-def about(table: Table) -> Sequence[Command]:
+def build_commands(table: Table) -> Sequence[Command]:
     """The rows of COMMAND."""
 
-    async def describe(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND, and COMMAND INFO [name …]."""
         check_lookups(arguments)
-        names = [argument.lower() for argument in arguments] or _main(table)
-        return [_entry(table, table[name]) if name in table else None for name in names]
+        names = [argument.lower() for argument in arguments] or _top_level_names(table)
+        return [_info_entry(table, table[name]) if name in table else None for name in names]
 
-    async def count(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def count(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND COUNT."""
-        return len(_main(table))
+        return len(_top_level_names(table))
 
-    async def docs(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def docs(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND DOCS [name …]."""
         check_lookups(arguments)
-        names = [argument.lower() for argument in arguments] or _main(table)
-        return {name: _documented(table, table[name]) for name in names if name in table}
+        names = [argument.lower() for argument in arguments] or _top_level_names(table)
+        return {name: _docs_entry(table, table[name]) for name in names if name in table}
 
-    async def names(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def names(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND LIST [FILTERBY PATTERN pattern]."""
         match [argument.lower() for argument in arguments]:
             case []:
@@ -40,54 +40,54 @@ def about(table: Table) -> Sequence[Command]:
             case [b"filterby", b"pattern", _]:
                 pattern = glob(arguments[2], ignore_case=True)
                 return sorted(name for name in table if pattern.fullmatch(name))
-        raise Refused(SYNTAX)
+        raise CommandError(SYNTAX_ERROR)
 
-    async def keys_of(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def get_keys(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND GETKEYS command …: those of its arguments that are keys."""
         try:
             command = find(table, arguments)
-        except Refused as refusal:
+        except CommandError as error:
             known = arguments[0].lower() in table
-            raise Refused(
+            raise CommandError(
                 "ERR Invalid number of arguments specified for command" if known else "ERR Invalid command specified"
-            ) from refusal
+            ) from error
         if not command.keys.first:
-            raise Refused("ERR The command has no key arguments")
+            raise CommandError("ERR The command has no key arguments")
         return command.keys.of(arguments)
 
     return (
         Command("command", -1, on_session=describe, group=True),
         Command("command|count", 2, on_session=count),
         Command("command|docs", -2, on_session=docs),
-        Command("command|getkeys", -3, on_session=keys_of),
+        Command("command|getkeys", -3, on_session=get_keys),
         Command("command|info", -2, on_session=describe),
         Command("command|list", -2, on_session=names),
     )
 
 
-def _main(table: Table) -> list[bytes]:
+def _top_level_names(table: Table) -> list[bytes]:
     return [name for name in table if b"|" not in name]
 
 
-def _parts(table: Table, command: Command) -> Iterable[Command]:
+def _subcommands(table: Table, command: Command) -> Iterable[Command]:
     """The commands that the first argument tells apart."""
     return (part for part in table.values() if part.name.startswith(f"{command.name}|"))
 
 
-def _entry(table: Table, command: Command) -> Answer:
+def _info_entry(table: Table, command: Command) -> Reply:
     """Name, arity, flags, where keys stand, categories, and what belongs to it; clients count the fields."""
-    flags = [Status("write" if command.writes else "readonly")] if command.keys.first else []
-    parts = [_entry(table, part) for part in _parts(table, command)]
+    flags = [SimpleString("write" if command.writes else "readonly")] if command.keys.first else []
+    parts = [_info_entry(table, part) for part in _subcommands(table, command)]
     return [command.name.encode(), command.arity, flags, *command.keys, [], [], [], parts]
 
 
-def _documented(table: Table, command: Command) -> Answer:
+def _docs_entry(table: Table, command: Command) -> Reply:
     """How it is called, and what it does, as its function says."""
     function = command.on_keys or command.on_session
     text = " ".join((function.__doc__ or "").split()) if function is not None else ""
     usage, _, summary = text.rstrip(".").partition(": ")
-    said: dict[bytes, Answer] = {b"summary": (summary or usage).encode(), b"group": b"generic"}
-    parts = {part.name.encode(): _documented(table, part) for part in _parts(table, command)}
+    entry: dict[bytes, Reply] = {b"summary": (summary or usage).encode(), b"group": b"generic"}
+    parts = {part.name.encode(): _docs_entry(table, part) for part in _subcommands(table, command)}
     if parts:
-        said[b"subcommands"] = parts
-    return said
+        entry[b"subcommands"] = parts
+    return entry

@@ -8,17 +8,17 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple
 
-from fastkv.api.redis.replies import Answer, Refused, quoted
+from fastkv.api.redis.replies import CommandError, Reply, printable
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.txn_buffer import Keyspace
+from fastkv.api.redis.txn_buffer import TxnBuffer
 
-OnKeys = Callable[[Keyspace, Sequence[bytes]], Answer]
+KeyHandler = Callable[[TxnBuffer, Sequence[bytes]], Reply]
 """Does a command to keys, which may then be done again; see `keyspace`. Gets the arguments without the name."""
-OnSession = Callable[[Session, Sequence[bytes]], Awaitable[Answer]]
+SessionHandler = Callable[[Session, Sequence[bytes]], Awaitable[Reply]]
 """Does a command that is about the connection, or about more than single keys."""
 
 
-class Keys(NamedTuple):
+class KeySpec(NamedTuple):
     """Where a command's keys stand, as Redis says it: the name is argument 0, and -1 is the last argument."""
 
     first: int = 0
@@ -33,11 +33,11 @@ class Keys(NamedTuple):
         return arguments[self.first : end + 1 : self.step]
 
 
-NO_KEYS = Keys()
-ONE = Keys(1, 1, 1)
-BOTH = Keys(1, 2, 1)
-ALL = Keys(1, -1, 1)
-PAIRS = Keys(1, -1, 2)
+NO_KEYS = KeySpec()
+ONE_KEY = KeySpec(1, 1, 1)
+TWO_KEYS = KeySpec(1, 2, 1)
+ALL_KEYS = KeySpec(1, -1, 1)
+KEY_VALUE_PAIRS = KeySpec(1, -1, 2)
 
 
 class Command(NamedTuple):
@@ -49,23 +49,23 @@ class Command(NamedTuple):
 
     name: str
     arity: int
-    on_keys: OnKeys | None = None
-    on_session: OnSession | None = None
-    keys: Keys = NO_KEYS
+    on_keys: KeyHandler | None = None
+    on_session: SessionHandler | None = None
+    keys: KeySpec = NO_KEYS
     reads: bool = False
     """Whether it always looks at its keys: these are then read before it is called."""
     writes: bool = False
-    in_multi: bool = True
+    queueable: bool = True
     """Whether MULTI queues it; otherwise it is done at once."""
-    alone: bool = False
+    no_multi: bool = False
     """Whether it is refused behind MULTI, because a transaction cannot have it: one about all keys, say."""
-    known_only: bool = True
+    requires_auth: bool = True
     """Whether a client has to have signed in, where that is asked for."""
-    while_listening: bool = False
+    while_subscribed: bool = False
     """Whether a RESP2 client that listens to channels may say it."""
     group: bool = False
 
-    def takes(self, count: int) -> bool:
+    def accepts_count(self, count: int) -> bool:
         """Whether it can have so many arguments, its name included."""
         return count == self.arity if self.arity >= 0 else count >= -self.arity
 
@@ -75,22 +75,22 @@ def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
     name = arguments[0].lower()
     command = table.get(name)
     if command is None:
-        raise Refused(_unknown(arguments))
+        raise CommandError(_unknown_command_message(arguments))
     if command.group and len(arguments) > 1:
         command = table.get(name + b"|" + arguments[1].lower())
         if command is None:
             group = name.decode().upper()
-            raise Refused(f"ERR unknown subcommand '{quoted(arguments[1])}'. Try {group} HELP.")
-    if not command.takes(len(arguments)):
-        raise Refused(f"ERR wrong number of arguments for '{command.name}' command")
+            raise CommandError(f"ERR unknown subcommand '{printable(arguments[1])}'. Try {group} HELP.")
+    if not command.accepts_count(len(arguments)):
+        raise CommandError(f"ERR wrong number of arguments for '{command.name}' command")
     return command
 
 
-def _unknown(arguments: Sequence[bytes]) -> str:
+def _unknown_command_message(arguments: Sequence[bytes]) -> str:
     """Redis' own words, which clients look for."""
     shown = ""
     for argument in () if arguments[0].lower() == b"migrate" else arguments[1:]:     # MIGRATE takes a password
         if len(shown) >= 128:
             break
-        shown += f"'{quoted(argument, 128 - len(shown))}' "
-    return f"ERR unknown command '{quoted(arguments[0])}', with args beginning with: {shown}"
+        shown += f"'{printable(argument, 128 - len(shown))}' "
+    return f"ERR unknown command '{printable(arguments[0])}', with args beginning with: {shown}"

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.limits import check_lookups
-from fastkv.api.redis.replies import OK, SYNTAX, Answer, Refused, quoted
+from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, printable
 from fastkv.api.redis.session import Session
 
 
@@ -27,7 +27,7 @@ def _values(session: Session) -> Mapping[str, object]:
     }
 
 
-async def get(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG GET pattern …: the settings of these names."""
     check_lookups(arguments)
     patterns = [glob(argument, ignore_case=True) for argument in arguments]
@@ -35,18 +35,18 @@ async def get(session: Session, arguments: Sequence[bytes]) -> Answer:
     return {name: value for name, value in shown.items() if any(pattern.fullmatch(name) for pattern in patterns)}
 
 
-async def change(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
     """CONFIG SET name value …: a node is set by its configuration, so that only what is so already is agreed to."""
     if len(arguments) % 2:
-        raise Refused(SYNTAX)
+        raise CommandError(SYNTAX_ERROR)
     values = _values(session)
     for name, value in zip(arguments[::2], arguments[1::2], strict=True):
-        shown = quoted(name.lower())
+        shown = printable(name.lower())
         if shown not in values:
-            said = quoted(name)
-            raise Refused(f"ERR Unknown option or number of arguments for CONFIG SET - '{said}'")
+            original = printable(name)
+            raise CommandError(f"ERR Unknown option or number of arguments for CONFIG SET - '{original}'")
         if value.lower() != str(values[shown]).encode():
-            raise Refused(
+            raise CommandError(
                 f"ERR CONFIG SET failed (possibly related to argument '{shown}') - can't set immutable config"
             )
     return OK
@@ -55,5 +55,5 @@ async def change(session: Session, arguments: Sequence[bytes]) -> Answer:
 COMMANDS = (
     Command("config", -2, group=True),
     Command("config|get", -3, on_session=get),
-    Command("config|set", -4, on_session=change),
+    Command("config|set", -4, on_session=set_config),
 )

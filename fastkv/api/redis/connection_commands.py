@@ -6,16 +6,16 @@ from base64 import b64encode
 from collections.abc import Sequence
 
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.counters import whole
+from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.limits import MAX_NAME_BYTES
-from fastkv.api.redis.replies import OK, SYNTAX, Answer, Refused, Status, quoted
+from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
 from fastkv.redaction import HIDDEN
 from fastkv.service.principal import STRANGER
 
 REDIS_VERSION = "7.0.15"
 """The Redis whose commands, answers and errors these are. Clients decide by it what they may ask for."""
-ANYBODY = b"default"
+DEFAULT_USER = b"default"
 """Whom Redis' clients name where they are given a password alone."""
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 HELLO_FIRST = (
@@ -28,43 +28,43 @@ NO_PASSWORD = (
 )
 
 
-async def sign_in(session: Session, name: bytes, secret: bytes) -> None:
+async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
     """Speak for a user from now on: by their password, or by a token where that is all there is."""
     if not session.service.asks_who:
-        if name != ANYBODY:
-            raise Refused(WRONG_PASSWORD)
+        if name != DEFAULT_USER:
+            raise CommandError(WRONG_PASSWORD)
         return
     password = b"Basic " + b64encode(name + b":" + secret)
-    ways = [b"Bearer " + secret, password] if name == ANYBODY else [password]
-    for credentials in ways:
-        why = await session.sign_in(credentials.decode(errors="surrogateescape"))
-        if not why:
+    candidates = [b"Bearer " + secret, password] if name == DEFAULT_USER else [password]
+    for credentials in candidates:
+        reason = await session.authenticate(credentials.decode(errors="surrogateescape"))
+        if not reason:
             return
-    raise Refused(WRONG_PASSWORD)
+    raise CommandError(WRONG_PASSWORD)
 
 
-async def auth(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def auth(session: Session, arguments: Sequence[bytes]) -> Reply:
     """AUTH [user] password."""
     if len(arguments) > 2:
-        raise Refused(SYNTAX)
+        raise CommandError(SYNTAX_ERROR)
     if len(arguments) == 1 and not session.service.asks_who:
-        raise Refused(NO_PASSWORD)
-    await sign_in(session, arguments[0] if len(arguments) == 2 else ANYBODY, arguments[-1])
+        raise CommandError(NO_PASSWORD)
+    await authenticate(session, arguments[0] if len(arguments) == 2 else DEFAULT_USER, arguments[-1])
     return OK
 
 
-async def hello(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     """HELLO [protocol [AUTH user password] [SETNAME name]]: says what this is, and goes on in that protocol."""
     protocol = session.protocol
     if arguments:
-        protocol = whole(arguments[0], "ERR Protocol version is not an integer or out of range")
+        protocol = parse_int64(arguments[0], "ERR Protocol version is not an integer or out of range")
         if protocol not in (2, 3):
-            raise Refused("NOPROTO unsupported protocol version")
-    signs_in, name = _hello_options(arguments[1:])
-    if signs_in is not None:
-        await sign_in(session, *signs_in)
+            raise CommandError("NOPROTO unsupported protocol version")
+    login, name = _hello_options(arguments[1:])
+    if login is not None:
+        await authenticate(session, *login)
     if session.caller is STRANGER:
-        raise Refused(HELLO_FIRST)
+        raise CommandError(HELLO_FIRST)
     if name is not None:
         session.name = name
     session.protocol = protocol
@@ -81,97 +81,97 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Answer:
 
 def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
     """The user and the password, and the name; None for what is not given."""
-    signs_in, name, at = None, None, 0
+    login, name, at = None, None, 0
     while at < len(options):
         match options[at].lower(), len(options) - at - 1:
             case b"auth", more if more >= 2:
-                signs_in = options[at + 1], options[at + 2]
+                login = options[at + 1], options[at + 2]
                 at += 3
             case b"setname", more if more >= 1:
-                name = as_name(options[at + 1], "Client names")
+                name = validate_name(options[at + 1], "Client names")
                 at += 2
             case _:
                 # After AUTH, this may be the rest of a password that contains a space.
-                shown = HIDDEN if signs_in else quoted(options[at])
-                raise Refused(f"ERR Syntax error in HELLO option '{shown}'")
-    return signs_in, name
+                shown = HIDDEN if login else printable(options[at])
+                raise CommandError(f"ERR Syntax error in HELLO option '{shown}'")
+    return login, name
 
 
-def as_name(text: bytes, what: str) -> bytes:
+def validate_name(text: bytes, what: str) -> bytes:
     """What a client calls itself. Refused if it would break the lines of CLIENT LIST."""
     if len(text) > MAX_NAME_BYTES:
-        raise Refused(f"ERR {what} cannot be longer than {MAX_NAME_BYTES} bytes.")
+        raise CommandError(f"ERR {what} cannot be longer than {MAX_NAME_BYTES} bytes.")
     if all(0x21 <= byte <= 0x7E for byte in text):
         return text
-    raise Refused(f"ERR {what} cannot contain spaces, newlines or special characters.")
+    raise CommandError(f"ERR {what} cannot contain spaces, newlines or special characters.")
 
 
-async def ping(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def ping(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PING [message]."""
     if len(arguments) > 1:
-        raise Refused("ERR wrong number of arguments for 'ping' command")
-    if session.only_listens:
+        raise CommandError("ERR wrong number of arguments for 'ping' command")
+    if session.subscriber_mode:
         return [b"pong", *(arguments or [b""])]
-    return arguments[0] if arguments else Status("PONG")
+    return arguments[0] if arguments else SimpleString("PONG")
 
 
-async def echo(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def echo(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ECHO message."""
     return arguments[0]
 
 
-async def leave(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def quit_connection(session: Session, arguments: Sequence[bytes]) -> Reply:
     """QUIT."""
-    session.leaving = True
+    session.close_after_reply = True
     return OK
 
 
-async def reset(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def reset(session: Session, arguments: Sequence[bytes]) -> Reply:
     """RESET: as if the client had just connected."""
-    session.begin()
-    await session.sign_in()     # as whom the certificate names, if it does
-    return Status("RESET")
+    session.reset()
+    await session.authenticate()     # as whom the certificate names, if it does
+    return SimpleString("RESET")
 
 
-async def select(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SELECT 0: there is one database."""
-    if whole(arguments[0]) != 0:
-        raise Refused("ERR DB index is out of range")
+    if parse_int64(arguments[0]) != 0:
+        raise CommandError("ERR DB index is out of range")
     return OK
 
 
-async def read_stale(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def readonly(session: Session, arguments: Sequence[bytes]) -> Reply:
     """READONLY: this node answers reads from what it has, which may miss what other connections have written."""
     session.stale = True
     return OK
 
 
-async def read_strictly(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def readwrite(session: Session, arguments: Sequence[bytes]) -> Reply:
     """READWRITE: reads see every write that was acknowledged before."""
     session.stale = False
     return OK
 
 
-def named(session: Session) -> bytes:
+def user_name(session: Session) -> bytes:
     """Who speaks there; ANYBODY where nobody has to say it."""
-    return session.caller.name.encode() or ANYBODY
+    return session.caller.name.encode() or DEFAULT_USER
 
 
-async def whoami(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def whoami(session: Session, arguments: Sequence[bytes]) -> Reply:
     """ACL WHOAMI."""
-    return named(session)
+    return user_name(session)
 
 
 COMMANDS = (
-    Command("auth", -2, on_session=auth, known_only=False, in_multi=False),
-    Command("hello", -1, on_session=hello, known_only=False, in_multi=False),
-    Command("ping", -1, on_session=ping, while_listening=True),
+    Command("auth", -2, on_session=auth, requires_auth=False, queueable=False),
+    Command("hello", -1, on_session=hello, requires_auth=False, queueable=False),
+    Command("ping", -1, on_session=ping, while_subscribed=True),
     Command("echo", 2, on_session=echo),
-    Command("quit", -1, on_session=leave, known_only=False, in_multi=False, while_listening=True),
-    Command("reset", 1, on_session=reset, known_only=False, in_multi=False, while_listening=True),
+    Command("quit", -1, on_session=quit_connection, requires_auth=False, queueable=False, while_subscribed=True),
+    Command("reset", 1, on_session=reset, requires_auth=False, queueable=False, while_subscribed=True),
     Command("select", 2, on_session=select),
-    Command("readonly", 1, on_session=read_stale),
-    Command("readwrite", 1, on_session=read_strictly),
+    Command("readonly", 1, on_session=readonly),
+    Command("readwrite", 1, on_session=readwrite),
     Command("acl", -2, group=True),
     Command("acl|whoami", 2, on_session=whoami),
 )

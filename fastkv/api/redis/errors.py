@@ -15,11 +15,11 @@ from __future__ import annotations
 from fastkv._core.codes import Status
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.replies import status_message
-from fastkv.api.redis.replies import NOT_AN_INTEGER, Refused
+from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError
 
 TIMEOUT_TICKS = 5
 """`limits.request_timeout_ms`, in the ticks that connections count."""
-PATIENCE_TICKS = 4
+COMMAND_TIMEOUT_TICKS = 4
 """How many of them a command may take."""
 
 CODES: dict[int, str] = {
@@ -33,28 +33,28 @@ CODES: dict[int, str] = {
     Status.CORRUPT_STATE: "LOADING",
 }
 
-FOR_ALL = ("UNCERTAIN", "LOADING", "MISCONF")
+CLUSTER_ERROR_CODES = ("UNCERTAIN", "LOADING", "MISCONF")
 """What does not depend on who asks for what."""
 
 
-WORDS: dict[int, str] = {Status.NOT_A_NUMBER: NOT_AN_INTEGER}
+REDIS_MESSAGES: dict[int, str] = {Status.NOT_A_NUMBER: NOT_AN_INTEGER}
 """Where Redis knows the same error: its words."""
 
 
-def refused(status: int, payload: bytes = b"") -> Refused:
+def error_for_status(status: int, payload: bytes = b"") -> CommandError:
     """The error for a status of the cluster's."""
     text = (payload or status_message(status)).decode(errors="replace")
-    return Refused(WORDS.get(status, f"{CODES.get(status, 'ERR')} {text}"), Status(status).name)
+    return CommandError(REDIS_MESSAGES.get(status, f"{CODES.get(status, 'ERR')} {text}"), Status(status).name)
 
 
-def over_limit(status: int) -> Refused:
+def over_limit(status: int) -> CommandError:
     """Return the error for a command that exceeds a rate limit (OVERLOADED) or the size limit (FRAME_TOO_LARGE)."""
     if status == Status.OVERLOADED:
-        return refused(status, RATE_LIMITED_MESSAGE)
-    return Refused("ERR the request exceeds limits.client_frame_bytes or 1048576 arguments", Status(status).name)
+        return error_for_status(status, RATE_LIMITED_MESSAGE)
+    return CommandError("ERR the request exceeds limits.client_frame_bytes or 1048576 arguments", Status(status).name)
 
 
-def without_retry(refusal: Refused) -> Refused:
+def without_retry(error: CommandError) -> CommandError:
     """Return the error with a code that no client retries: for a command that makes no sense by itself."""
-    text = str(refusal)
-    return Refused(text.replace("LOADING", "NOTDONE", 1), refusal.code) if text.startswith("LOADING ") else refusal
+    text = str(error)
+    return CommandError(text.replace("LOADING", "NOTDONE", 1), error.code) if text.startswith("LOADING ") else error

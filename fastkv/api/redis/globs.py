@@ -10,13 +10,13 @@ import re
 from itertools import groupby
 
 from fastkv.api.redis.limits import MAX_PATTERN_BYTES
-from fastkv.api.redis.replies import Refused
+from fastkv.api.redis.replies import CommandError
 
 
 def check_pattern(pattern: bytes) -> None:
     """Raise Refused if a pattern is too long to compile."""
     if len(pattern) > MAX_PATTERN_BYTES:
-        raise Refused(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
+        raise CommandError(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
 
 
 def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
@@ -30,7 +30,7 @@ def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
     return re.compile(text, re.DOTALL | (re.IGNORECASE if ignore_case else 0))
 
 
-def fixed_part(pattern: bytes) -> bytes:
+def literal_prefix(pattern: bytes) -> bytes:
     """What every text that is like the pattern begins with."""
     found = re.match(rb"[^*?\[\\]*", pattern)
     assert found is not None, "nothing is enough"
@@ -47,7 +47,7 @@ def _parts(pattern: bytes) -> list[bytes]:
         elif byte == b"?":
             parts[-1] += b"."
         elif byte == b"[":
-            one, at = _one_of(pattern, at)
+            one, at = _character_class(pattern, at)
             parts[-1] += one
         elif byte == b"\\" and at < len(pattern):
             parts[-1] += re.escape(pattern[at : at + 1])
@@ -57,23 +57,23 @@ def _parts(pattern: bytes) -> list[bytes]:
     return parts
 
 
-def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
+def _character_class(pattern: bytes, at: int) -> tuple[bytes, int]:
     """The expression for a bracket, and where it ends. Redis takes one that is never closed as closed at the end."""
     negated = pattern[at : at + 1] == b"^"
     at += negated
-    meant: set[int] = set()
+    members: set[int] = set()
     while at < len(pattern) and pattern[at] != ord("]"):
         if pattern[at] == ord("\\") and at + 1 < len(pattern):
-            meant.add(pattern[at + 1])
+            members.add(pattern[at + 1])
             at += 2
         elif pattern[at + 1 : at + 2] == b"-" and at + 2 < len(pattern):
             low, high = sorted((pattern[at], pattern[at + 2]))
-            meant.update(range(low, high + 1))
+            members.update(range(low, high + 1))
             at += 3
         else:
-            meant.add(pattern[at])
+            members.add(pattern[at])
             at += 1
     if negated:
-        meant = set(range(256)) - meant
-    runs = [[byte for _, byte in run] for _, run in groupby(enumerate(sorted(meant)), lambda pair: pair[1] - pair[0])]
-    return b"[%b]" % b"".join(b"\\x%02x-\\x%02x" % (run[0], run[-1]) for run in runs) if meant else b"(?!)", at + 1
+        members = set(range(256)) - members
+    runs = [[byte for _, byte in run] for _, run in groupby(enumerate(sorted(members)), lambda pair: pair[1] - pair[0])]
+    return b"[%b]" % b"".join(b"\\x%02x-\\x%02x" % (run[0], run[-1]) for run in runs) if members else b"(?!)", at + 1

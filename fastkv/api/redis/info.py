@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.connection_commands import REDIS_VERSION
-from fastkv.api.redis.replies import Answer
+from fastkv.api.redis.replies import Reply
 from fastkv.api.redis.session import Session
 from fastkv.version import __version__
 
@@ -20,7 +20,7 @@ EVERYTHING = frozenset({b"all", b"default", b"everything"})
 
 def _server(session: Session) -> Fields:
     own_address = session.connection.get_extra_info("sockname")
-    uptime_s = int(time.monotonic() - session.clients.since)
+    uptime_s = int(time.monotonic() - session.clients.started_at)
     system = os.uname()
     return {
         "redis_version": REDIS_VERSION,
@@ -78,7 +78,7 @@ def _persistence(session: Session) -> Fields:
 
 def _stats(session: Session) -> Fields:
     return {
-        "total_connections_received": session.clients.entered,
+        "total_connections_received": session.clients.total_connections,
         "expired_keys": session.service.status().keys_expired,
         "evicted_keys": 0,
     }
@@ -117,10 +117,10 @@ SECTIONS: Mapping[str, Callable[[Session], Fields]] = {
 }
 
 
-async def info(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def info(session: Session, arguments: Sequence[bytes]) -> Reply:
     """INFO [section …]."""
-    asked = {argument.lower() for argument in arguments} or EVERYTHING
-    shown = [name for name in SECTIONS if asked & EVERYTHING or name.lower().encode() in asked]
+    requested = {argument.lower() for argument in arguments} or EVERYTHING
+    shown = [name for name in SECTIONS if requested & EVERYTHING or name.lower().encode() in requested]
     return "\r\n".join(_section(name, SECTIONS[name](session)) for name in shown).encode()
 
 

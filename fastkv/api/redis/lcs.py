@@ -4,44 +4,44 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.command_table import BOTH, Command
-from fastkv.api.redis.counters import whole
-from fastkv.api.redis.replies import SYNTAX, Answer, Refused
-from fastkv.api.redis.txn_buffer import Keyspace, Value
+from fastkv.api.redis.command_table import TWO_KEYS, Command
+from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply
+from fastkv.api.redis.txn_buffer import TxnBuffer, Value
 
-MOST_CELLS = 250_000
+MAX_CELLS = 250_000
 """Of the table, which has one for each pair of bytes: nobody else is served while it is filled."""
 
 Match = tuple[int, int, int]
 """Where a common part begins in the first string and in the second, and how long it is."""
 
 
-def lcs(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def lcs(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]."""
     names, rest = arguments[:2], iter(arguments[2:])
-    options, least = set(), 0
+    options, min_length = set(), 0
     for option in rest:
         options.add(name := option.lower())
         length = next(rest, None) if name == b"minmatchlen" else b"0"
         if name not in (b"len", b"idx", b"minmatchlen", b"withmatchlen") or length is None:
-            raise Refused(SYNTAX)
-        least = whole(length) if name == b"minmatchlen" else least
+            raise CommandError(SYNTAX_ERROR)
+        min_length = parse_int64(length) if name == b"minmatchlen" else min_length
     if {b"len", b"idx"} <= options:
-        raise Refused("ERR If you want both the length and indexes, please just use IDX.")
+        raise CommandError("ERR If you want both the length and indexes, please just use IDX.")
     first, second = ((value or Value(b"")).data for value in keys.get_many(names))
-    if len(first) * len(second) > MOST_CELLS:
-        raise Refused("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
+    if len(first) * len(second) > MAX_CELLS:
+        raise CommandError("ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len")
     matches = _matches(first, second)
-    length_of_all = sum(length for _, _, length in matches)
+    total_length = sum(length for _, _, length in matches)
     if b"len" in options:
-        return length_of_all
+        return total_length
     if b"idx" not in options:
         return b"".join(first[at : at + length] for at, _, length in reversed(matches))
-    shown = [_shown(match, with_length=b"withmatchlen" in options) for match in matches if match[2] >= least]
-    return {b"matches": shown, b"len": length_of_all}
+    shown = [_format_match(match, with_length=b"withmatchlen" in options) for match in matches if match[2] >= min_length]
+    return {b"matches": shown, b"len": total_length}
 
 
-def _shown(match: Match, *, with_length: bool) -> Sequence[Answer]:
+def _format_match(match: Match, *, with_length: bool) -> Sequence[Reply]:
     first, second, length = match
     ranges = [[first, first + length - 1], [second, second + length - 1]]
     return [*ranges, length] if with_length else ranges
@@ -71,4 +71,4 @@ def _matches(first: bytes, second: bytes) -> list[Match]:
     return found
 
 
-COMMANDS = (Command("lcs", -3, lcs, keys=BOTH, reads=True),)
+COMMANDS = (Command("lcs", -3, lcs, keys=TWO_KEYS, reads=True),)

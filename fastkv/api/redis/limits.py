@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from fastkv.api.redis.replies import Answer, Refused, Status
+from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
 MAX_REPLY_BYTES = 64 << 20
 ELEMENT_BYTES = 16
@@ -27,7 +27,7 @@ MAX_LOOKUPS = 256
 """Arguments of COMMAND INFO, COMMAND DOCS and CONFIG GET."""
 
 
-class TooLarge(Refused):
+class LimitExceeded(CommandError):
     """A limit was exceeded. Unlike other errors, this one rolls back the whole script or transaction."""
 
 
@@ -38,21 +38,21 @@ class ReplyBudget:
         self._left_bytes = self._limit_bytes = limit_bytes
 
     def spend(self, nbytes: int, elements: int = 1) -> None:
-        """Count elements with a total of `nbytes` of text. Raise TooLarge if that exceeds the limit."""
+        """Count elements with a total of `nbytes` of text. Raise LimitExceeded if that exceeds the limit."""
         self._left_bytes -= nbytes + elements * ELEMENT_BYTES
         if self._left_bytes < 0:
-            raise TooLarge(f"ERR the reply would exceed {self._limit_bytes >> 20} MiB; request less at a time")
+            raise LimitExceeded(f"ERR the reply would exceed {self._limit_bytes >> 20} MiB; request less at a time")
 
-    def add(self, answer: Answer) -> None:
-        """Count a reply with all its elements. Raise TooLarge if that exceeds the limit."""
-        if isinstance(answer, (bytes, Status)):
-            self.spend(len(answer))
-        elif isinstance(answer, Refused):
-            self.spend(len(str(answer)))
-        elif isinstance(answer, (list, tuple)):
-            self._add_all(answer)
-        elif isinstance(answer, Mapping):
-            self._add_all([*answer, *answer.values()])
+    def add(self, reply: Reply) -> None:
+        """Count a reply with all its elements. Raise LimitExceeded if that exceeds the limit."""
+        if isinstance(reply, (bytes, SimpleString)):
+            self.spend(len(reply))
+        elif isinstance(reply, CommandError):
+            self.spend(len(str(reply)))
+        elif isinstance(reply, (list, tuple)):
+            self._add_all(reply)
+        elif isinstance(reply, Mapping):
+            self._add_all([*reply, *reply.values()])
         else:
             self.spend(0)
 
@@ -70,4 +70,4 @@ class ReplyBudget:
 def check_lookups(arguments: Sequence[bytes]) -> None:
     """Raise Refused if there are too many names, each of which is expensive to look up."""
     if len(arguments) > MAX_LOOKUPS:
-        raise Refused(f"ERR too many names: {len(arguments)}; pass at most {MAX_LOOKUPS} at a time")
+        raise CommandError(f"ERR too many names: {len(arguments)}; pass at most {MAX_LOOKUPS} at a time")

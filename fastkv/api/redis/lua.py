@@ -12,18 +12,18 @@ from typing import Any
 
 from lupa import lua51
 
-from fastkv.api.redis.limits import ReplyBudget, TooLarge
-from fastkv.api.redis.replies import Answer, Refused, Status
+from fastkv.api.redis.limits import LimitExceeded, ReplyBudget
+from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
 log = logging.getLogger(__name__)
 
-LONGEST_S = 0.05
+MAX_SCRIPT_S = 0.05
 """Processor time. A node that does nothing else for longer is taken for dead by the others."""
 MEMORY_BYTES = 16 << 20
 REDIS_VERSION = "7.0.15"
 LEVELS: dict[float, int] = {0: logging.DEBUG, 1: logging.DEBUG, 2: logging.INFO, 3: logging.WARNING}
 
-Call = Callable[[Sequence[bytes]], Answer]
+Call = Callable[[Sequence[bytes]], Reply]
 """Does a command for a script. Refused is what the script can catch; any other exception ends it."""
 
 
@@ -40,17 +40,17 @@ class Interpreter:
             max_memory=MEMORY_BYTES,
         )
         self._call: Call = _no_call
-        self._ended: BaseException | None = None
+        self._fatal_error: BaseException | None = None
         self._until_s = 0.0
-        self.is_full = False
+        self.out_of_memory = False
         """Whether it has no memory left: another one has to take its place."""
         self._type_of = lua51.lua_type
         self._null = self._lua.eval("newproxy()")
         self._load = self._lua.eval("loadstring")
-        given = {
-            b"call": self._called,
+        host_api = {
+            b"call": self._call_command,
             b"is_late": lambda: time.thread_time() > self._until_s,
-            b"too_long": f"ERR the script ran for more than {LONGEST_S * 1000:.0f} ms, and was ended".encode(),
+            b"too_long": f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms, and was ended".encode(),
             b"max_arguments_bytes": 2 * MEMORY_BYTES,
             b"sha1hex": lambda text: hashlib.sha1(text).hexdigest().encode(),
             b"log": _log,
@@ -60,57 +60,57 @@ class Interpreter:
             b"redis_version": REDIS_VERSION.encode(),
         }
         source = resources.files(__package__).joinpath("sandbox.lua").read_bytes()
-        self._run = self._load(source, b"@sandbox.lua")(self._lua.table_from(given))
+        self._run = self._load(source, b"@sandbox.lua")(self._lua.table_from(host_api))
 
     def compile(self, text: bytes) -> Any:
         """What `run` takes. Refused if it is no Lua."""
         if text.startswith(b"\x1b"):       # compiled code could do anything
-            raise Refused("ERR Error compiling script (new function): user_script:1: unexpected symbol near 'char(27)'")
+            raise CommandError("ERR Error compiling script (new function): user_script:1: unexpected symbol near 'char(27)'")
         compiled = self._load(text, b"@user_script")
         if isinstance(compiled, tuple):
-            raise Refused(f"ERR Error compiling script (new function): {compiled[1].decode(errors='surrogateescape')}")
+            raise CommandError(f"ERR Error compiling script (new function): {compiled[1].decode(errors='surrogateescape')}")
         return compiled
 
     def run(
         self, script: Any, keys: Sequence[bytes], arguments: Sequence[bytes], call: Call
-    ) -> tuple[Answer, int | None]:
+    ) -> tuple[Reply, int | None]:
         """A script's answer and None, or its error and the line where that was, 0 if it was in none."""
-        self._call, self._ended = call, None
-        self._until_s = time.thread_time() + LONGEST_S
+        self._call, self._fatal_error = call, None
+        self._until_s = time.thread_time() + MAX_SCRIPT_S
         try:
-            fine, answer = self._run(script, self._lua.table_from(keys), self._lua.table_from(arguments))
+            ok, reply = self._run(script, self._lua.table_from(keys), self._lua.table_from(arguments))
         finally:
             self._call = _no_call
-        if self._ended is not None:
-            raise self._ended
-        if fine:
-            return _answer(answer, ReplyBudget()), None
-        if isinstance(answer, bytes):       # then there was none left to say where
-            self.is_full = True
-            return Refused(f"ERR {answer.decode()}"), 0
-        return Refused(answer[b"text"].decode(errors="surrogateescape")), int(answer[b"line"])
+        if self._fatal_error is not None:
+            raise self._fatal_error
+        if ok:
+            return _to_reply(reply, ReplyBudget()), None
+        if isinstance(reply, bytes):       # then there was none left to say where
+            self.out_of_memory = True
+            return CommandError(f"ERR {reply.decode()}"), 0
+        return CommandError(reply[b"text"].decode(errors="surrogateescape")), int(reply[b"line"])
 
-    def _called(self, *arguments: bytes) -> tuple[bytes | None, Any]:
+    def _call_command(self, *arguments: bytes) -> tuple[bytes | None, Any]:
         """A command within a script: the field that its answer has in Lua, and the answer."""
-        if self._ended is None:
+        if self._fatal_error is None:
             try:
                 match self._call(arguments):
                     case None:
                         return None, False
-                    case Status() as status:
+                    case SimpleString() as status:
                         return b"ok", status.encode()
-                    case bytes() | int() as answer:
-                        return None, answer
-                    case answer:
+                    case bytes() | int() as reply:
+                        return None, reply
+                    case reply:
                         return None, self._lua.table_from(
-                            False if each is None else each for each in answer  # type: ignore[union-attr]
+                            False if each is None else each for each in reply  # type: ignore[union-attr]
                         )
-            except TooLarge as error:
-                self._ended = error
-            except Refused as refusal:
+            except LimitExceeded as error:
+                self._fatal_error = error
+            except CommandError as refusal:
                 return b"err", str(refusal).encode(errors="surrogateescape")
             except Exception as error:
-                self._ended = error     # the script cannot catch this one, because all it does from now on is dropped
+                self._fatal_error = error     # the script cannot catch this one, because all it does from now on is dropped
         return b"err", b"ERR the script has ended"
 
     # -- cjson -------------------------------------------------------------------------------------------------------
@@ -119,7 +119,7 @@ class Interpreter:
         try:
             plain = self._from_lua(value, ReplyBudget(MEMORY_BYTES))
             text = json.dumps(plain, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
-        except TooLarge:
+        except LimitExceeded:
             return False, f"Cannot serialise more than {MEMORY_BYTES >> 20} MiB".encode()
         except (ValueError, RecursionError) as error:
             return False, f"Cannot serialise {error}".encode()
@@ -145,7 +145,7 @@ class Interpreter:
         if items and all(isinstance(name, int) and name > 0 for name in items):
             if max(items) > max(10, 2 * len(items)):
                 raise ValueError("table: excessively sparse array")
-            return [self._from_lua(items.get(place), budget) for place in range(1, max(items) + 1)]
+            return [self._from_lua(items.get(index), budget) for index in range(1, max(items) + 1)]
         names = [name if isinstance(name, bytes) else b"%.14g" % name for name in items]
         return {
             name.decode(errors="surrogateescape"): self._from_lua(item, budget)
@@ -173,7 +173,7 @@ class Interpreter:
         return float(value)     # all numbers are such
 
 
-def _answer(value: Any, budget: ReplyBudget) -> Answer:
+def _to_reply(value: Any, budget: ReplyBudget) -> Reply:
     """What a script has answered, out of the plain tables that `sandbox.lua` makes."""
     budget.spend(len(value) if isinstance(value, bytes) else 0)     # each use of a Lua string becomes a copy here
     if value is False:
@@ -184,18 +184,18 @@ def _answer(value: Any, budget: ReplyBudget) -> Answer:
         return value
     if (text := value[b"err"]) is not None:
         budget.spend(len(text))
-        return Refused(text.decode(errors="surrogateescape"))
+        return CommandError(text.decode(errors="surrogateescape"))
     if (text := value[b"ok"]) is not None:
         budget.spend(len(text))
-        return Status(text.decode(errors="surrogateescape"))
-    return [_answer(value[place], budget) for place in range(1, len(value) + 1)]
+        return SimpleString(text.decode(errors="surrogateescape"))
+    return [_to_reply(value[index], budget) for index in range(1, len(value) + 1)]
 
 
 def _no_attributes(of: object, name: object, setting: bool) -> Any:
     raise AttributeError("scripts have nothing to do with Python's objects")
 
 
-def _no_call(arguments: Sequence[bytes]) -> Answer:
+def _no_call(arguments: Sequence[bytes]) -> Reply:
     raise AssertionError("no script is running")
 
 

@@ -1,4 +1,4 @@
-"""Makes one transaction of what a function did to a `Keyspace`.
+"""Makes one transaction of what a function did to a `TxnBuffer`.
 
 The transaction holds only if all keys that the function looked at are still as it saw them. If not, the same
 transaction has read them anew, and the function runs again on that. So whatever runs in this way is atomic, and its
@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable
 from typing import TypeVar
 
 from fastkv._core.codes import MAX_KEY_BYTES, MAX_STEPS, Compared, Opcode, Relation
-from fastkv.api.redis.replies import Refused
-from fastkv.api.redis.service_call import told
-from fastkv.api.redis.snapshot_read import Found, read, records
-from fastkv.api.redis.txn_buffer import Keyspace, Missing, Value
+from fastkv.api.redis.replies import CommandError
+from fastkv.api.redis.service_call import call_service
+from fastkv.api.redis.snapshot_read import Records, read, records
+from fastkv.api.redis.txn_buffer import KeysNotLoaded, TxnBuffer, Value
 from fastkv.service.interface import Service
 from fastkv.service.principal import NOBODY, Caller
 from fastkv.wire.transactions import (
@@ -29,20 +29,20 @@ from fastkv.wire.transactions import (
 
 T = TypeVar("T")
 
-TRYING_SHARE = 0.6
+RETRY_TIMEOUT_FRACTION = 0.6
 """Of `limits.request_timeout_ms`: less than a client waits, so that it still hears that nothing was done."""
 READ_AGAIN_BYTES = 1 << 20
 """Where a transaction cannot be stored, it reads its keys anew, if they have held no more than this."""
 
 
-class Attempts:
+class OptimisticTxnRunner:
     """Carries out functions for one caller, on any node."""
 
     def __init__(self, service: Service, caller: Caller) -> None:
         self._service = service
         self.caller = caller
 
-    async def carry_out(self, function: Callable[[Keyspace], T], keys: Iterable[bytes] = (), stale: bool = False) -> T:
+    async def execute(self, function: Callable[[TxnBuffer], T], keys: Iterable[bytes] = (), stale: bool = False) -> T:
         """Call `function` until what it did could be stored, and answer what it answered then.
 
         What it did stays if it refuses in the end, as a script may; commands refuse before they do anything.
@@ -53,51 +53,51 @@ class Attempts:
         With `stale`, a function that only reads sees what this node has, and keys that are due are left to the log.
         """
         limits = self._service.config.limits
-        until_s = time.monotonic() + TRYING_SHARE * limits.request_timeout_ms / 1000
+        until_s = time.monotonic() + RETRY_TIMEOUT_FRACTION * limits.request_timeout_ms / 1000
         write_limit_bytes = max(limits.client_frame_bytes, limits.peer_frame_bytes // 2)    # the entry must fit a frame
         wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function refuses the others
         found = await read(self._service, self.caller, wanted, stale=stale) if wanted else {}
         while True:
-            keyspace = Keyspace(found, self._service.time_ms, limits.value_bytes, write_limit_bytes)
-            refusal: Refused | None = None
+            buffer = TxnBuffer(found, self._service.time_ms, limits.value_bytes, write_limit_bytes)
+            command_error: CommandError | None = None
             try:
-                answer = function(keyspace)
-            except Missing as missing:
+                reply = function(buffer)
+            except KeysNotLoaded as missing:
                 wanted.update(missing.keys)
                 found = await read(self._service, self.caller, wanted, stale=stale)     # all, to be of one moment
                 continue
-            except Refused as error:
-                refusal = error
-            if keyspace.changes and not stale and (changed := await self._store(keyspace, found)) is not None:
+            except CommandError as error:
+                command_error = error
+            if buffer.changes and not stale and (changed := await self._commit(buffer, found)) is not None:
                 if time.monotonic() > until_s:
-                    raise Refused("LOADING others have always changed these keys first")
+                    raise CommandError("LOADING others have always changed these keys first")
                 found = changed
-            elif refusal is not None:
-                raise refusal
+            elif command_error is not None:
+                raise command_error
             else:
-                return answer
+                return reply
 
-    async def _store(self, keyspace: Keyspace, found: Found) -> Found | None:
+    async def _commit(self, buffer: TxnBuffer, found: Records) -> Records | None:
         """Make it real, if all is still as it was found. If not: how it is now."""
         compares = [
             Compare(key, Compared.MOD_REVISION_OF, Relation.EQUAL, revision)
-            for key, revision in keyspace.relied_on.items()
+            for key, revision in buffer.read_revisions.items()
         ]
         compares += [
             Compare(key, Compared.DELETION_OF, Relation.LESS, revision + 1)
-            for key, revision in keyspace.not_deleted.items()
+            for key, revision in buffer.not_deleted.items()
         ]
-        steps = [_step(key, value) for key, value in keyspace.changes.items()]
+        steps = [_step(key, value) for key, value in buffer.changes.items()]
         small = sum(len(record.value) for record in found.values() if record is not None) <= READ_AGAIN_BYTES
         # What was deleted meanwhile shows only in this node's history, which a read of its own brings up to date.
-        reads_again = small and len(found) <= MAX_STEPS // 5 and not keyspace.not_deleted
+        reads_again = small and len(found) <= MAX_STEPS // 5 and not buffer.not_deleted
         otherwise = [get_step(key) for key in found] if reads_again else []
         # A key that is due may be ended by whoever finds it so, also by somebody who may only read.
-        only_due = all(value is None and key in keyspace.due for key, value in keyspace.changes.items())
-        caller = NOBODY if only_due else self.caller
+        only_expired = all(value is None and key in buffer.expired for key, value in buffer.changes.items())
+        caller = NOBODY if only_expired else self.caller
         transaction = encode_transaction(compares, steps, otherwise)
-        answer = await told(lambda deliver: self._service.write(caller, Opcode.TXN, b"", transaction, deliver))
-        outcome = decode_outcome(answer.payload)
+        reply = await call_service(lambda deliver: self._service.write(caller, Opcode.TXN, b"", transaction, deliver))
+        outcome = decode_outcome(reply.payload)
         if outcome.succeeded:
             return None
         return records(found, outcome) if otherwise else await read(self._service, self.caller, found)

@@ -12,18 +12,18 @@ from contextlib import ExitStack
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import Touch
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.globs import fixed_part, glob
-from fastkv.api.redis.keyspace_notifications import ABOUT_KEYS, Notice, wanted_by
-from fastkv.api.redis.replies import Answer, Push, Refused, Several
+from fastkv.api.redis.globs import glob, literal_prefix
+from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watch_filter_for
+from fastkv.api.redis.replies import CommandError, Push, Reply, ReplySequence
 from fastkv.api.redis.session import Session
 
 NO_PERMISSION = "NOPERM this user has no permissions to access one of the channels used as arguments"
 
 
-def _check(session: Session, touches: int, start: bytes, end: bytes) -> None:
+def _check_permission(session: Session, touches: int, start: bytes, end: bytes) -> None:
     grants = session.caller.grants
     if grants is not None and not grants.covers(touches, start, end):
-        raise Refused(NO_PERMISSION)
+        raise CommandError(NO_PERMISSION)
 
 
 def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
@@ -31,116 +31,116 @@ def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
     grants = session.caller.grants
     if grants is None:
         return True
-    start = fixed_part(name) if by_pattern else name
+    start = literal_prefix(name) if by_pattern else name
     end = prefix_end(start) if by_pattern else name + b"\0"
-    if start.startswith(ABOUT_KEYS) and (wanted := wanted_by(name, by_pattern=by_pattern)) is not None:
+    if start.startswith(NOTIFICATION_PREFIX) and (wanted := watch_filter_for(name, by_pattern=by_pattern)) is not None:
         start, end = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
     return grants.covers(Touch.READS, start, end)
 
 
-async def publish(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBLISH channel message: how many listeners of this node were told. Those of the others are told as well."""
     channel, message = arguments
     if not session.in_exec:     # EXEC confirms once for all its commands
         await session.confirm_permissions()
-    _check(session, Touch.WRITES, channel, channel + b"\0")
+    _check_permission(session, Touch.WRITES, channel, channel + b"\0")
     return session.clients.channels.publish(channel, message)
 
 
-async def subscribe(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def subscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SUBSCRIBE channel …."""
-    return await _listen(session, arguments, by_pattern=False)
+    return await _subscribe(session, arguments, by_pattern=False)
 
 
-async def psubscribe(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def psubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PSUBSCRIBE pattern …."""
-    return await _listen(session, arguments, by_pattern=True)
+    return await _subscribe(session, arguments, by_pattern=True)
 
 
-async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool) -> dict[bytes, Notice]:
+async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool) -> dict[bytes, KeyspaceSubscription]:
     """Check the user's rights, and begin the watches that these names need. If one is refused, all end again."""
-    prepared: dict[bytes, Notice] = {}
+    prepared: dict[bytes, KeyspaceSubscription] = {}
     with ExitStack() as undo:
         for name in names:
-            prefix = fixed_part(name) if by_pattern else name
-            if prefix.startswith(ABOUT_KEYS):
-                prepared[name] = Notice(session, name, by_pattern=by_pattern)
+            prefix = literal_prefix(name) if by_pattern else name
+            if prefix.startswith(NOTIFICATION_PREFIX):
+                prepared[name] = KeyspaceSubscription(session, name, by_pattern=by_pattern)
                 await prepared[name].watch()
                 undo.callback(prepared[name].end)
             elif by_pattern:
-                _check(session, Touch.READS, prefix, prefix_end(prefix) if prefix else b"")
+                _check_permission(session, Touch.READS, prefix, prefix_end(prefix) if prefix else b"")
             else:
-                _check(session, Touch.READS, name, name + b"\0")
+                _check_permission(session, Touch.READS, name, name + b"\0")
         if session.id not in session.clients.sessions:
-            raise Refused("ERR the connection was closed meanwhile")
+            raise CommandError("ERR the connection was closed meanwhile")
         undo.pop_all()
     return prepared
 
 
-async def _listen(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Answer:
-    listened = session.patterns if by_pattern else session.channels
-    new = [name for name in dict.fromkeys(names) if name not in listened]
-    session.check_room(new, by_pattern=by_pattern)
+async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Reply:
+    subscribed = session.patterns if by_pattern else session.channels
+    new = [name for name in dict.fromkeys(names) if name not in subscribed]
+    session.check_subscription_limit(new, by_pattern=by_pattern)
     prepared = await _prepare(session, new, by_pattern=by_pattern)
     word = b"psubscribe" if by_pattern else b"subscribe"
     confirmed = []
     for name in names:      # from here on without a pause: no message may come before its confirmation
-        if name not in listened:
-            notice = prepared.get(name)
-            session.listen(name, by_pattern=by_pattern, end=notice.begin() if notice else None)
-        confirmed.append(Push((word, name, session.listens_to)))
-    return Several(confirmed)
+        if name not in subscribed:
+            subscription = prepared.get(name)
+            session.subscribe(name, by_pattern=by_pattern, end=subscription.activate() if subscription else None)
+        confirmed.append(Push((word, name, session.subscription_count)))
+    return ReplySequence(confirmed)
 
 
-async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """UNSUBSCRIBE [channel …]: from all where none is named."""
-    return Several(_leave(session, arguments, by_pattern=False))
+    return ReplySequence(_unsubscribe(session, arguments, by_pattern=False))
 
 
-async def punsubscribe(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def punsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUNSUBSCRIBE [pattern …]: from all where none is named."""
-    return Several(_leave(session, arguments, by_pattern=True))
+    return ReplySequence(_unsubscribe(session, arguments, by_pattern=True))
 
 
-def _leave(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Iterator[Answer]:
+def _unsubscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) -> Iterator[Reply]:
     word = b"punsubscribe" if by_pattern else b"unsubscribe"
     names = names or list(session.patterns if by_pattern else session.channels)
     for name in names:
-        session.forget(name, by_pattern=by_pattern)
-        yield Push((word, name, session.listens_to))
+        session.unsubscribe(name, by_pattern=by_pattern)
+        yield Push((word, name, session.subscription_count))
     if not names:
-        yield Push((word, None, session.listens_to))
+        yield Push((word, None, session.subscription_count))
 
 
-async def channels(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB CHANNELS [pattern]: those that somebody on this node listens to."""
     if len(arguments) > 1:
-        raise Refused("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
-    is_like = glob(arguments[0] if arguments else b"*").fullmatch
+        raise CommandError("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
+    matches = glob(arguments[0] if arguments else b"*").fullmatch
     names = session.clients.channels.names
-    return [name for name in names if _may_subscribe(session, name, by_pattern=False) and is_like(name)]
+    return [name for name in names if _may_subscribe(session, name, by_pattern=False) and matches(name)]
 
 
-async def listeners(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB NUMSUB [channel …]: how many on this node listen to each."""
-    counted = session.clients.channels.counted
-    counts = (counted(name) if _may_subscribe(session, name, by_pattern=False) else 0 for name in arguments)
+    subscriber_count = session.clients.channels.subscriber_count
+    counts = (subscriber_count(name) if _may_subscribe(session, name, by_pattern=False) else 0 for name in arguments)
     return [part for pair in zip(arguments, counts, strict=True) for part in pair]
 
 
-async def patterns(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
     """PUBSUB NUMPAT: to how many patterns somebody on this node listens."""
     return sum(_may_subscribe(session, name, by_pattern=True) for name in session.clients.channels.patterns)
 
 
 COMMANDS = (
-    Command("psubscribe", -2, on_session=psubscribe, while_listening=True),
+    Command("psubscribe", -2, on_session=psubscribe, while_subscribed=True),
     Command("publish", 3, on_session=publish),
     Command("pubsub", -2, group=True),
     Command("pubsub|channels", -2, on_session=channels),
     Command("pubsub|numpat", 2, on_session=patterns),
-    Command("pubsub|numsub", -2, on_session=listeners),
-    Command("punsubscribe", -1, on_session=punsubscribe, while_listening=True),
-    Command("subscribe", -2, on_session=subscribe, while_listening=True),
-    Command("unsubscribe", -1, on_session=unsubscribe, while_listening=True),
+    Command("pubsub|numsub", -2, on_session=numsub),
+    Command("punsubscribe", -1, on_session=punsubscribe, while_subscribed=True),
+    Command("subscribe", -2, on_session=subscribe, while_subscribed=True),
+    Command("unsubscribe", -1, on_session=unsubscribe, while_subscribed=True),
 )

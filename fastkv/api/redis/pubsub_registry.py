@@ -16,81 +16,81 @@ from fastkv.api.redis.replies import Push, encode
 from fastkv.service.principal import Caller
 
 
-class Listener(Protocol):
+class Subscriber(Protocol):
     """A connection that listens."""
 
     protocol: int
     caller: Caller
 
-    def hear(self, message: bytes) -> None:
+    def push_message(self, message: bytes) -> None:
         """Get a message in the bytes of its protocol."""
 
 
-Listeners = dict[Listener, None]
+Subscribers = dict[Subscriber, None]
 
 
-class Channels:
+class PubSubRegistry:
     """The channels and patterns that somebody on this node listens to."""
 
-    def __init__(self, tell_others: Callable[[bytes, bytes], object]) -> None:
-        self._tell_others = tell_others
-        self._named: dict[bytes, Listeners] = {}
-        self._alike: dict[bytes, tuple[re.Pattern[bytes], Listeners]] = {}
+    def __init__(self, broadcast: Callable[[bytes, bytes], object]) -> None:
+        self._broadcast = broadcast
+        self._by_channel: dict[bytes, Subscribers] = {}
+        self._by_pattern: dict[bytes, tuple[re.Pattern[bytes], Subscribers]] = {}
 
-    def listen(self, listener: Listener, name: bytes, *, by_pattern: bool) -> None:
+    def subscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Tell this one what is said on a channel, or on all channels that are like a pattern."""
         if by_pattern:
-            self._alike.setdefault(name, (glob(name), {}))[1][listener] = None
+            self._by_pattern.setdefault(name, (glob(name), {}))[1][subscriber] = None
         else:
-            self._named.setdefault(name, {})[listener] = None
+            self._by_channel.setdefault(name, {})[subscriber] = None
 
-    def forget(self, listener: Listener, name: bytes, *, by_pattern: bool) -> None:
+    def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
         """Tell it no more of that."""
-        listeners = self._alike[name][1] if by_pattern else self._named[name]
-        del listeners[listener]
-        if not listeners:
-            del (self._alike if by_pattern else self._named)[name]
+        subscribers = self._by_pattern[name][1] if by_pattern else self._by_channel[name]
+        del subscribers[subscriber]
+        if not subscribers:
+            del (self._by_pattern if by_pattern else self._by_channel)[name]
 
     def publish(self, channel: bytes, message: bytes) -> int:
         """Tell everybody on all nodes. How many listeners there were on this one, as Redis answers it in a cluster."""
-        self._tell_others(channel, message)
-        return self.hear(channel, message)
+        self._broadcast(channel, message)
+        return self.deliver_local(channel, message)
 
-    def hear(self, channel: bytes, message: bytes) -> int:
+    def deliver_local(self, channel: bytes, message: bytes) -> int:
         """Tell those on this node, and count them."""
-        told = _tell(self._named.get(channel, {}), channel, Push((b"message", channel, message)))
-        for pattern, (expression, listeners) in list(self._alike.items()):
+        count = _deliver(self._by_channel.get(channel, {}), channel, Push((b"message", channel, message)))
+        for pattern, (expression, subscribers) in list(self._by_pattern.items()):
             if expression.fullmatch(channel):
-                told += _tell(listeners, channel, Push((b"pmessage", pattern, channel, message)))
-        return told
+                count += _deliver(subscribers, channel, Push((b"pmessage", pattern, channel, message)))
+        return count
 
-    def counted(self, channel: bytes) -> int:
+    def subscriber_count(self, channel: bytes) -> int:
         """How many listen to a channel by its name."""
-        return len(self._named.get(channel, {}))
+        return len(self._by_channel.get(channel, {}))
 
     @property
     def names(self) -> list[bytes]:
         """The channels that somebody listens to by their names."""
-        return list(self._named)
+        return list(self._by_channel)
 
     @property
     def patterns(self) -> list[bytes]:
         """The patterns that have a subscriber."""
-        return list(self._alike)
+        return list(self._by_pattern)
 
 
-def _may_hear(listener: Listener, channel: bytes) -> bool:
+def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:
     """Whether it still may: the rules can have changed since it began to listen."""
-    grants = listener.caller.grants
+    grants = subscriber.caller.grants
     return grants is None or grants.covers(Touch.READS, channel, channel + b"\0")
 
 
-def _tell(listeners: Listeners, channel: bytes, message: Push) -> int:
+def _deliver(subscribers: Subscribers, channel: bytes, message: Push) -> int:
     encoded: dict[int, bytes] = {}
-    allowed = [listener for listener in listeners if _may_hear(listener, channel)]
-    for listener in allowed:
-        protocol = listener.protocol
+    allowed = [subscriber for subscriber in subscribers if _may_receive(subscriber, channel)]
+    for subscriber in allowed:
+        protocol = subscriber.protocol
         if protocol not in encoded:
             encoded[protocol] = encode(message, protocol)
-        listener.hear(encoded[protocol])
+        subscriber.push_message(encoded[protocol])
     return len(allowed)

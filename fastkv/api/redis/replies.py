@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Union
 
-Answer = Union[
+Reply = Union[
     None,
     bool,
     int,
@@ -21,36 +21,36 @@ Answer = Union[
 """None is Redis' nil, a mapping an array of keys and values in turn in RESP2. A Refused may stand within an array."""
 
 
-class Status(str):
+class SimpleString(str):
     """A word that is no data: `+OK`."""
 
     __slots__ = ()
 
 
-OK = Status("OK")
+OK = SimpleString("OK")
 
 
-class Several(tuple["Answer", ...]):
+class ReplySequence(tuple["Answer", ...]):
     """Answers one after the other, which have nothing around them."""
 
     __slots__ = ()
 
 
-SILENCE = Several()
+NO_REPLY = ReplySequence()
 """No answer at all."""
 
 
-class Encoded(bytes):
+class EncodedReply(bytes):
     """An answer in the bytes that RESP2 and RESP3 have for it: made in pieces, because it is long."""
 
     __slots__ = ()
 
 
-class NoArray:
+class NullArray:
     """Redis' nil where an array was expected: RESP2 knows two."""
 
 
-NO_ARRAY = NoArray()
+NULL_ARRAY = NullArray()
 
 
 class Push(tuple["Answer", ...]):
@@ -59,7 +59,7 @@ class Push(tuple["Answer", ...]):
     __slots__ = ()
 
 
-class Refused(Exception):
+class CommandError(Exception):
     """An error as Redis words it, its code first: `ERR syntax error`. `code` is what the metrics call it."""
 
     def __init__(self, text: str, code: str = "INVALID_REQUEST") -> None:
@@ -67,53 +67,53 @@ class Refused(Exception):
         self.code = code
 
 
-SYNTAX = "ERR syntax error"
+SYNTAX_ERROR = "ERR syntax error"
 NOT_AN_INTEGER = "ERR value is not an integer or out of range"
 COPIED_BYTES = 1024
 """Longer values are copied only once, into the finished reply."""
 
 
-def encode(answer: Answer, protocol: int) -> bytes:
+def encode(reply: Reply, protocol: int) -> bytes:
     """The answer's bytes. `protocol` is 2 or 3."""
     parts: list[bytes] = []
-    _write(answer, protocol, parts)
+    _write(reply, protocol, parts)
     return b"".join(parts)
 
 
-def _write(answer: Answer, protocol: int, parts: list[bytes]) -> None:
-    match answer:
+def _write(reply: Reply, protocol: int, parts: list[bytes]) -> None:
+    match reply:
         case None:
             parts.append(b"_\r\n" if protocol == 3 else b"$-1\r\n")
-        case NoArray():
+        case NullArray():
             parts.append(b"_\r\n" if protocol == 3 else b"*-1\r\n")
-        case Encoded():
-            parts.append(answer)
-        case bytes() if len(answer) > COPIED_BYTES:
-            parts += b"$%d\r\n" % len(answer), answer, b"\r\n"
+        case EncodedReply():
+            parts.append(reply)
+        case bytes() if len(reply) > COPIED_BYTES:
+            parts += b"$%d\r\n" % len(reply), reply, b"\r\n"
         case bytes():
-            parts.append(b"$%d\r\n%b\r\n" % (len(answer), answer))
-        case Status():
-            parts.append(b"+%b\r\n" % _one_line(answer))
-        case Refused():
-            parts.append(b"-%b\r\n" % _one_line(str(answer).strip("\r\n")))
+            parts.append(b"$%d\r\n%b\r\n" % (len(reply), reply))
+        case SimpleString():
+            parts.append(b"+%b\r\n" % _one_line(reply))
+        case CommandError():
+            parts.append(b"-%b\r\n" % _one_line(str(reply).strip("\r\n")))
         case bool() if protocol == 3:
-            parts.append(b"#t\r\n" if answer else b"#f\r\n")
+            parts.append(b"#t\r\n" if reply else b"#f\r\n")
         case int():
-            parts.append(b":%d\r\n" % answer)
+            parts.append(b":%d\r\n" % reply)
         case float():
-            number = f"{answer:.17g}".encode()
+            number = f"{reply:.17g}".encode()
             parts.append(b",%b\r\n" % number if protocol == 3 else b"$%d\r\n%b\r\n" % (len(number), number))
-        case Several():
-            for each in answer:
+        case ReplySequence():
+            for each in reply:
                 _write(each, protocol, parts)
         case Mapping():
-            parts.append(b"%%%d\r\n" % len(answer) if protocol == 3 else b"*%d\r\n" % (2 * len(answer)))
-            for key, value in answer.items():
+            parts.append(b"%%%d\r\n" % len(reply) if protocol == 3 else b"*%d\r\n" % (2 * len(reply)))
+            for key, value in reply.items():
                 _write(key, protocol, parts)
                 _write(value, protocol, parts)
         case _:
-            parts.append(b"%b%d\r\n" % (b">" if protocol == 3 and isinstance(answer, Push) else b"*", len(answer)))
-            for each in answer:
+            parts.append(b"%b%d\r\n" % (b">" if protocol == 3 and isinstance(reply, Push) else b"*", len(reply)))
+            for each in reply:
                 _write(each, protocol, parts)
 
 
@@ -122,6 +122,6 @@ def _one_line(text: str) -> bytes:
     return text.replace("\r", " ").replace("\n", " ").encode(errors="surrogateescape")
 
 
-def quoted(argument: bytes, most: int = 128) -> str:
+def printable(argument: bytes, max_bytes: int = 128) -> str:
     """What an error shows of an argument: as much as C does, which ends a text with a zero byte."""
-    return argument.partition(b"\0")[0][:most].decode(errors="surrogateescape")
+    return argument.partition(b"\0")[0][:max_bytes].decode(errors="surrogateescape")

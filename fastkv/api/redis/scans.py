@@ -18,24 +18,24 @@ from dataclasses import replace
 from fastkv._core.codes import Consistency
 from fastkv._core.log.command import prefix_end
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.counters import whole
-from fastkv.api.redis.globs import fixed_part, glob
+from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.limits import ReplyBudget
-from fastkv.api.redis.replies import SYNTAX, Answer, Encoded, Refused, encode
+from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, EncodedReply, Reply, encode
 from fastkv.api.redis.server_commands import FIRST_KEY, read_page
 from fastkv.api.redis.session import Session
 from fastkv.wire.client import ScanRequest
 
 EXACT_BITS = 53
 """Some clients keep numbers as floating point, which are exact up to here."""
-AT_A_TIME = 10
+DEFAULT_COUNT = 10
 """How many keys a SCAN looks at if it does not say."""
-CHOSEN_FROM = 100
+RANDOMKEY_SAMPLE = 100
 """How many keys RANDOMKEY chooses from."""
-MOST_CURSOR = (1 << 64) - 1
+MAX_CURSOR = (1 << 64) - 1
 
 
-def cursor_at(key: bytes) -> int:
+def cursor_for(key: bytes) -> int:
     """The number for the place behind a key. Never 0, which is the beginning and the end."""
     digest = hashlib.blake2b(key, digest_size=8).digest()
     return int.from_bytes(digest, "little") >> (64 - EXACT_BITS) or 1
@@ -43,7 +43,7 @@ def cursor_at(key: bytes) -> int:
 
 def _range_of(pattern: bytes) -> ScanRequest:
     """The keys that a pattern can name, which are often few: `user:*`."""
-    prefix = fixed_part(pattern)
+    prefix = literal_prefix(pattern)
     return ScanRequest(prefix or FIRST_KEY, prefix_end(prefix) if prefix else b"", keys_only=True)
 
 
@@ -58,50 +58,50 @@ async def _pages(session: Session, request: ScanRequest) -> AsyncIterator[Sequen
         await asyncio.sleep(0)      # there may be millions, and all others get their turn in between
 
 
-async def scan(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: where to go on, and some keys."""
     cursor = int(arguments[0]) if arguments[0].isdigit() else -1
-    if not 0 <= cursor <= MOST_CURSOR:
-        raise Refused("ERR invalid cursor")
+    if not 0 <= cursor <= MAX_CURSOR:
+        raise CommandError("ERR invalid cursor")
     pattern, count, is_of_type = _scan_options(arguments[1:])
     request = replace(_range_of(pattern), limit=count)
-    places = session.clients.places
+    cursors = session.clients.scan_cursors
     if cursor:
-        behind = places.get(cursor)
-        if behind is None:
-            behind = await _find(session, request, cursor)
+        after = cursors.get(cursor)
+        if after is None:
+            after = await _find(session, request, cursor)
         else:       # this node has shown what is before, so that it knows all that was there then
             request = replace(request, consistency=Consistency.STALE_READ)
-        request = replace(request, start=max(request.start, behind + b"\0"))
+        request = replace(request, start=max(request.start, after + b"\0"))
     if request.end and request.start >= request.end:
         return [b"0", []]
     page = await read_page(session, request)
-    is_like = glob(pattern).fullmatch
-    found = [key for key, _ in page.items if is_of_type and is_like(key)]
+    matches = glob(pattern).fullmatch
+    found = [key for key, _ in page.items if is_of_type and matches(key)]
     if not page.cursor:
         return [b"0", found]
     last = page.items[-1][0]
-    places.put(cursor_at(last), last)
-    return [b"%d" % cursor_at(last), found]
+    cursors.put(cursor_for(last), last)
+    return [b"%d" % cursor_for(last), found]
 
 
 def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
     """The pattern, how many keys to look at, and whether keys of the type that is asked for can be found at all."""
-    pattern, count, is_of_type = b"*", AT_A_TIME, True
+    pattern, count, is_of_type = b"*", DEFAULT_COUNT, True
     if len(options) % 2:
-        raise Refused(SYNTAX)
+        raise CommandError(SYNTAX_ERROR)
     for name, value in zip(options[::2], options[1::2], strict=True):
         match name.lower():
             case b"match":
                 pattern = value
             case b"count":
-                count = whole(value)
+                count = parse_int64(value)
                 if count < 1:
-                    raise Refused(SYNTAX)
+                    raise CommandError(SYNTAX_ERROR)
             case b"type":
                 is_of_type = value.lower() == b"string"
             case _:
-                raise Refused(SYNTAX)
+                raise CommandError(SYNTAX_ERROR)
     return pattern, min(count, 0xFFFF_FFFF), is_of_type
 
 
@@ -109,49 +109,49 @@ async def _find(session: Session, request: ScanRequest, cursor: int) -> bytes:
     """The key of a cursor that another node gave out. The beginning if that key is gone: so nothing is left out."""
     async for keys in _pages(session, replace(request, limit=0)):
         for key in keys:
-            if cursor_at(key) == cursor:
+            if cursor_for(key) == cursor:
                 return key
     return b""
 
 
-async def keys(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def keys(session: Session, arguments: Sequence[bytes]) -> Reply:
     """KEYS pattern: all keys that are like it, as of one moment."""
-    is_like: Callable[[bytes], object] = glob(arguments[0]).fullmatch
+    matches: Callable[[bytes], object] = glob(arguments[0]).fullmatch
     found, count = [b""], 0
     budget = ReplyBudget()
     async for page in _pages(session, _range_of(arguments[0])):
-        alike = [key for key in page if is_like(key)]
-        budget.add(alike)
-        found.append(b"".join(encode(key, 2) for key in alike))
-        count += len(alike)
+        matching = [key for key in page if matches(key)]
+        budget.add(matching)
+        found.append(b"".join(encode(key, 2) for key in matching))
+        count += len(matching)
     found[0] = b"*%d\r\n" % count
-    return Encoded(b"".join(found))
+    return EncodedReply(b"".join(found))
 
 
-async def random_key(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def random_key(session: Session, arguments: Sequence[bytes]) -> Reply:
     """RANDOMKEY: any key. Where there are many, it is one of those behind a place that is drawn."""
-    everything = ScanRequest(FIRST_KEY, limit=CHOSEN_FROM, keys_only=True)
+    everything = ScanRequest(FIRST_KEY, limit=RANDOMKEY_SAMPLE, keys_only=True)
     page = await read_page(session, everything)
     if page.cursor:
         last = await read_page(session, replace(everything, limit=1, reverse=True))
-        place = _drawn([key for key, _ in page.items + last.items])
-        page = await read_page(session, replace(everything, start=place))
+        position = _random_position([key for key, _ in page.items + last.items])
+        page = await read_page(session, replace(everything, start=position))
     return random.choice(page.items)[0] if page.items else None
 
 
-def _drawn(some: Sequence[bytes]) -> bytes:
+def _random_position(some: Sequence[bytes]) -> bytes:
     """A place between the first and the last of some keys, in the letters that they are written in."""
     first, last = some[0], some[-1]
     shared = next((at for at, (a, b) in enumerate(zip(first, last, strict=False)) if a != b), len(first))
     letters = sorted({letter for key in some for letter in key[shared:]})
-    place = last + b"\0"
-    while place > last:
-        place = first[:shared] + bytes(random.choices(letters, k=random.randint(0, 8)))
-    return place or FIRST_KEY
+    position = last + b"\0"
+    while position > last:
+        position = first[:shared] + bytes(random.choices(letters, k=random.randint(0, 8)))
+    return position or FIRST_KEY
 
 
 COMMANDS = (
-    Command("keys", 2, on_session=keys, alone=True),
-    Command("randomkey", 1, on_session=random_key, alone=True),
-    Command("scan", -2, on_session=scan, alone=True),
+    Command("keys", 2, on_session=keys, no_multi=True),
+    Command("randomkey", 1, on_session=random_key, no_multi=True),
+    Command("scan", -2, on_session=scan, no_multi=True),
 )

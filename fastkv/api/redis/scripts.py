@@ -12,17 +12,17 @@ from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from fastkv.api.redis.command_table import Command, Keys, OnKeys, find
-from fastkv.api.redis.counters import whole
+from fastkv.api.redis.command_table import Command, KeyHandler, KeySpec, find
+from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.lua import Interpreter
-from fastkv.api.redis.replies import OK, Answer, Refused
+from fastkv.api.redis.replies import OK, CommandError, Reply
 from fastkv.api.redis.server_commands import is_flush_mode
 from fastkv.api.redis.session import Session
-from fastkv.api.redis.txn_buffer import Keyspace
+from fastkv.api.redis.txn_buffer import TxnBuffer
 
-MOST_SCRIPTS = 10_000
-MOST_BYTES = 32 << 20
+MAX_SCRIPTS = 10_000
+MAX_SCRIPT_BYTES = 32 << 20
 """Of their texts. Beyond either, the one unused longest is forgotten."""
 CHANNEL = b"\0scripts"
 """On which nodes tell each other of scripts."""
@@ -30,21 +30,21 @@ CHANNEL = b"\0scripts"
 _SHEBANG = re.compile(rb"#!([^ \n]*)([^\n]*)")
 
 
-class _Counted(Keys):
+class _NumKeysSpec(KeySpec):
     """Keys behind their number, which is the third word."""
 
     def of(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
         """The keys among the arguments; none where their number is wrong."""
         try:
-            return arguments[3 : 3 + max(0, whole(arguments[2]))]
-        except Refused:
+            return arguments[3 : 3 + max(0, parse_int64(arguments[2]))]
+        except CommandError:
             return ()
 
 
-COUNTED = _Counted()
+NUMKEYS = _NumKeysSpec()
 
 
-class Scripts:
+class ScriptCache:
     """The scripts that this process knows. `table` has the commands that they may call."""
 
     def __init__(self, table: Mapping[bytes, Command]) -> None:
@@ -60,20 +60,20 @@ class Scripts:
         name = hashlib.sha1(text).hexdigest().encode()
         if name not in self._texts:
             self._compile(name, text)
-            self.learn(text)
+            self.add(text)
         return name
 
-    def learn(self, text: bytes) -> None:
+    def add(self, text: bytes) -> None:
         """Keep a script that somebody has loaded."""
         name = hashlib.sha1(text).hexdigest().encode()
         self._nbytes += len(text) - len(self._texts.get(name, b""))
         self._texts[name] = text
-        while len(self._texts) > MOST_SCRIPTS or self._nbytes > MOST_BYTES:
-            oldest, forgotten = self._texts.popitem(last=False)
-            self._nbytes -= len(forgotten)
+        while len(self._texts) > MAX_SCRIPTS or self._nbytes > MAX_SCRIPT_BYTES:
+            oldest, evicted = self._texts.popitem(last=False)
+            self._nbytes -= len(evicted)
             self._compiled.pop(oldest, None)
 
-    def knows(self, name: bytes) -> bool:
+    def contains(self, name: bytes) -> bool:
         """Whether EVALSHA finds it."""
         return name.lower() in self._texts
 
@@ -91,108 +91,108 @@ class Scripts:
         if compiled is None:
             found = _SHEBANG.match(text)
             if found is not None and found[1] != b"lua":
-                raise Refused(f"ERR Unexpected engine in script shebang: {found[0].decode(errors='replace')}")
+                raise CommandError(f"ERR Unexpected engine in script shebang: {found[0].decode(errors='replace')}")
             compiled = self._compiled[name] = self._interpreter.compile(text[found.end() if found else 0 :])
         return compiled
 
-    def run(self, name: bytes, keys: Keyspace, arguments: Sequence[bytes], *, may_write: bool) -> Answer:
+    def run(self, name: bytes, keys: TxnBuffer, arguments: Sequence[bytes], *, may_write: bool) -> Reply:
         """Run a script on the keyspace. What it did before an error stays, as in Redis."""
-        count = _count(arguments)
+        count = _parse_numkeys(arguments)
         name = name.lower()
         text = self._texts.get(name)
         if text is None:
-            raise Refused("NOSCRIPT No matching script. Please use EVAL.")
+            raise CommandError("NOSCRIPT No matching script. Please use EVAL.")
         self._texts.move_to_end(name)
         found = _SHEBANG.match(text)
         may_write = may_write and not (found and b"no-writes" in found[2])
 
-        def call(words: Sequence[bytes]) -> Answer:
+        def call(words: Sequence[bytes]) -> Reply:
             return self._call(keys, words, may_write=may_write)
 
         compiled = self._compile(name, text)
         assert self._interpreter is not None, "it has just compiled this"
         with keys.rolled_back_if_too_large():
-            answer, line = self._interpreter.run(compiled, arguments[1 : 1 + count], arguments[1 + count :], call)
-        if line is None or not isinstance(answer, Refused):
-            return answer
-        if self._interpreter.is_full:
+            reply, line = self._interpreter.run(compiled, arguments[1 : 1 + count], arguments[1 + count :], call)
+        if line is None or not isinstance(reply, CommandError):
+            return reply
+        if self._interpreter.out_of_memory:
             self._interpreter = None
             self._compiled.clear()
-        raise Refused(f"{answer} script: {name.decode()}, on @user_script:{line}.")
+        raise CommandError(f"{reply} script: {name.decode()}, on @user_script:{line}.")
 
-    def _call(self, keys: Keyspace, words: Sequence[bytes], *, may_write: bool) -> Answer:
+    def _call(self, keys: TxnBuffer, words: Sequence[bytes], *, may_write: bool) -> Reply:
         """Do a command for a script."""
         try:
             command = find(self._table, words)
-        except Refused as refusal:
+        except CommandError as error:
             known = words[0].lower() in self._table
             problem = "Wrong number of args calling Redis command from script" if known else (
                 "Unknown Redis command called from script"
             )
-            raise Refused(f"ERR {problem}") from refusal
-        if command.on_keys is None or command.keys is COUNTED:
-            raise Refused("ERR This Redis command is not allowed from script")
+            raise CommandError(f"ERR {problem}") from error
+        if command.on_keys is None or command.keys is NUMKEYS:
+            raise CommandError("ERR This Redis command is not allowed from script")
         if command.writes and not may_write:
-            raise Refused("ERR Write commands are not allowed from read-only scripts.")
-        answer = command.on_keys(keys, words[2 if "|" in command.name else 1 :])
-        ReplyBudget().add(answer)
-        return answer
+            raise CommandError("ERR Write commands are not allowed from read-only scripts.")
+        reply = command.on_keys(keys, words[2 if "|" in command.name else 1 :])
+        ReplyBudget().add(reply)
+        return reply
 
 
-def _count(arguments: Sequence[bytes]) -> int:
+def _parse_numkeys(arguments: Sequence[bytes]) -> int:
     """How many keys a script is given."""
-    count = whole(arguments[0])
+    count = parse_int64(arguments[0])
     if count > len(arguments) - 1:
-        raise Refused("ERR Number of keys can't be greater than number of args")
+        raise CommandError("ERR Number of keys can't be greater than number of args")
     if count < 0:
-        raise Refused("ERR Number of keys can't be negative")
+        raise CommandError("ERR Number of keys can't be negative")
     return count
 
 
-def about(scripts: Scripts) -> Sequence[Command]:
+def build_commands(scripts: ScriptCache) -> Sequence[Command]:
     """The rows of EVAL and SCRIPT."""
 
-    def evaluate(name: str, *, may_write: bool) -> OnKeys:
-        def run(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
-            _count(arguments[1:])
+    def evaluate(name: str, *, may_write: bool) -> KeyHandler:
+        def run(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
+            _parse_numkeys(arguments[1:])
             return scripts.run(scripts.load(arguments[0]), keys, arguments[1:], may_write=may_write)
 
         run.__doc__ = f"{name} script count key … argument …: what the script answers."
         return run
 
-    def evaluate_known(name: str, *, may_write: bool) -> OnKeys:
-        def run(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+    def evaluate_sha(name: str, *, may_write: bool) -> KeyHandler:
+        def run(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
             return scripts.run(arguments[0], keys, arguments[1:], may_write=may_write)
 
         run.__doc__ = f"{name} sha1 count key … argument …: the same with a script that is known."
         return run
 
-    async def load(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
         """SCRIPT LOAD script: its SHA-1."""
         name = scripts.load(arguments[0])
         session.service.publish(CHANNEL, arguments[0])
         return name
 
-    async def exists(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
         """SCRIPT EXISTS sha1 …: 1 for each that is known."""
-        return [int(scripts.knows(name)) for name in arguments]
+        return [int(scripts.contains(name)) for name in arguments]
 
-    async def flush(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
         """SCRIPT FLUSH [ASYNC|SYNC]."""
         if not is_flush_mode(arguments):
-            raise Refused("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+            raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
         scripts.flush()
         return OK
 
-    async def kill(session: Session, arguments: Sequence[bytes]) -> Answer:
+    async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
         """SCRIPT KILL: none runs for long."""
-        raise Refused("NOTBUSY No scripts in execution right now.")
+        raise CommandError("NOTBUSY No scripts in execution right now.")
 
     return (
-        Command("eval", -3, evaluate("EVAL", may_write=True), keys=COUNTED, reads=True, writes=True),
-        Command("eval_ro", -3, evaluate("EVAL_RO", may_write=False), keys=COUNTED, reads=True),
-        Command("evalsha", -3, evaluate_known("EVALSHA", may_write=True), keys=COUNTED, reads=True, writes=True),
-        Command("evalsha_ro", -3, evaluate_known("EVALSHA_RO", may_write=False), keys=COUNTED, reads=True),
+        Command("eval", -3, evaluate("EVAL", may_write=True), keys=NUMKEYS, reads=True, writes=True),
+        Command("eval_ro", -3, evaluate("EVAL_RO", may_write=False), keys=NUMKEYS, reads=True),
+        Command("evalsha", -3, evaluate_sha("EVALSHA", may_write=True), keys=NUMKEYS, reads=True, writes=True),
+        Command("evalsha_ro", -3, evaluate_sha("EVALSHA_RO", may_write=False), keys=NUMKEYS, reads=True),
         Command("script", -2, group=True),
         Command("script|exists", -3, on_session=exists),
         Command("script|flush", -2, on_session=flush),

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from fastkv.api.redis.command_table import Command
-from fastkv.api.redis.replies import NO_ARRAY, Answer, Refused
+from fastkv.api.redis.replies import NULL_ARRAY, CommandError, Reply
 from fastkv.api.redis.session import Session
 
 
@@ -21,53 +21,53 @@ def _addresses(session: Session) -> Mapping[str, tuple[bytes, bytes]]:
     return {node_id: (host.strip("[]").encode(), port.encode()) for node_id, (host, _, port) in split.items()}
 
 
-def _own(session: Session) -> tuple[bytes, bytes]:
+def _own_address(session: Session) -> tuple[bytes, bytes]:
     config = session.service.config
     own = config.cluster.nodes[config.node_id].raft
     return _addresses(session).get(config.node_id, (own.host.encode(), b"%d" % own.port))
 
 
-def _described(name: bytes, address: tuple[bytes, bytes], flags: bytes, others: int) -> Mapping[bytes, Answer]:
+def _instance_info(name: bytes, address: tuple[bytes, bytes], flags: bytes, others: int) -> Mapping[bytes, Reply]:
     host, port = address
     return {b"name": name, b"ip": host, b"port": port, b"flags": flags, b"num-other-sentinels": b"%d" % others}
 
 
-def _master(session: Session) -> Mapping[bytes, Answer]:
+def _master(session: Session) -> Mapping[bytes, Reply]:
     name = session.service.config.cluster.name.encode()
-    return _described(name, _own(session), b"master", len(_addresses(session)) - 1)
+    return _instance_info(name, _own_address(session), b"master", len(_addresses(session)) - 1)
 
 
 def _check(session: Session, name: bytes) -> None:
     if name != session.service.config.cluster.name.encode():
-        raise Refused("ERR No such master with that name")
+        raise CommandError("ERR No such master with that name")
 
 
-async def masters(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def masters(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL MASTERS."""
     return [_master(session)]
 
 
-async def master(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def master(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL MASTER name."""
     _check(session, arguments[0])
     return _master(session)
 
 
-async def address(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def address(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL GET-MASTER-ADDR-BY-NAME name."""
     if arguments[0] != session.service.config.cluster.name.encode():
-        return NO_ARRAY
-    return _own(session)
+        return NULL_ARRAY
+    return _own_address(session)
 
 
-async def sentinels(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def sentinels(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL SENTINELS name: the other nodes."""
     _check(session, arguments[0])
     others = {name: where for name, where in _addresses(session).items() if name != session.service.config.node_id}
-    return [_described(name.encode(), where, b"sentinel", len(others)) for name, where in others.items()]
+    return [_instance_info(name.encode(), where, b"sentinel", len(others)) for name, where in others.items()]
 
 
-async def replicas(session: Session, arguments: Sequence[bytes]) -> Answer:
+async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:
     """SENTINEL REPLICAS name: none, because every node is a master."""
     _check(session, arguments[0])
     return []

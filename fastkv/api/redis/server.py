@@ -13,9 +13,9 @@ from fastkv.api.redis import multi, scripts
 from fastkv.api.redis.counts import op_of
 from fastkv.api.redis.dispatch import SCRIPTS
 from fastkv.api.redis.dispatch import answer as answer_to
-from fastkv.api.redis.errors import PATIENCE_TICKS, TIMEOUT_TICKS, over_limit, refused
-from fastkv.api.redis.replies import Refused, encode
-from fastkv.api.redis.session import Clients, Session
+from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
+from fastkv.api.redis.replies import CommandError, encode
+from fastkv.api.redis.session import ClientRegistry, Session
 from fastkv.config import NodeConfig, interfaces
 from fastkv.net.listener import Listening, listen
 from fastkv.net.tls import Encryption
@@ -26,11 +26,11 @@ from fastkv.service.request_metrics import OTHER, RequestMetrics
 
 log = logging.getLogger(__name__)
 
-SIGN_IN_TIMEOUT_S = 5.0
+AUTH_TIMEOUT_S = 5.0
 """How long a connection may be open without having signed in, where that is asked for."""
-FULL = "ERR max number of clients reached"
+MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH this node serves only clients that have a certificate"
-FAILED = "UNCERTAIN this node could not answer; the command may or may not have been done"
+INTERNAL_ERROR = "UNCERTAIN this node could not answer; the command may or may not have been done"
 CLEAR_TEXT = (
     b"-ERR this node takes encrypted connections only: give the client the cluster's authority, as --tls --cacert\r\n"
 )
@@ -51,14 +51,14 @@ class RedisServer:
         self._config = config
         self._node = node
         self._service = service
-        self._clients = Clients(service)
-        self._clients.among_nodes[scripts.CHANNEL] = SCRIPTS.learn
+        self._clients = ClientRegistry(service)
+        self._clients.internal_channels[scripts.CHANNEL] = SCRIPTS.add
         self._others = others
         self._encryption = encryption
         self._listening: Listening | None = None
         self._closing = False
         self._ticking = False
-        self._strangers: dict[RedisConnection, asyncio.TimerHandle] = {}
+        self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.requests = RequestMetrics()
         """The commands that compiled connections do not do, and so do not count."""
@@ -68,13 +68,13 @@ class RedisServer:
         """Listen on a port of its own. OSError where it is taken."""
         encryption = self._encryption
         self._listening = await listen(
-            self._make, interfaces(host), port, certificates=encryption.ports if encryption else None,
-            clear=self._make if encryption is not None and encryption.clear else None, refusal=lambda _: CLEAR_TEXT,
+            self._create_connection, interfaces(host), port, certificates=encryption.ports if encryption else None,
+            clear=self._create_connection if encryption is not None and encryption.clear else None, refusal=lambda _: CLEAR_TEXT,
         )  # fmt: skip
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:
         """Go on with a connection that turned out to be a Redis client's; `received` is what it has said."""
-        connection = self._make()
+        connection = self._create_connection()
         transport.set_protocol(connection)
         connection.connection_made(transport)
         connection.feed(received)
@@ -103,7 +103,7 @@ class RedisServer:
         if self._listening is not None:
             await self._listening.wait_closed()
 
-    def _make(self) -> RedisConnection:
+    def _create_connection(self) -> RedisConnection:
         limits = self._config.limits
         return RedisConnection(
             self._node.outbox,
@@ -118,35 +118,35 @@ class RedisServer:
 
     def connection_made(self, connection: RedisConnection) -> None:
         """A new connection: find out whose it is, as far as that is known without a password."""
-        session = self.connections[connection] = self._clients.enter(connection)
+        session = self.connections[connection] = self._clients.add_session(connection)
         if not self._ticking:
             self._tick()
         if self._closing:
             connection.abort()
         elif len(self.connections) + self._others() > self._config.limits.connections:
-            self._refuse(connection, FULL)
+            self._reject(connection, MAX_CLIENTS_ERROR)
         elif self._config.tls.verify_clients and not session.certificate:
-            self._refuse(connection, NO_CERTIFICATE)
+            self._reject(connection, NO_CERTIFICATE)
         else:
 
-            def known(caller: Caller | None, _: str) -> None:
-                session.speak_for(caller or STRANGER)
-                self._follow(connection, session)
+            def on_result(caller: Caller | None, _: str) -> None:
+                session.set_caller(caller or STRANGER)
+                self._sync_session(connection, session)
 
             loop = asyncio.get_running_loop()
-            self._strangers[connection] = loop.call_later(SIGN_IN_TIMEOUT_S, connection.abort)
-            session.identify("", known)
+            self._auth_timers[connection] = loop.call_later(AUTH_TIMEOUT_S, connection.abort)
+            session.identify("", on_result)
 
     def connection_lost(self, connection: RedisConnection) -> None:
         """The connection is closed, from whichever side."""
-        self._clients.leave(self.connections.pop(connection))
-        self._forget_timer(connection)
+        self._clients.remove_session(self.connections.pop(connection))
+        self._cancel_auth_timer(connection)
 
     def command(self, connection: RedisConnection, arguments: Sequence[bytes], status: int = Status.OK) -> None:
         """Execute one command, or refuse it if `status` names a limit that it exceeds. The next command waits."""
         error = None if status == Status.OK else over_limit(status)
         session = self.connections[connection]
-        task = asyncio.get_running_loop().create_task(self._do(connection, session, arguments, error))
+        task = asyncio.get_running_loop().create_task(self._run_command(connection, session, arguments, error))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
@@ -154,11 +154,11 @@ class RedisServer:
         """Update the session after the connection has rejected commands; see `multi.after_rejection`."""
         session = self.connections[connection]
         multi.after_rejection(session, name)
-        self._follow(connection, session)
+        self._sync_session(connection, session)
 
     def encode_error(self, status: int, text: bytes) -> bytes:
         """The error for a status of the cluster's."""
-        return encode(refused(status, text), 2)
+        return encode(error_for_status(status, text), 2)
 
     def protocol_error(self, connection: RedisConnection, text: str) -> bytes:
         """The last answer to whoever has sent what is no request."""
@@ -166,27 +166,27 @@ class RedisServer:
         self.requests.observe(OTHER, "INVALID_REQUEST", 0.0)
         if text == HTTP_NOT_SUPPORTED:
             return _bad_request(f"{text}; this node's port for that is {self._config.server.http_port}\n")
-        return encode(Refused(f"ERR Protocol error: {text}"), 2)
+        return encode(CommandError(f"ERR Protocol error: {text}"), 2)
 
     # -- helpers -----------------------------------------------------------------------------------------------------
 
-    async def _do(
-        self, connection: RedisConnection, session: Session, arguments: Sequence[bytes], error: Refused | None
+    async def _run_command(
+        self, connection: RedisConnection, session: Session, arguments: Sequence[bytes], error: CommandError | None
     ) -> None:
         loop = asyncio.get_running_loop()
         began, code = loop.time(), "OK"
         try:
-            told = await answer_to(session, arguments, error)
-            answer = encode(told, session.protocol)
-            if isinstance(told, Refused):
-                code = told.code
+            result = await answer_to(session, arguments, error)
+            answer = encode(result, session.protocol)
+            if isinstance(result, CommandError):
+                code = result.code
         except Exception:
             log.exception("a command of a Redis client failed")
-            session.spoilt = session.queue is not None
-            answer, code = encode(Refused(FAILED), session.protocol), "INTERNAL_ERROR"
+            session.transaction_failed = session.queue is not None
+            answer, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
         self.requests.observe(op_of(arguments[0]), code, loop.time() - began)
-        self._follow(connection, session)
-        connection.finish_command(answer, session.leaving)
+        self._sync_session(connection, session)
+        connection.finish_command(answer, session.close_after_reply)
 
     def _tick(self) -> None:
         """Have the connections count how long their commands take, for as long as there are any."""
@@ -195,24 +195,24 @@ class RedisServer:
             tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
             asyncio.get_running_loop().call_later(tick_s, self._tick)
         for connection in list(self.connections):
-            connection.tick(PATIENCE_TICKS)
+            connection.tick(COMMAND_TIMEOUT_TICKS)
 
-    def _follow(self, connection: RedisConnection, session: Session) -> None:
+    def _sync_session(self, connection: RedisConnection, session: Session) -> None:
         """Pass the session's caller, protocol and modes on to the compiled connection."""
         stranger = session.caller is STRANGER
         connection.configure(
             session.caller, session.protocol, session.address,
-            fast_path=session.plain, stale=session.stale, unauthenticated=stranger,
+            fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=stranger,
         )  # fmt: skip
         if not stranger:
-            self._forget_timer(connection)
+            self._cancel_auth_timer(connection)
 
-    def _refuse(self, connection: RedisConnection, text: str) -> None:
-        connection.push(encode(Refused(text), 2))
+    def _reject(self, connection: RedisConnection, text: str) -> None:
+        connection.push(encode(CommandError(text), 2))
         connection.close()
 
-    def _forget_timer(self, connection: RedisConnection) -> None:
-        timer = self._strangers.pop(connection, None)
+    def _cancel_auth_timer(self, connection: RedisConnection) -> None:
+        timer = self._auth_timers.pop(connection, None)
         if timer is not None:
             timer.cancel()
 

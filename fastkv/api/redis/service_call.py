@@ -7,11 +7,11 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.errors import refused
+from fastkv.api.redis.errors import error_for_status
 from fastkv.service.interface import Deliver
 
 
-class Told(NamedTuple):
+class ServiceReply(NamedTuple):
     """What the node answered."""
 
     status: int
@@ -19,19 +19,19 @@ class Told(NamedTuple):
     payload: bytes
 
 
-async def told(begin: Callable[[Deliver], None], *, taken: frozenset[int] = frozenset({Status.OK})) -> Told:
+async def call_service(begin: Callable[[Deliver], None], *, accept: frozenset[int] = frozenset({Status.OK})) -> ServiceReply:
     """Begin a request, which is given where to deliver to, and wait for its answer.
 
-    Refused if its status is none that is `taken`. Nothing was done then, unless it says UNCERTAIN.
+    Refused if its status is none that is `accept`. Nothing was done then, unless it says UNCERTAIN.
     """
-    future: asyncio.Future[Told] = asyncio.get_running_loop().create_future()
+    future: asyncio.Future[ServiceReply] = asyncio.get_running_loop().create_future()
 
     def deliver(status: int, flags: int, revision: int, payload: bytes) -> None:
         if not future.done():
-            future.set_result(Told(status, revision, payload))
+            future.set_result(ServiceReply(status, revision, payload))
 
     begin(deliver)
-    answer = await future
-    if answer.status not in taken:
-        raise refused(answer.status, answer.payload)
-    return answer
+    reply = await future
+    if reply.status not in accept:
+        raise error_for_status(reply.status, reply.payload)
+    return reply

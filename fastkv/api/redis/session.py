@@ -10,15 +10,15 @@ from contextlib import asynccontextmanager
 from typing import Any, NamedTuple, Protocol, TypeVar
 
 from fastkv._core.codes import Status
-from fastkv.api.redis.errors import PATIENCE_TICKS, TIMEOUT_TICKS, refused
+from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status
 from fastkv.api.redis.globs import check_pattern
 from fastkv.api.redis.limits import MAX_CHANNELS_BYTES, MAX_PATTERNS_BYTES, SUBSCRIPTION_BYTES
-from fastkv.api.redis.optimistic_txn import Attempts
-from fastkv.api.redis.pubsub_registry import Channels
-from fastkv.api.redis.replies import Answer, Refused
-from fastkv.api.redis.service_call import told
-from fastkv.api.redis.txn_buffer import Keyspace
-from fastkv.api.redis.write_coalescing import Lines
+from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
+from fastkv.api.redis.pubsub_registry import PubSubRegistry
+from fastkv.api.redis.replies import CommandError, Reply
+from fastkv.api.redis.service_call import call_service
+from fastkv.api.redis.txn_buffer import TxnBuffer
+from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import from_this_machine, network_of
 from fastkv.service.authentication import Known
@@ -26,7 +26,7 @@ from fastkv.service.interface import Service
 from fastkv.service.principal import NOBODY, STRANGER, Caller
 
 T = TypeVar("T")
-End = Callable[[], None] | None
+Cleanup = Callable[[], None] | None
 
 
 class Connection(Protocol):
@@ -52,7 +52,7 @@ class Connection(Protocol):
         """Close it at once."""
 
 
-class Places:
+class ScanCursors:
     """Where scans go on: the keys that cursors stand for, as many as there may be scans under way."""
 
     LIMIT = 10_000
@@ -72,195 +72,195 @@ class Places:
         return self._keys.get(cursor)
 
 
-class Ready(NamedTuple):
+class BoundCommand(NamedTuple):
     """A command with its arguments, which only has to be done: either to keys, or by the connection."""
 
-    on_keys: Callable[[Keyspace], Answer] | None = None
-    on_session: Callable[[], Awaitable[Answer]] | None = None
+    on_keys: Callable[[TxnBuffer], Reply] | None = None
+    on_session: Callable[[], Awaitable[Reply]] | None = None
     keys: Sequence[bytes] = ()
     """What it is known to look at."""
     writes: bool = False
 
 
-class Clients:
+class ClientRegistry:
     """All Redis clients of a node, and what they share."""
 
     def __init__(self, service: Service) -> None:
         self.service = service
         self.sessions: dict[int, Session] = {}
-        self.since = time.monotonic()
-        self.places = Places()
-        self.channels = Channels(service.publish)
-        self.among_nodes: dict[bytes, Callable[[bytes], object]] = {}
+        self.started_at = time.monotonic()
+        self.scan_cursors = ScanCursors()
+        self.channels = PubSubRegistry(service.publish)
+        self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
         """What takes the messages on channels that only nodes use."""
-        service.on_published = self._hear
-        self.entered = 0
+        service.on_published = self._on_published
+        self.total_connections = 0
         """How many there have been."""
-        self.lines = Lines()
+        self.coalescer = WriteCoalescer()
 
-    def _hear(self, channel: bytes, message: bytes) -> None:
+    def _on_published(self, channel: bytes, message: bytes) -> None:
         """Another node has published something."""
-        take = self.among_nodes.get(channel)
-        if take is not None:
-            take(message)
+        handler = self.internal_channels.get(channel)
+        if handler is not None:
+            handler(message)
         else:
-            self.channels.hear(channel, message)
+            self.channels.deliver_local(channel, message)
 
-    def enter(self, connection: Connection) -> Session:
+    def add_session(self, connection: Connection) -> Session:
         """A client has connected."""
-        self.entered += 1
-        session = self.sessions[self.entered] = Session(self, self.entered, connection)
+        self.total_connections += 1
+        session = self.sessions[self.total_connections] = Session(self, self.total_connections, connection)
         return session
 
-    def leave(self, session: Session) -> None:
+    def remove_session(self, session: Session) -> None:
         """Its connection is closed."""
         del self.sessions[session.id]
-        session.forget_all()
+        session.unsubscribe_all()
 
 
 class Session:
     """One connection. Its commands are done one after the other, by `commands.answer`."""
 
-    def __init__(self, clients: Clients, session_id: int, connection: Connection) -> None:
+    def __init__(self, clients: ClientRegistry, session_id: int, connection: Connection) -> None:
         self.clients = clients
         self.service = clients.service
         self.id = session_id
         self.connection = connection
         self.address = self.service.addresses.of(network_of(connection.get_extra_info))
         """What may be asked for from where the client is."""
-        self.since = time.monotonic()
-        self.leaving = False
+        self.started_at = time.monotonic()
+        self.close_after_reply = False
         """Whether the connection is closed once this command is answered."""
         self.in_exec = False
         """Whether EXEC is running the queued commands that are not about keys."""
         self.library = self.library_version = b""
         """What the client library says of itself."""
-        self.channels: dict[bytes, End] = {}
-        self.patterns: dict[bytes, End] = {}
+        self.channels: dict[bytes, Cleanup] = {}
+        self.patterns: dict[bytes, Cleanup] = {}
         """What it listens to, by name and by pattern; see `channels` and `notices`."""
         self._subscribed_bytes = {False: 0, True: 0}
         """What its channels (False) and its patterns (True) count towards their limits."""
-        self.begin()
+        self.reset()
 
-    def begin(self) -> None:
+    def reset(self) -> None:
         """Know nothing of the client but its connection: it has just connected, or says RESET."""
-        self.forget_all()
+        self.unsubscribe_all()
         self.protocol = 2
         self.name = b""
         self.stale = self.service.config.server.redis_reads == "stale"
         """Whether its reads may be answered from what this node has."""
-        self.silent = False
+        self.replies_off = False
         """Whether the client wants no answers."""
-        self.skipping = False
+        self.skip_next_reply = False
         """Whether it wants none to the next command."""
-        self.forget_transaction()
-        self.speak_for(STRANGER if self.service.asks_who else NOBODY)
+        self.reset_transaction()
+        self.set_caller(STRANGER if self.service.asks_who else NOBODY)
 
-    def speak_for(self, caller: Caller) -> None:
+    def set_caller(self, caller: Caller) -> None:
         """Do commands for somebody else from now on; STRANGER has not signed in."""
         self.caller = caller
-        self.attempts = Attempts(self.service, caller)
+        self.runner = OptimisticTxnRunner(self.service, caller)
 
-    async def carry_out(self, function: Callable[[Keyspace], T], keys: Sequence[bytes], *, writes: bool) -> T:
-        """Do something to keys: see `Attempts.carry_out`."""
+    async def execute(self, function: Callable[[TxnBuffer], T], keys: Sequence[bytes], *, writes: bool) -> T:
+        """Do something to keys: see `OptimisticTxnRunner.execute`."""
         self.connection.wrote |= writes
-        async with self.in_time(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
+        async with self.timeout(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
             if writes and keys:
-                return await self.clients.lines.carry_out(self.attempts, function, keys)
-            return await self.attempts.carry_out(function, keys)
+                return await self.clients.coalescer.execute(self.runner, function, keys)
+            return await self.runner.execute(function, keys)
 
-    async def look(self, function: Callable[[Keyspace], T], keys: Sequence[bytes]) -> T:
+    async def execute_read(self, function: Callable[[TxnBuffer], T], keys: Sequence[bytes]) -> T:
         """Carry out a command that only reads, as strictly as the client has chosen."""
-        async with self.in_time(Status.TIMEOUT):
+        async with self.timeout(Status.TIMEOUT):
             if self.stale and self.connection.wrote:
-                await told(self.service.confirm)
+                await call_service(self.service.confirm)
                 self.connection.wrote = False
-            return await self.attempts.carry_out(function, keys, stale=self.stale)
+            return await self.runner.execute(function, keys, stale=self.stale)
 
     async def confirm_permissions(self) -> None:
         """Wait until this node has the current permissions, for commands that bypass the log."""
         if self.caller.grants is not None:
-            async with self.in_time(Status.TIMEOUT):
-                await told(self.service.confirm_permissions)
+            async with self.timeout(Status.TIMEOUT):
+                await call_service(self.service.confirm_permissions)
 
     @asynccontextmanager
-    async def in_time(self, status: int) -> AsyncIterator[None]:
+    async def timeout(self, status: int) -> AsyncIterator[None]:
         """Refuse with this status before the client would send the command again: see `refusals`."""
         timeout_s = self.service.config.limits.request_timeout_ms / 1000
         try:
-            async with asyncio.timeout(timeout_s * PATIENCE_TICKS / TIMEOUT_TICKS):
+            async with asyncio.timeout(timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS):
                 yield
         except TimeoutError:
-            raise refused(status) from None
+            raise error_for_status(status) from None
 
-    def forget_transaction(self) -> None:
+    def reset_transaction(self) -> None:
         """Begin without MULTI and WATCH."""
-        self.queue: list[Ready] | None = None
+        self.queue: list[BoundCommand] | None = None
         """The commands since MULTI."""
         self.queued_bytes = self.queued_arguments = 0
-        self.spoilt = False
+        self.transaction_failed = False
         """Whether one of them was refused, so that EXEC does nothing."""
         self.watched: dict[bytes, int] = {}
         """The keys that must not change until EXEC, with the revisions that WATCH has seen."""
-        self.missed: dict[bytes, int] = {}
+        self.watched_absent: dict[bytes, int] = {}
         """Those of them that were not there, with the revision of the cluster at that time."""
-        self.unwatched: set[bytes] = set()
+        self.failed_watches: set[bytes] = set()
         """Keys whose WATCH failed and has not succeeded since. EXEC does nothing while there are any."""
 
     @property
-    def plain(self) -> bool:
+    def fast_path_allowed(self) -> bool:
         """Whether nothing changes what the plainest commands mean, so that the connection may do them by itself.
 
         It has to be asked after every answer.
         """
-        unusual = self.silent or self.skipping or self.only_listens or self.queue is not None
+        unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
         return self.caller is not STRANGER and not unusual
 
     # -- listening ---------------------------------------------------------------------------------------------------
 
     @property
-    def listens_to(self) -> int:
+    def subscription_count(self) -> int:
         """How many channels and patterns."""
         return len(self.channels) + len(self.patterns)
 
     @property
-    def only_listens(self) -> bool:
+    def subscriber_mode(self) -> bool:
         """Whether it may do nothing else: in RESP2, nobody could tell answers from messages."""
-        return self.protocol == 2 and self.listens_to > 0
+        return self.protocol == 2 and self.subscription_count > 0
 
-    def check_room(self, names: Sequence[bytes], *, by_pattern: bool) -> None:
+    def check_subscription_limit(self, names: Sequence[bytes], *, by_pattern: bool) -> None:
         """Raise Refused if these new subscriptions would exceed the connection's limit."""
         limit_bytes = MAX_PATTERNS_BYTES if by_pattern else MAX_CHANNELS_BYTES
         if self._subscribed_bytes[by_pattern] + sum(len(name) + SUBSCRIPTION_BYTES for name in names) > limit_bytes:
             kind = "patterns" if by_pattern else "channels"
-            raise Refused(f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first")
+            raise CommandError(f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first")
         if by_pattern:
             for name in names:
                 check_pattern(name)
 
-    def listen(self, name: bytes, *, by_pattern: bool, end: End = None) -> None:
+    def subscribe(self, name: bytes, *, by_pattern: bool, end: Cleanup = None) -> None:
         """Hear what is said on a channel, or on all that are like a pattern. `end` is called when it no longer does."""
         (self.patterns if by_pattern else self.channels)[name] = end
         self._subscribed_bytes[by_pattern] += len(name) + SUBSCRIPTION_BYTES
-        self.clients.channels.listen(self, name, by_pattern=by_pattern)
+        self.clients.channels.subscribe(self, name, by_pattern=by_pattern)
 
-    def forget(self, name: bytes, *, by_pattern: bool) -> None:
+    def unsubscribe(self, name: bytes, *, by_pattern: bool) -> None:
         """Hear no more of that. Nothing happens if it did not listen to it."""
-        listened = self.patterns if by_pattern else self.channels
-        if name in listened:
+        subscribed = self.patterns if by_pattern else self.channels
+        if name in subscribed:
             self._subscribed_bytes[by_pattern] -= len(name) + SUBSCRIPTION_BYTES
-            self.clients.channels.forget(self, name, by_pattern=by_pattern)
-            if (end := listened.pop(name)) is not None:
+            self.clients.channels.unsubscribe(self, name, by_pattern=by_pattern)
+            if (end := subscribed.pop(name)) is not None:
                 end()
 
-    def forget_all(self) -> None:
+    def unsubscribe_all(self) -> None:
         """Listen to nothing any more."""
         for name in list(self.channels):
-            self.forget(name, by_pattern=False)
+            self.unsubscribe(name, by_pattern=False)
         for name in list(self.patterns):
-            self.forget(name, by_pattern=True)
+            self.unsubscribe(name, by_pattern=True)
 
-    def hear(self, message: bytes) -> None:
+    def push_message(self, message: bytes) -> None:
         """Pass a message on. A client that does not read is disconnected, as by Redis, before it fills the memory."""
         if self.connection.unread > self.service.config.limits.watch_bytes:
             self.connection.abort()
@@ -275,21 +275,21 @@ class Session:
         secured = self.connection.get_extra_info("ssl_object")
         return secured.getpeercert() if secured else None
 
-    def identify(self, credentials: str, known: Known) -> None:
-        """Tell `known` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
+    def identify(self, credentials: str, on_result: Known) -> None:
+        """Tell `on_result` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
         certified = common_name(self.certificate) if self.certificate else ""
-        self.service.who(credentials, certified, known, from_here=from_this_machine(self.connection.get_extra_info))
+        self.service.who(credentials, certified, on_result, from_here=from_this_machine(self.connection.get_extra_info))
 
-    async def sign_in(self, credentials: str = "") -> str:
+    async def authenticate(self, credentials: str = "") -> str:
         """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""
         found: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
 
-        def known(caller: Caller | None, why: str) -> None:
+        def on_result(caller: Caller | None, reason: str) -> None:
             if not found.done():
-                found.set_result((caller, why))
+                found.set_result((caller, reason))
 
-        self.identify(credentials, known)
-        caller, why = await found
+        self.identify(credentials, on_result)
+        caller, reason = await found
         if caller is not None:
-            self.speak_for(caller)
-        return why
+            self.set_caller(caller)
+        return reason

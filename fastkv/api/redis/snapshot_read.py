@@ -6,22 +6,22 @@ import asyncio
 from collections.abc import Iterable, Sequence
 
 from fastkv._core.codes import MAX_STEPS, Opcode, Status
-from fastkv.api.redis.replies import Refused
-from fastkv.api.redis.service_call import Told, told
+from fastkv.api.redis.replies import CommandError
+from fastkv.api.redis.service_call import ServiceReply, call_service
 from fastkv.service.interface import Deliver, Service
 from fastkv.service.principal import Caller
 from fastkv.wire.client import Record, decode_record
 from fastkv.wire.transactions import Outcome, decode_outcome, encode_reads
 
-MOST_BYTES = 64 << 20
-AT_A_TIME = 64
+MAX_READ_BYTES = 64 << 20
+MAX_CONCURRENT_READS = 64
 """Keys that are read next to each other where they do not fit into one answer."""
-TRIES = 10
+MAX_ATTEMPTS = 10
 
-Found = dict[bytes, Record | None]
+Records = dict[bytes, Record | None]
 
 
-async def read(service: Service, caller: Caller, keys: Iterable[bytes], *, stale: bool = False) -> Found:
+async def read(service: Service, caller: Caller, keys: Iterable[bytes], *, stale: bool = False) -> Records:
     """The records of these keys, None for those that are not there. `stale` counts where one answer holds them all."""
     keys = list(keys)
 
@@ -32,17 +32,17 @@ async def read(service: Service, caller: Caller, keys: Iterable[bytes], *, stale
             service.write(caller, Opcode.TXN, b"", encode_reads(keys), deliver)
 
     if len(keys) <= MAX_STEPS:
-        answer = await told(begin, taken=frozenset({Status.OK, Status.TRANSACTION_TOO_LARGE}))
-        if answer.status == Status.OK:
-            return records(keys, decode_outcome(answer.payload))
-    for _ in range(TRIES):
-        found = await _read_apart(service, caller, keys)
+        reply = await call_service(begin, accept=frozenset({Status.OK, Status.TRANSACTION_TOO_LARGE}))
+        if reply.status == Status.OK:
+            return records(keys, decode_outcome(reply.payload))
+    for _ in range(MAX_ATTEMPTS):
+        found = await _read_individually(service, caller, keys)
         if found is not None:
             return found
-    raise Refused("LOADING these keys change faster than they can be read; see history.bytes")
+    raise CommandError("LOADING these keys change faster than they can be read; see history.bytes")
 
 
-def records(keys: Iterable[bytes], outcome: Outcome) -> Found:
+def records(keys: Iterable[bytes], outcome: Outcome) -> Records:
     """What a transaction has answered that has read these keys."""
     return {
         key: decode_record(result.answer) if result.answer else None
@@ -50,27 +50,27 @@ def records(keys: Iterable[bytes], outcome: Outcome) -> Found:
     }
 
 
-async def _read_apart(service: Service, caller: Caller, keys: Sequence[bytes]) -> Found | None:
+async def _read_individually(service: Service, caller: Caller, keys: Sequence[bytes]) -> Records | None:
     """Read them one by one, as of the revision that there is now. None if the history does not go back to it."""
-    now = await told(lambda deliver: service.write(caller, Opcode.TXN, b"", encode_reads([]), deliver))
-    found: Found = {}
+    now = await call_service(lambda deliver: service.write(caller, Opcode.TXN, b"", encode_reads([]), deliver))
+    found: Records = {}
     nbytes = 0
-    at_a_time = min(AT_A_TIME, MOST_BYTES // service.config.limits.value_bytes)
-    for start in range(0, len(keys), at_a_time):
-        some = keys[start : start + at_a_time]
-        answers = await asyncio.gather(*(_read_as_of(service, caller, key, now.revision) for key in some))
-        for key, answer in zip(some, answers, strict=True):
-            if answer.status == Status.COMPACTED:
+    concurrency = min(MAX_CONCURRENT_READS, MAX_READ_BYTES // service.config.limits.value_bytes)
+    for start in range(0, len(keys), concurrency):
+        batch = keys[start : start + concurrency]
+        replies = await asyncio.gather(*(_read_as_of(service, caller, key, now.revision) for key in batch))
+        for key, reply in zip(batch, replies, strict=True):
+            if reply.status == Status.COMPACTED:
                 return None
-            found[key] = decode_record(answer.payload) if answer.status == Status.OK else None
-            nbytes += len(answer.payload)
-        if nbytes > MOST_BYTES:
-            raise Refused(f"ERR these keys hold more than {MOST_BYTES >> 20} MiB together")
+            found[key] = decode_record(reply.payload) if reply.status == Status.OK else None
+            nbytes += len(reply.payload)
+        if nbytes > MAX_READ_BYTES:
+            raise CommandError(f"ERR these keys hold more than {MAX_READ_BYTES >> 20} MiB together")
     return found
 
 
-async def _read_as_of(service: Service, caller: Caller, key: bytes, revision: int) -> Told:
-    return await told(
+async def _read_as_of(service: Service, caller: Caller, key: bytes, revision: int) -> ServiceReply:
+    return await call_service(
         lambda deliver: service.read_as_of(caller, key, revision, deliver),
-        taken=frozenset({Status.OK, Status.KEY_NOT_FOUND, Status.COMPACTED}),
+        accept=frozenset({Status.OK, Status.KEY_NOT_FOUND, Status.COMPACTED}),
     )

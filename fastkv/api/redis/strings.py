@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.api.redis.command_table import ALL, ONE, PAIRS, Command, OnKeys
-from fastkv.api.redis.counters import whole
-from fastkv.api.redis.expiry import UNITS, lease_for, put_or_end
-from fastkv.api.redis.replies import OK, SYNTAX, Answer, Refused
-from fastkv.api.redis.txn_buffer import TOO_LONG, Keyspace, Unstorable, Value
+from fastkv.api.redis.command_table import ALL_KEYS, KEY_VALUE_PAIRS, ONE_KEY, Command, KeyHandler
+from fastkv.api.redis.counters import parse_int64
+from fastkv.api.redis.expiry import UNITS, parse_expiry, put_or_expire
+from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
+from fastkv.api.redis.txn_buffer import TOO_LONG, StorageLimitError, TxnBuffer, Value
 
 REDIS_VALUE_BYTES = 512 << 20
 """Redis' own limit. Exceeding it is an ordinary error, which does not abort a transaction."""
@@ -16,7 +16,7 @@ REDIS_VALUE_BYTES = 512 << 20
 # -- one string --------------------------------------------------------------------------------------------------------
 
 
-def get(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def get(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """GET key."""
     value = keys.get(arguments[0])
     return value.data if value else None
@@ -29,59 +29,59 @@ def _options(arguments: Sequence[bytes], exclusive: Sequence[set[bytes]]) -> dic
     for option in rest:
         name = option.lower()
         if not any(name in some for some in exclusive):
-            raise Refused(SYNTAX)
+            raise CommandError(SYNTAX_ERROR)
         argument = next(rest, None) if name in UNITS else b""
         others = {other for some in exclusive if name in some for other in some} - {name}
         if argument is None or others & found.keys():
-            raise Refused(SYNTAX)
+            raise CommandError(SYNTAX_ERROR)
         found[name] = argument
     return found
 
 
-def store(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def store(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """SET key value [NX|XX] [GET] [EX s|PX ms|EXAT s|PXAT ms|KEEPTTL]."""
     key, data, *rest = arguments
     options = _options(rest, ({b"nx", b"xx"}, {b"get"}, {*UNITS, b"keepttl"}))
     lease: int | None = 0
     for option in UNITS.keys() & options.keys():
-        lease = lease_for(keys, option, options[option], "set")
-    was = keys.get(key) if options.keys() & {b"nx", b"xx", b"get", b"keepttl"} else None
-    former = was.data if was else None
-    if (b"nx" in options and was) or (b"xx" in options and not was):
-        return former if b"get" in options else None
-    if b"keepttl" in options and was:
-        lease = was.lease
-    put_or_end(keys, key, data, lease)
-    return former if b"get" in options else OK
+        lease = parse_expiry(keys, option, options[option], "set")
+    existing = keys.get(key) if options.keys() & {b"nx", b"xx", b"get", b"keepttl"} else None
+    previous = existing.data if existing else None
+    if (b"nx" in options and existing) or (b"xx" in options and not existing):
+        return previous if b"get" in options else None
+    if b"keepttl" in options and existing:
+        lease = existing.lease
+    put_or_expire(keys, key, data, lease)
+    return previous if b"get" in options else OK
 
 
-def setnx(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def setnx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """SETNX key value: 1 if there was none."""
     return int(store(keys, (*arguments, b"nx")) is not None)
 
 
-def _set_for(name: str, option: bytes) -> OnKeys:
-    def set_for(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def _setex_command(name: str, option: bytes) -> KeyHandler:
+    def setex(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
         key, time, data = arguments
-        put_or_end(keys, key, data, lease_for(keys, option, time, name))
+        put_or_expire(keys, key, data, parse_expiry(keys, option, time, name))
         return OK
 
-    return set_for
+    return setex
 
 
-def getset(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def getset(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """GETSET key value: the former value."""
     return store(keys, (*arguments, b"get"))
 
 
-def getdel(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def getdel(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """GETDEL key: its value."""
     value = keys.get(arguments[0])
     keys.delete(arguments[0])
     return value.data if value else None
 
 
-def getex(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def getex(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: its value, whose deadline is then another one."""
     key, *rest = arguments
     options = _options(rest, ({*UNITS, b"persist"},))
@@ -90,7 +90,7 @@ def getex(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
         return None
     for option, argument in options.items():
         if option in UNITS:
-            put_or_end(keys, key, value.data, lease_for(keys, option, argument, "getex"))
+            put_or_expire(keys, key, value.data, parse_expiry(keys, option, argument, "getex"))
         elif value.lease:
             keys.put(key, value.data)
     return value.data
@@ -99,13 +99,13 @@ def getex(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
 # -- parts of one ------------------------------------------------------------------------------------------------------
 
 
-def strlen(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def strlen(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """STRLEN key."""
     value = keys.get(arguments[0])
     return len(value.data) if value else 0
 
 
-def append(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def append(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """APPEND key value: how long it is then."""
     key, more = arguments
     value = keys.get(key) or Value(b"")
@@ -113,10 +113,10 @@ def append(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
     return len(value.data) + len(more)
 
 
-def getrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def getrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """GETRANGE key start end: both included, and from the end where they are negative."""
     key, *bounds = arguments
-    start, end = (whole(bound) for bound in bounds)
+    start, end = (parse_int64(bound) for bound in bounds)
     value = keys.get(key)
     if value is None or (start < 0 and end < 0 and start > end):
         return b""
@@ -125,19 +125,19 @@ def getrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
     return value.data[start : end + 1]
 
 
-def setrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def setrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """SETRANGE key offset value: how long it is then. What is missing before the offset is filled with zero bytes."""
     key, text, part = arguments
-    offset = whole(text)
+    offset = parse_int64(text)
     if offset < 0:
-        raise Refused("ERR offset is out of range")
+        raise CommandError("ERR offset is out of range")
     value = keys.get(key) or Value(b"")
     if not part:
         return len(value.data)
     if offset + len(part) > REDIS_VALUE_BYTES:
-        raise Refused(TOO_LONG)
+        raise CommandError(TOO_LONG)
     if offset + len(part) > keys.value_limit_bytes:
-        raise Unstorable(TOO_LONG)
+        raise StorageLimitError(TOO_LONG)
     data = value.data[:offset].ljust(offset, b"\0") + part + value.data[offset + len(part) :]
     keys.put(key, data, value.lease)
     return len(data)
@@ -146,24 +146,24 @@ def setrange(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
 # -- several -----------------------------------------------------------------------------------------------------------
 
 
-def mget(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def mget(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """MGET key …."""
     return [value.data if value else None for value in keys.get_many(arguments)]
 
 
 def _pairs(arguments: Sequence[bytes], name: str) -> dict[bytes, Value]:
     if len(arguments) % 2:
-        raise Refused(f"ERR wrong number of arguments for '{name}' command")
+        raise CommandError(f"ERR wrong number of arguments for '{name}' command")
     return {key: Value(data) for key, data in zip(arguments[::2], arguments[1::2], strict=True)}
 
 
-def mset(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def mset(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """MSET key value …."""
     keys.put_all(_pairs(arguments, "mset"))
     return OK
 
 
-def msetnx(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
+def msetnx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """MSETNX key value …: 1, or 0 and nothing done if one of them is there."""
     values = _pairs(arguments, "msetnx")
     if any(keys.get_many(values)):
@@ -173,20 +173,20 @@ def msetnx(keys: Keyspace, arguments: Sequence[bytes]) -> Answer:
 
 
 COMMANDS = (
-    Command("get", 2, get, keys=ONE, reads=True),
-    Command("set", -3, store, keys=ONE, writes=True),
-    Command("setnx", 3, setnx, keys=ONE, reads=True, writes=True),
-    Command("setex", 4, _set_for("setex", b"ex"), keys=ONE, writes=True),
-    Command("psetex", 4, _set_for("psetex", b"px"), keys=ONE, writes=True),
-    Command("getset", 3, getset, keys=ONE, reads=True, writes=True),
-    Command("getdel", 2, getdel, keys=ONE, reads=True, writes=True),
-    Command("getex", -2, getex, keys=ONE, reads=True, writes=True),
-    Command("strlen", 2, strlen, keys=ONE, reads=True),
-    Command("append", 3, append, keys=ONE, reads=True, writes=True),
-    Command("getrange", 4, getrange, keys=ONE, reads=True),
-    Command("substr", 4, getrange, keys=ONE, reads=True),
-    Command("setrange", 4, setrange, keys=ONE, reads=True, writes=True),
-    Command("mget", -2, mget, keys=ALL, reads=True),
-    Command("mset", -3, mset, keys=PAIRS, writes=True),
-    Command("msetnx", -3, msetnx, keys=PAIRS, reads=True, writes=True),
+    Command("get", 2, get, keys=ONE_KEY, reads=True),
+    Command("set", -3, store, keys=ONE_KEY, writes=True),
+    Command("setnx", 3, setnx, keys=ONE_KEY, reads=True, writes=True),
+    Command("setex", 4, _setex_command("setex", b"ex"), keys=ONE_KEY, writes=True),
+    Command("psetex", 4, _setex_command("psetex", b"px"), keys=ONE_KEY, writes=True),
+    Command("getset", 3, getset, keys=ONE_KEY, reads=True, writes=True),
+    Command("getdel", 2, getdel, keys=ONE_KEY, reads=True, writes=True),
+    Command("getex", -2, getex, keys=ONE_KEY, reads=True, writes=True),
+    Command("strlen", 2, strlen, keys=ONE_KEY, reads=True),
+    Command("append", 3, append, keys=ONE_KEY, reads=True, writes=True),
+    Command("getrange", 4, getrange, keys=ONE_KEY, reads=True),
+    Command("substr", 4, getrange, keys=ONE_KEY, reads=True),
+    Command("setrange", 4, setrange, keys=ONE_KEY, reads=True, writes=True),
+    Command("mget", -2, mget, keys=ALL_KEYS, reads=True),
+    Command("mset", -3, mset, keys=KEY_VALUE_PAIRS, writes=True),
+    Command("msetnx", -3, msetnx, keys=KEY_VALUE_PAIRS, reads=True, writes=True),
 )

@@ -1,6 +1,6 @@
 """What commands about keys see and change: the keys as of one revision, and on top what was done to them since.
 
-A function on a `Keyspace` is plain code that reads and writes at once. Nothing of it is real before `attempts` has made
+A function on a `TxnBuffer` is plain code that reads and writes at once. Nothing of it is real before `attempts` has made
 one transaction of it, so the function may run several times, and must do nothing else.
 """
 
@@ -11,15 +11,15 @@ from contextlib import contextmanager
 from typing import NamedTuple
 
 from fastkv._core.codes import MAX_KEY_BYTES
-from fastkv.api.redis.limits import TooLarge
-from fastkv.api.redis.replies import Refused
+from fastkv.api.redis.limits import LimitExceeded
+from fastkv.api.redis.replies import CommandError
 from fastkv.wire.client import Record
 from fastkv.wire.transactions import LAST_DEADLINE_MS, LONGEST_TTL_MS, OWN_TIME, UNTIL
 
 TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
 
-class Missing(Exception):
+class KeysNotLoaded(Exception):
     """The function needs keys that were not read yet. `attempts` reads them, and calls it again."""
 
     def __init__(self, keys: Iterable[bytes]) -> None:
@@ -27,11 +27,11 @@ class Missing(Exception):
         self.keys = tuple(keys)
 
 
-class Changed(Exception):
+class WatchedKeyChanged(Exception):
     """A key that had to have a certain revision has another one."""
 
 
-class Unstorable(Refused):
+class StorageLimitError(CommandError):
     """A key or a value that Redis would accept exceeds fastkv's limits. A write of it aborts its transaction."""
 
 
@@ -40,15 +40,15 @@ class Value(NamedTuple):
 
     data: bytes
     lease: int = 0
-    """When it ends, as requests say it: 0 for never, the id of a lease, or what `lasting` and `until` make."""
+    """When it ends, as requests say it: 0 for never, the id of a lease, or what `encode_ttl` and `encode_deadline` make."""
 
 
-def lasting(ttl_ms: int, now_ms: int) -> int:
+def encode_ttl(ttl_ms: int, now_ms: int) -> int:
     """The lease of a key that ends so long from now. The leader counts it from its own now: so it is never early."""
-    return OWN_TIME | ttl_ms if ttl_ms <= LONGEST_TTL_MS else until(now_ms + ttl_ms)
+    return OWN_TIME | ttl_ms if ttl_ms <= LONGEST_TTL_MS else encode_deadline(now_ms + ttl_ms)
 
 
-def until(deadline_ms: int) -> int:
+def encode_deadline(deadline_ms: int) -> int:
     """The lease of a key that ends at a time: milliseconds since 1970. Beyond the year 9999 it ends with that."""
     return OWN_TIME | UNTIL | min(deadline_ms, LAST_DEADLINE_MS)
 
@@ -56,10 +56,10 @@ def until(deadline_ms: int) -> int:
 def check_key(key: bytes) -> None:
     """Refused if no key can be called so."""
     if not 1 <= len(key) <= MAX_KEY_BYTES:
-        raise Unstorable(f"ERR a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
+        raise StorageLimitError(f"ERR a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
 
 
-class Keyspace:
+class TxnBuffer:
     """One attempt. `found` has the records that were read, None for keys that are not there."""
 
     def __init__(
@@ -72,13 +72,13 @@ class Keyspace:
         self.now_ms = now_ms
         """The cluster's time."""
         self.value_limit_bytes = value_limit_bytes
-        self.relied_on: dict[bytes, int] = {}
+        self.read_revisions: dict[bytes, int] = {}
         """The mod revisions of the keys that were looked at, 0 for those that are not there."""
         self.not_deleted: dict[bytes, int] = {}
         """Keys that must not have been deleted behind a revision."""
         self.changes: dict[bytes, Value | None] = {}
         """What becomes of keys; None for those that are deleted."""
-        self.due: set[bytes] = set()
+        self.expired: set[bytes] = set()
         """The keys among them whose time had come, and that the log had not ended yet."""
         self.written_bytes = 0
         """The keys and values that `changes` stores."""
@@ -88,14 +88,14 @@ class Keyspace:
 
     @contextmanager
     def rolled_back_if_too_large(self) -> Iterator[None]:
-        """Undo the changes made in the block if it raises TooLarge. Other commands may share this keyspace."""
+        """Undo the changes made in the block if it raises LimitExceeded. Other commands may share this keyspace."""
         if self._guarded:       # a script within a transaction: the outer block undoes both
             yield
             return
         before, self._guarded = (dict(self.changes), self.written_bytes), True
         try:
             yield
-        except TooLarge:
+        except LimitExceeded:
             self.changes, self.written_bytes = before
             raise
         finally:
@@ -112,18 +112,18 @@ class Keyspace:
         if missing:
             for key in missing:
                 check_key(key)
-            raise Missing(missing)
-        return [self._look(key) for key in keys]
+            raise KeysNotLoaded(missing)
+        return [self._read(key) for key in keys]
 
-    def _look(self, key: bytes) -> Value | None:
+    def _read(self, key: bytes) -> Value | None:
         if key in self.changes:
             return self.changes[key]
         record = self._found[key]
-        self.relied_on[key] = record.mod_revision if record else 0
+        self.read_revisions[key] = record.mod_revision if record else 0
         if record is None:
             return None
         if record.lease & OWN_TIME and record.lease ^ OWN_TIME <= self.now_ms:
-            self.due.add(key)
+            self.expired.add(key)
             self.changes[key] = None        # for everybody: what one has seen gone, no later read shows
             return None
         return Value(record.value, record.lease | UNTIL if record.lease & OWN_TIME else record.lease)
@@ -132,8 +132,8 @@ class Keyspace:
         """Changed if one of these keys has another mod revision now."""
         self.get_many(revisions)
         for key, revision in revisions.items():
-            if key in self.changes or self.relied_on[key] != revision:
-                raise Changed
+            if key in self.changes or self.read_revisions[key] != revision:
+                raise WatchedKeyChanged
 
     def deadline_ms(self, value: Value) -> int | None:
         """When a value ends by its own deadline. None if it has none, or shares a lease."""
@@ -153,10 +153,10 @@ class Keyspace:
         for key, value in values.items():
             check_key(key)
             if len(value.data) > self.value_limit_bytes:
-                raise Unstorable(TOO_LONG)
+                raise StorageLimitError(TOO_LONG)
             written_bytes += len(key) + len(value.data) - self._written_to(key)
         if written_bytes > self._write_limit_bytes:
-            raise TooLarge(f"ERR the transaction would write more than {self._write_limit_bytes} bytes; split it")
+            raise LimitExceeded(f"ERR the transaction would write more than {self._write_limit_bytes} bytes; split it")
         self.changes.update(values)
         self.written_bytes = written_bytes
 
@@ -166,8 +166,8 @@ class Keyspace:
 
     def delete(self, key: bytes) -> bool:
         """Delete a key. False if there was none."""
-        there = self.get(key) is not None
-        if there:
+        exists = self.get(key) is not None
+        if exists:
             self.written_bytes -= self._written_to(key)
             self.changes[key] = None
-        return there
+        return exists

@@ -12,91 +12,91 @@ import time
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple, TypeVar
 
-from fastkv.api.redis.errors import FOR_ALL
-from fastkv.api.redis.optimistic_txn import Attempts
-from fastkv.api.redis.replies import Refused
-from fastkv.api.redis.txn_buffer import Changed, Keyspace
+from fastkv.api.redis.errors import CLUSTER_ERROR_CODES
+from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
+from fastkv.api.redis.replies import CommandError
+from fastkv.api.redis.txn_buffer import TxnBuffer, WatchedKeyChanged
 from fastkv.service.principal import Caller
 
 T = TypeVar("T")
 
-MOST_TOGETHER = 1000
+MAX_BATCH_COMMANDS = 1000
 """Functions that share a transaction."""
-LONGEST_S = 0.02
+MAX_BATCH_S = 0.02
 """Processor time after which no further one is begun: scripts can take long."""
-SHARED_BYTES = 1 << 20
+MAX_BATCH_BYTES = 1 << 20
 """Likewise for written bytes, so that no function reaches the limit of a transaction because of the others."""
 
 
-class Turn(NamedTuple):
+class QueuedCommand(NamedTuple):
     """A command that waits, and where its answer goes."""
 
-    function: Callable[[Keyspace], Any]
-    answered: asyncio.Future[Any]
+    function: Callable[[TxnBuffer], Any]
+    future: asyncio.Future[Any]
 
 
-class Lines:
+class WriteCoalescer:
     """All lines of a node."""
 
     def __init__(self) -> None:
-        self._waiting: dict[tuple[Caller, frozenset[bytes]], list[Turn]] = {}
+        self._waiting: dict[tuple[Caller, frozenset[bytes]], list[QueuedCommand]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def carry_out(self, attempts: Attempts, function: Callable[[Keyspace], T], keys: Iterable[bytes]) -> T:
-        """The same as `Attempts.carry_out`, in line with all of the same caller that name the same keys."""
+    async def execute(self, runner: OptimisticTxnRunner, function: Callable[[TxnBuffer], T], keys: Iterable[bytes]) -> T:
+        """The same as `OptimisticTxnRunner.execute`, in line with all of the same caller that name the same keys."""
         loop = asyncio.get_running_loop()
-        turn = Turn(function, loop.create_future())
-        name = attempts.caller, frozenset(keys)
+        command = QueuedCommand(function, loop.create_future())
+        name = runner.caller, frozenset(keys)
         if name in self._waiting:
-            self._waiting[name].append(turn)
+            self._waiting[name].append(command)
         else:
-            self._waiting[name] = [turn]
-            task = loop.create_task(self._serve(attempts, name))
+            self._waiting[name] = [command]
+            task = loop.create_task(self._drain(runner, name))
             self._tasks.add(task)
             task.add_done_callback(self._tasks.discard)
-        answer: T = await turn.answered
-        return answer
+        reply: T = await command.future
+        return reply
 
-    async def _serve(self, attempts: Attempts, name: tuple[Caller, frozenset[bytes]]) -> None:
-        while waiting := [turn for turn in self._waiting[name] if not turn.answered.done()]:
-            self._waiting[name] = waiting[MOST_TOGETHER:]
-            left = await _together(attempts, waiting[:MOST_TOGETHER], name[1])
+    async def _drain(self, runner: OptimisticTxnRunner, name: tuple[Caller, frozenset[bytes]]) -> None:
+        while waiting := [command for command in self._waiting[name] if not command.future.done()]:
+            self._waiting[name] = waiting[MAX_BATCH_COMMANDS:]
+            left = await _run_batch(runner, waiting[:MAX_BATCH_COMMANDS], name[1])
             self._waiting[name] = left + self._waiting[name]
         del self._waiting[name]
 
 
-async def _together(attempts: Attempts, turns: list[Turn], keys: frozenset[bytes]) -> list[Turn]:
+async def _run_batch(runner: OptimisticTxnRunner, commands: list[QueuedCommand], keys: frozenset[bytes]) -> list[QueuedCommand]:
     """Do these, and answer them. Those for which there was no time are left."""
 
-    def all_of_them(keyspace: Keyspace) -> list[Any]:
-        answers: list[Any] = []
-        until_s = time.thread_time() + LONGEST_S
-        for turn in turns:
-            if answers and (time.thread_time() > until_s or keyspace.written_bytes > SHARED_BYTES):
+    def run_all(buffer: TxnBuffer) -> list[Any]:
+        replies: list[Any] = []
+        until_s = time.thread_time() + MAX_BATCH_S
+        for command in commands:
+            if replies and (time.thread_time() > until_s or buffer.written_bytes > MAX_BATCH_BYTES):
                 break
-            answers.append(_attempt(turn, keyspace))
-        return answers
+            replies.append(_run_one(command, buffer))
+        return replies
 
     try:
-        answers = await attempts.carry_out(all_of_them, keys)
+        replies = await runner.execute(run_all, keys)
     except Exception as error:
-        if len(turns) > 1 and not str(error).startswith(FOR_ALL):
-            for turn in turns:      # only one of them may be to blame
-                await _together(attempts, [turn], keys)
+        if len(commands) > 1 and not str(error).startswith(CLUSTER_ERROR_CODES):
+            for command in commands:      # only one of them may be to blame
+                await _run_batch(runner, [command], keys)
             return []
-        answers = [error] * len(turns)
-    for turn, answer in zip(turns, answers, strict=False):
-        if turn.answered.done():
+        replies = [error] * len(commands)
+    for command, reply in zip(commands, replies, strict=False):
+        if command.future.done():
             continue                # the client no longer waits
-        if isinstance(answer, Exception):
-            turn.answered.set_exception(answer)
+        if isinstance(reply, Exception):
+            command.future.set_exception(reply)
         else:
-            turn.answered.set_result(answer)
-    return turns[len(answers) :]
+            command.future.set_result(reply)
+    return commands[len(replies) :]
 
 
-def _attempt(turn: Turn, keyspace: Keyspace) -> Any:
+def _run_one(command: QueuedCommand, buffer: TxnBuffer) -> Any:
     try:
-        return turn.function(keyspace)
-    except (Refused, Changed) as refusal:
-        return refusal
+        return command.function(buffer)
+    except (CommandError, WatchedKeyChanged) as error:
+        return error

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from fastkv.api.redis.dispatch import answer
-from fastkv.api.redis.session import Clients
+from fastkv.api.redis.dispatch import dispatch
+from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import NodeConfig
 from fastkv.service.node_service import LocalService
 from fastkv.version import PROTOCOL_VERSION
@@ -38,18 +38,18 @@ class Heard:
 class Client:
     """Says commands to a node, each as a text with spaces or as its arguments."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, bench: Driven, clients: Clients) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop, bench: Driven, clients: ClientRegistry) -> None:
         self.bench = bench
         self.service = clients.service
         self.line = Heard()
-        self.session = clients.enter(self.line)
+        self.session = clients.add_session(self.line)
         self._loop = loop
 
     def __call__(self, *arguments: str | bytes | int) -> Any:
         if len(arguments) == 1 and isinstance(arguments[0], str):
             arguments = tuple(arguments[0].split())
         said = [each if isinstance(each, bytes) else str(each).encode() for each in arguments]
-        return self._loop.run_until_complete(asyncio.wait_for(answer(self.session, said), 30))
+        return self._loop.run_until_complete(asyncio.wait_for(dispatch(self.session, said), 30))
 
     def another(self) -> Client:
         """A second connection to the same node."""
@@ -71,5 +71,5 @@ def say():
     bench = Driven(loop, protocol_version=PROTOCOL_VERSION)
     bench.begin()
     service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
-    yield Client(loop, bench, Clients(service))
+    yield Client(loop, bench, ClientRegistry(service))
     loop.close()

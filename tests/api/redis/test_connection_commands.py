@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.api.redis.connection_commands import REDIS_VERSION
-from fastkv.api.redis.replies import Refused, Status, encode
+from fastkv.api.redis.replies import CommandError, SimpleString, encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real import RealRedis, installed
 
@@ -67,14 +67,14 @@ def test_hello_changes_the_protocol_and_says_what_this_is(say: Client) -> None:
         b"role": b"master",
         b"modules": (),
     }
-    assert say("reset") == Status("RESET")
+    assert say("reset") == SimpleString("RESET")
     assert say.session.protocol == 2
     assert say("client getname") is None
 
 
 def test_a_connection_that_quits_is_answered_first(say: Client) -> None:
-    assert say("quit") == Status("OK")
-    assert say.session.leaving
+    assert say("quit") == SimpleString("OK")
+    assert say.session.close_after_reply
 
 
 def test_clients_are_listed_and_ended(say: Client) -> None:
@@ -87,9 +87,9 @@ def test_clients_are_listed_and_ended(say: Client) -> None:
     assert say("client list id 2") == other("client info")
     assert say("client kill type normal") == 1
     assert other.line.closed
-    assert not say.session.leaving
-    assert say("client kill 127.0.0.1:50000") == Status("OK")
-    assert say.session.leaving
+    assert not say.session.close_after_reply
+    assert say("client kill 127.0.0.1:50000") == SimpleString("OK")
+    assert say.session.close_after_reply
 
 
 def test_a_client_may_want_no_answers(say: Client) -> None:
@@ -114,7 +114,7 @@ def test_every_command_is_described(say: Client) -> None:
     described = say("command")
     assert len(described) == say("command count")
     get = next(each for each in described if each[0] == b"get")
-    assert get == [b"get", 2, [Status("readonly")], 1, 1, 1, [], [], [], []]
+    assert get == [b"get", 2, [SimpleString("readonly")], 1, 1, 1, [], [], [], []]
     client = next(each for each in described if each[0] == b"client")
     assert b"client|id" in [part[0] for part in client[9]]
     documented = say("command docs")
@@ -131,5 +131,5 @@ def test_the_time_is_the_clusters(say: Client) -> None:
 
 
 def test_a_database_that_is_not_there(say: Client) -> None:
-    assert isinstance(say("select 1"), Refused)
+    assert isinstance(say("select 1"), CommandError)
     assert str(say("select 1")) == "ERR DB index is out of range"

@@ -7,7 +7,7 @@ import tracemalloc
 import pytest
 
 from fastkv.api.redis import limits, scans
-from fastkv.api.redis.replies import OK, Refused
+from fastkv.api.redis.replies import OK, CommandError
 from tests.api.redis.conftest import Client
 
 MIB = 1 << 20
@@ -15,7 +15,7 @@ MANY = "local s, t = redis.call('get', 'big'), {} for i = 1, 2500 do t[i] = %s e
 
 
 def is_error(answer: object, text: str) -> bool:
-    return isinstance(answer, Refused) and text in str(answer)
+    return isinstance(answer, CommandError) and text in str(answer)
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_keys_is_bounded(say: Client, monkeypatch: pytest.MonkeyPatch) -> None:
 )
 def test_expensive_arguments_are_bounded(say: Client, command: tuple[str, ...], error: str) -> None:
     assert is_error(say(*command), error)
-    assert not say.session.listens_to
+    assert not say.session.subscription_count
 
 
 def test_client_reply_cannot_remove_an_element_from_the_reply_of_exec(say: Client) -> None:

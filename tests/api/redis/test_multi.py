@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import count
 
 from fastkv._core.codes import Opcode
-from fastkv.api.redis.replies import NO_ARRAY, OK, Refused
+from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError
 from fastkv.service.principal import NOBODY
 from tests.reference.delete_revisions import group_of
 from tests.reference.txn_codec import decode
@@ -35,13 +35,13 @@ def test_a_key_that_ends_has_changed(say):
     say.pass_time(0.1)
     say("MULTI")
     say("SET b 1")
-    assert say("EXEC") is NO_ARRAY
+    assert say("EXEC") is NULL_ARRAY
     assert say("EXISTS b") == 0
 
 
 def test_a_key_that_came_and_went_has_changed(say):
     other = say.another()
-    for key, answer in (("lock", NO_ARRAY), ("unwatched", [OK])):
+    for key, answer in (("lock", NULL_ARRAY), ("unwatched", [OK])):
         say("WATCH lock")
         other(f"SET {key} 1")
         other(f"DEL {key}")
@@ -70,7 +70,7 @@ def test_a_key_that_comes_and_goes_while_exec_is_under_way_has_changed(say, monk
         say("MULTI")
         say("SET b 1")
         overtaken_by(b"lock", say, monkeypatch)
-        assert say("EXEC") is NO_ARRAY
+        assert say("EXEC") is NULL_ARRAY
         assert say("EXISTS b") == 0
 
 
@@ -91,7 +91,7 @@ def test_another_client_is_faster(say):
     say("MULTI")
     say("DECR stock")
     assert other("DECR stock") == 0
-    assert say("EXEC") is NO_ARRAY
+    assert say("EXEC") is NULL_ARRAY
     assert (say("GET stock"), say("INCR stock")) == (b"0", 1)
 
 
@@ -104,11 +104,11 @@ def test_it_cannot_grow_without_end(say):
 
 
 def test_what_is_plain_waits_for_exec(say):
-    assert say.session.plain
+    assert say.session.fast_path_allowed
     say("MULTI")
-    assert not say.session.plain
-    assert not isinstance(say("DISCARD"), Refused)
-    assert say.session.plain
+    assert not say.session.fast_path_allowed
+    assert not isinstance(say("DISCARD"), CommandError)
+    assert say.session.fast_path_allowed
 
 
 def test_any_of_many_missing_keys_is_noticed(say):
@@ -119,7 +119,7 @@ def test_any_of_many_missing_keys_is_noticed(say):
     other("DEL 99")
     say("MULTI")
     say("SET done 1")
-    assert say("EXEC") is NO_ARRAY
+    assert say("EXEC") is NULL_ARRAY
 
 
 def test_nothing_is_done_if_the_history_cannot_tell(say):
@@ -132,4 +132,4 @@ def test_nothing_is_done_if_the_history_cannot_tell(say):
     assert history.compacted == say.bench.machine.revision
     say("MULTI")
     say("SET done 1")
-    assert say("EXEC") is NO_ARRAY
+    assert say("EXEC") is NULL_ARRAY

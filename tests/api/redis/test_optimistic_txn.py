@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
-from fastkv.api.redis.optimistic_txn import Attempts
-from fastkv.api.redis.txn_buffer import Changed, Keyspace, until
+from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
+from fastkv.api.redis.txn_buffer import TxnBuffer, WatchedKeyChanged, encode_deadline
 from fastkv.service.principal import NOBODY
 from tests.api.redis.conftest import Client
 
 
-def add_one(keys: Keyspace) -> int:
+def add_one(keys: TxnBuffer) -> int:
     value = keys.get(b"n")
     number = int(value.data) + 1 if value else 1
     keys.put(b"n", b"%d" % number)
@@ -27,38 +27,38 @@ def run(say: Client, *attempts):
 
 
 def test_many_at_once_lose_nothing(say):
-    attempts = [Attempts(say.service, NOBODY) for _ in range(20)]
-    assert sorted(run(say, *(each.carry_out(add_one) for each in attempts))) == list(range(1, 21))
+    attempts = [OptimisticTxnRunner(say.service, NOBODY) for _ in range(20)]
+    assert sorted(run(say, *(each.execute(add_one) for each in attempts))) == list(range(1, 21))
     assert say("GET n") == b"20"
 
 
 def test_what_is_required_of_a_key_must_still_be_so(say):
-    attempts = Attempts(say.service, NOBODY)
-    run(say, attempts.carry_out(add_one))
+    attempts = OptimisticTxnRunner(say.service, NOBODY)
+    run(say, attempts.execute(add_one))
 
-    def add_to_none(keys: Keyspace) -> int:
+    def add_to_none(keys: TxnBuffer) -> int:
         keys.require({b"n": 0})
         return add_one(keys)
 
-    with pytest.raises(Changed):
-        run(say, attempts.carry_out(add_to_none))
+    with pytest.raises(WatchedKeyChanged):
+        run(say, attempts.execute(add_to_none))
     assert say("GET n") == b"1"
 
 
 def test_a_rewritten_value_keeps_its_deadline_to_the_millisecond(say):
-    def store(keys: Keyspace) -> None:
-        keys.put(b"k", b"old", until(keys.now_ms + 5000))
+    def store(keys: TxnBuffer) -> None:
+        keys.put(b"k", b"old", encode_deadline(keys.now_ms + 5000))
 
-    def rewrite(keys: Keyspace) -> int | None:
+    def rewrite(keys: TxnBuffer) -> int | None:
         was = keys.get(b"k")
         keys.put(b"k", b"new", was.lease)
         return keys.deadline_ms(was)
 
-    attempts = Attempts(say.service, NOBODY)
-    run(say, attempts.carry_out(store))
-    first = run(say, attempts.carry_out(rewrite))
+    attempts = OptimisticTxnRunner(say.service, NOBODY)
+    run(say, attempts.execute(store))
+    first = run(say, attempts.execute(rewrite))
     say.pass_time(3)
-    assert run(say, attempts.carry_out(rewrite)) == first
+    assert run(say, attempts.execute(rewrite)) == first
     assert say("GET k") == b"new"
     say.pass_time(2.1)
     assert say("GET k") is None

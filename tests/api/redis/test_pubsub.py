@@ -47,7 +47,7 @@ def test_messages_reach_all_who_listen(say: Client) -> None:
     assert say("pubsub numsub news nobody") == [b"news", 2, b"nobody", 0]
     assert say("pubsub numpat") == 1
     named("unsubscribe news")
-    say.session.clients.leave(modern.session)
+    say.session.clients.remove_session(modern.session)
     assert say("publish news again") == 1
     assert heard(named) == heard(modern) == b""
 

@@ -8,10 +8,10 @@ import random
 import pytest
 
 from fastkv.api.redis import session as sessions
-from fastkv.api.redis.dispatch import answer
+from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.replies import encode
-from fastkv.api.redis.scans import cursor_at
+from fastkv.api.redis.scans import cursor_for
 from tests.api.redis.conftest import Client
 from tests.api.redis.real import RealRedis, installed
 from tests.seeds import seeds
@@ -100,11 +100,11 @@ def test_what_is_there_throughout_is_seen_while_others_come_and_go(say: Client) 
 def test_any_node_goes_on_with_a_cursor(say: Client) -> None:
     store(say, [b"%04d" % number for number in range(3000)])
     cursor, _ = say("scan 0 count 900")
-    say.session.clients.places = sessions.Places()      # as on another node, or behind a restart
+    say.session.clients.scan_cursors = sessions.ScanCursors()      # as on another node, or behind a restart
     _, keys = say("scan", cursor, "count", "2")
     assert keys == [b"0900", b"0901"]
     say("del 0901")
-    assert say("scan", cursor_at(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
+    assert say("scan", cursor_for(b"0901"), "count", "1")[1] in ([b"0000"], [b"0902"])
 
 
 def test_all_keys_of_one_moment(say: Client) -> None:
@@ -120,7 +120,7 @@ def test_others_get_their_turn_while_all_keys_are_read(say: Client) -> None:
 
     async def count_turns() -> None:
         nonlocal turns
-        reading = asyncio.ensure_future(answer(say.session, [b"keys", b"*9*"]))
+        reading = asyncio.ensure_future(dispatch(say.session, [b"keys", b"*9*"]))
         while not reading.done():
             turns += 1
             await asyncio.sleep(0)

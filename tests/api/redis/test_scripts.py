@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.api.redis.replies import Refused, encode
+from fastkv.api.redis.replies import CommandError, encode
 from tests.api.redis.conftest import Client
 from tests.api.redis.real import RealRedis, installed
 
@@ -208,7 +208,7 @@ def test_what_leads_out_is_not_there(say: Client, name: str) -> None:
 def test_scripts_change_nothing_for_each_other(say: Client) -> None:
     say("EVAL", "getmetatable('').__index = {}", 0)
     for script in ("getmetatable(string).__index = {}", "setmetatable(string, {})", "string.rep = nil"):
-        assert isinstance(say("EVAL", script, 0), Refused)
+        assert isinstance(say("EVAL", script, 0), CommandError)
     assert say("EVAL", "return ('x'):rep(2)", 0) == b"xx"
 
 

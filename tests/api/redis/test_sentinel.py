@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from fastkv.api.redis.replies import NO_ARRAY
+from fastkv.api.redis.replies import NULL_ARRAY
 from tests.api.redis.conftest import Client
 
 
@@ -17,5 +17,5 @@ def test_each_node_names_itself_under_the_name_of_its_cluster(say: Client) -> No
 
 
 def test_another_name_is_not_known(say: Client) -> None:
-    assert say("sentinel get-master-addr-by-name mymaster") is NO_ARRAY
+    assert say("sentinel get-master-addr-by-name mymaster") is NULL_ARRAY
     assert str(say("sentinel sentinels mymaster")) == "ERR No such master with that name"

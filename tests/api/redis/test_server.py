@@ -12,7 +12,7 @@ import pytest
 import uvloop
 
 from fastkv.api.redis import server as module
-from fastkv.api.redis.dispatch import answer
+from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import Limits, NodeConfig
 from fastkv.service.node_service import LocalService
@@ -163,7 +163,7 @@ def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
 
             def stop_then_answer(*asked):
                 served.server.stop_taking()
-                return answer(*asked)
+                return dispatch(*asked)
 
             monkeypatch.setattr(module, "answer_to", stop_then_answer)
             busy, idle = await served.connect(), await served.connect()
@@ -209,7 +209,7 @@ def test_who_reads_nothing_is_not_listened_to(monkeypatch):
 
 
 def test_strangers_are_dropped(monkeypatch):
-    monkeypatch.setattr(module, "SIGN_IN_TIMEOUT_S", 0.05)
+    monkeypatch.setattr(module, "AUTH_TIMEOUT_S", 0.05)
 
     async def scenario():
         async with serving() as served:

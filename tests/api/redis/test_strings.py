@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from fastkv._core.codes import LeaseDeed, Opcode, Status
-from fastkv.api.redis.replies import OK, Refused
+from fastkv.api.redis.replies import OK, CommandError
 from fastkv.service.principal import NOBODY
 from fastkv.wire.transactions import encode_lease_argument
 
@@ -18,7 +18,7 @@ YEAR_10000_S = 253_402_300_800
 def test_a_key_that_is_too_long_is_an_error_that_says_so(say, command):
     text = command if "{}" in command else f"{command} {{}}"
     assert str(say(text.format("k" * 512))) == "ERR a key has 1 to 511 bytes, not 512"
-    assert not isinstance(say(text.format("k" * 511)), Refused)
+    assert not isinstance(say(text.format("k" * 511)), CommandError)
     assert say("GET a") in (None, b"1")
 
 
@@ -37,7 +37,7 @@ def test_a_value_grows_to_its_limit_and_no_further(say):
 
 def test_a_deadline_beyond_the_year_9999_is_the_end_of_it(say):
     for command in ("SET k v EXAT {}", "EXPIREAT k {}", "EXPIRE k {}", "GETEX k EX {}"):
-        assert not isinstance(say(command.format(YEAR_10000_S * 3)), Refused)
+        assert not isinstance(say(command.format(YEAR_10000_S * 3)), CommandError)
         assert say("PEXPIRETIME k") == YEAR_10000_S * 1000 - 1
 
 

@@ -30,11 +30,11 @@ def test_a_stranger_may_only_say_who_it_is(stranger: Client) -> None:
     for command in ("get a", "ping", "client list", "subscribe a", "multi"):
         assert str(stranger(command)) == "NOAUTH Authentication required."
     assert str(stranger("hello 3")).startswith("NOAUTH HELLO must be called with the client already authenticated")
-    assert not stranger.session.plain
+    assert not stranger.session.fast_path_allowed
     assert str(stranger("auth", "alice", "guess")) == WRONG
     assert stranger("auth", "alice", PASSWORD) == "OK"
     assert stranger("acl whoami") == b"alice"
-    assert stranger.session.plain
+    assert stranger.session.fast_path_allowed
     assert stranger("reset") == "RESET"
     assert str(stranger("ping")) == "NOAUTH Authentication required."
 
@@ -67,7 +67,7 @@ def test_users_have_their_keys_and_the_channels_of_these_names(stranger: Client)
 def test_a_subscription_that_comes_to_nothing_leaves_no_watch(stranger: Client) -> None:
     stranger("auth t1.s3cret")
     assert str(stranger("subscribe __keyspace@0__:web:a news")).startswith("NOPERM")
-    stranger.session.clients.leave(stranger.session)
+    stranger.session.clients.remove_session(stranger.session)
     stranger("subscribe __keyspace@0__:web:a")
     assert len(stranger.bench.node.watches) == 0
 

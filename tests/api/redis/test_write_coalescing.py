@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
-from fastkv.api.redis.dispatch import answer
-from fastkv.api.redis.replies import NO_ARRAY
-from fastkv.api.redis.txn_buffer import Keyspace
+from fastkv.api.redis.dispatch import dispatch
+from fastkv.api.redis.replies import NULL_ARRAY
+from fastkv.api.redis.txn_buffer import TxnBuffer
 from tests.api.redis.conftest import Client
 
 
@@ -22,7 +22,7 @@ def together(say: Client, *tasks):
 
 
 async def said(client: Client, *commands: str) -> list:
-    return [await answer(client.session, command.encode().split()) for command in commands]
+    return [await dispatch(client.session, command.encode().split()) for command in commands]
 
 
 def test_64_clients_count_in_transactions(say):
@@ -43,17 +43,17 @@ def test_of_those_who_watch_a_key_one_is_the_first(say):
     clients = [say.another() for _ in range(8)]
     together(say, *(said(client, "WATCH n", "MULTI", "INCR n") for client in clients))
     results = [answers[0] for answers in together(say, *(said(client, "EXEC") for client in clients))]
-    assert sorted(results, key=lambda result: result is NO_ARRAY) == [[1], *[NO_ARRAY] * 7]
+    assert sorted(results, key=lambda result: result is NULL_ARRAY) == [[1], *[NULL_ARRAY] * 7]
 
 
 def test_who_fails_fails_alone(say):
-    def fail(keys: Keyspace) -> None:
+    def fail(keys: TxnBuffer) -> None:
         keys.put(b"n", b"9")
         raise ValueError("a mistake in the function")
 
     session = say.session
     before, failed, after = together(
-        say, said(say.another(), "INCR n"), session.carry_out(fail, [b"n"], writes=True), said(say.another(), "INCR n")
+        say, said(say.another(), "INCR n"), session.execute(fail, [b"n"], writes=True), said(say.another(), "INCR n")
     )
     assert (before, after) == ([1], [2])
     with pytest.raises(ValueError, match="a mistake"):
