@@ -11,12 +11,12 @@ Reply = Union[
     int,
     float,
     bytes,
-    "Status",
-    "Refused",
-    "Several",
-    "NoArray",
-    Sequence["Answer"],
-    Mapping[bytes, "Answer"],
+    "SimpleString",
+    "CommandError",
+    "ReplySequence",
+    "NullArray",
+    Sequence["Reply"],
+    Mapping[bytes, "Reply"],
 ]
 """None is Redis' nil, a mapping an array of keys and values in turn in RESP2. A Refused may stand within an array."""
 
@@ -30,7 +30,7 @@ class SimpleString(str):
 OK = SimpleString("OK")
 
 
-class ReplySequence(tuple["Answer", ...]):
+class ReplySequence(tuple["Reply", ...]):
     """Answers one after the other, which have nothing around them."""
 
     __slots__ = ()
@@ -53,7 +53,7 @@ class NullArray:
 NULL_ARRAY = NullArray()
 
 
-class Push(tuple["Answer", ...]):
+class Push(tuple["Reply", ...]):
     """What a client is told without having asked, or beside its answers: in RESP2 an array like any other."""
 
     __slots__ = ()

@@ -11,8 +11,7 @@ from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv.api.redis import multi, scripts
 from fastkv.api.redis.counts import op_of
-from fastkv.api.redis.dispatch import SCRIPTS
-from fastkv.api.redis.dispatch import answer as answer_to
+from fastkv.api.redis.dispatch import SCRIPTS, dispatch
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.session import ClientRegistry, Session
@@ -176,17 +175,17 @@ class RedisServer:
         loop = asyncio.get_running_loop()
         began, code = loop.time(), "OK"
         try:
-            result = await answer_to(session, arguments, error)
-            answer = encode(result, session.protocol)
+            result = await dispatch(session, arguments, error)
+            reply = encode(result, session.protocol)
             if isinstance(result, CommandError):
                 code = result.code
         except Exception:
             log.exception("a command of a Redis client failed")
             session.transaction_failed = session.queue is not None
-            answer, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
+            reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
         self.requests.observe(op_of(arguments[0]), code, loop.time() - began)
         self._sync_session(connection, session)
-        connection.finish_command(answer, session.close_after_reply)
+        connection.finish_command(reply, session.close_after_reply)
 
     def _tick(self) -> None:
         """Have the connections count how long their commands take, for as long as there are any."""

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv._core.codes import KEYS_AT_ONCE, RECORD_HEADER_BYTES, Opcode
-from fastkv._core.codes import Status as Code
+from fastkv._core.codes import KEYS_AT_ONCE, RECORD_HEADER_BYTES, Opcode, Status
 from fastkv.api.redis.command_table import Command, KeySpec
 from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
@@ -23,7 +22,7 @@ EMBEDDED_BYTES = 44
 
 async def size(session: Session, arguments: Sequence[bytes]) -> Reply:
     """DBSIZE."""
-    async with session.timeout(Code.TIMEOUT):
+    async with session.timeout(Status.TIMEOUT):
         await call_service(session.service.confirm)
     return session.service.status().keys
 
@@ -49,12 +48,12 @@ def is_flush_mode(arguments: Sequence[bytes]) -> bool:
 
 async def _delete_atomically(session: Session, start: bytes, end: bytes) -> bool:
     """Delete the keys from `start` up to `end`. Return False, and delete none, if they are too many for one entry."""
-    async with session.timeout(Code.OUTCOME_UNKNOWN):
+    async with session.timeout(Status.OUTCOME_UNKNOWN):
         reply = await call_service(
             lambda deliver: session.service.write(session.caller, Opcode.DELETE_RANGE, start, end, deliver),
-            accept=frozenset({Code.OK, Code.TOO_MANY_KEYS}),
+            accept=frozenset({Status.OK, Status.TOO_MANY_KEYS}),
         )
-    return reply.status == Code.OK
+    return reply.status == Status.OK
 
 
 async def _delete_in_batches(session: Session, start: bytes, end: bytes, batch_size: int) -> None:
@@ -74,7 +73,7 @@ async def _delete_in_batches(session: Session, start: bytes, end: bytes, batch_s
 async def read_page(session: Session, request: ScanRequest) -> ScanPage:
     """A page of a listing."""
     body = encode_scan_request(request)
-    async with session.timeout(Code.TIMEOUT):
+    async with session.timeout(Status.TIMEOUT):
         reply = await call_service(lambda deliver: session.service.scan(session.caller, body, deliver))
     return decode_scan_page(reply.payload)
 

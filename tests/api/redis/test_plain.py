@@ -54,7 +54,7 @@ def test_the_same_answers_as_without_the_compiled_connection(said: list[tuple[by
             async with AsyncExitStack() as stack:
                 quick, slow = [await stack.enter_async_context(serving()) for _ in range(2)]
                 answers = await all_said(await quick.connect(), said)
-                patch.setattr(Session, "plain", False)
+                patch.setattr(Session, "fast_path_allowed", False)
                 assert answers == await all_said(await slow.connect(), said)
 
     run(scenario)

@@ -165,7 +165,7 @@ def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
                 served.server.stop_taking()
                 return dispatch(*asked)
 
-            monkeypatch.setattr(module, "answer_to", stop_then_answer)
+            monkeypatch.setattr(module, "dispatch", stop_then_answer)
             busy, idle = await served.connect(), await served.connect()
             busy.send("EXISTS k", "EXISTS l")
             assert await busy.answer() == 0
