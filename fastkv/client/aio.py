@@ -99,7 +99,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         )
         self._cluster = Cluster(parse_endpoints(endpoints), settings)
         self._sessions = Sessions(self._cluster, max_in_flight) if exactly_once else None
-        self._puts = RequestCoalescer(self._cluster, BatchWriter(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT))
+        writer = BatchWriter(self._cluster, self._sessions, Opcode.PUT, Kind.ENTRY_PUT)
+        self._puts = RequestCoalescer(self._cluster, writer)
         self._gets = RequestCoalescer(self._cluster, BatchReader(self._cluster, Consistency.LINEARIZABLE))
         self._feeds: set[ChangeFeed] = set()
 
@@ -278,8 +279,8 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
 
         ValueTooLarge if the value would be too long: nothing was changed.
         """
-        addition, expiry = encode_append_argument(text_bytes(value, "a value")), lease_field(ttl, None)
-        reply = await self._write(Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, key_bytes(key), addition, None, timeout, expiry)
+        data, expiry = encode_append_argument(text_bytes(value, "a value")), lease_field(ttl, None)
+        reply = await self._write(Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, key_bytes(key), data, None, timeout, expiry)
         if reply.status != Status.OK:
             raise error_from_reply(reply)
         return number_of(reply)

@@ -82,10 +82,19 @@ class BatchWriter:
         batch = encode_writes(self._opcode, part, permit.numbers(), self._lease, waiting)
         retry = RetryState(writes=True, idempotent=permit.session is not None)
         unfinished = await self._cluster.send_batch(permit.deadline, batch, retry)
-        await _retry_individually(unfinished, waiting, lambda number, attempt: self._finish(permit, number, part[number], attempt, on_outcome))
+        await _retry_individually(
+            unfinished, waiting, lambda number, attempt: self._finish(permit, number, part[number], attempt, on_outcome)
+        )
         return batch
 
-    async def _finish(self, permit: SendPermit, number: int, pair: tuple[bytes, bytes], attempt: AttemptResult, on_outcome: OutcomeCallback) -> None:
+    async def _finish(
+        self,
+        permit: SendPermit,
+        number: int,
+        pair: tuple[bytes, bytes],
+        attempt: AttemptResult,
+        on_outcome: OutcomeCallback,
+    ) -> None:
         """Go on with one write behind its first try, and tell what comes of it."""
         try:
             reply = await self._retry_write(permit, pair, permit.numbers(number), attempt)
@@ -102,8 +111,11 @@ class BatchWriter:
         key, value = pair
         command = encode_command(self._kind, key, value, lease=self._lease, session=numbers)
         if self._sessions is None or permit.session is None:
-            return await self._cluster.request_with_retries(permit.deadline, self._opcode, command, RetryState(writes=True), attempt)
-        reply = await self._sessions.send_until_answered(permit.session, permit.deadline, self._opcode, command, attempt)
+            retry = RetryState(writes=True)
+            return await self._cluster.request_with_retries(permit.deadline, self._opcode, command, retry, attempt)
+        reply = await self._sessions.send_until_answered(
+            permit.session, permit.deadline, self._opcode, command, attempt
+        )
         return reply or await self._sessions.execute(
             permit.deadline, self._opcode, self._kind, key, value, None, self._lease
         )

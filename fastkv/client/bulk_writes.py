@@ -109,7 +109,9 @@ class BulkWriter:
         for key, _ in left.take(len(left)):
             tally.failed[key] = NotDone(f"not begun, because another write failed: {self._stopped}")
 
-    async def _work(self, left: _UnsentWrites, batch_size: int, remaining_s: RemainingTimeout, tally: WriteTally) -> None:
+    async def _work(
+        self, left: _UnsentWrites, batch_size: int, remaining_s: RemainingTimeout, tally: WriteTally
+    ) -> None:
         part: list[tuple[bytes, bytes]] = []
 
         def on_outcome(number: int, outcome: Reply | FastKVError) -> None:
@@ -175,7 +177,9 @@ async def read_all(reader: BatchReader, keys: list[bytes], remaining_s: Remainin
     return items
 
 
-async def delete_individually(kv: AsyncClient, deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout) -> int:
+async def delete_individually(
+    kv: AsyncClient, deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout
+) -> int:
     """Delete the present keys with a prefix, and count them. `remaining_s` says how long the next request may take."""
     tally = WriteTally()
     start, end = prefix, prefix_end(prefix)

@@ -166,7 +166,9 @@ class Cluster:
             )
         self._loop = loop
 
-    async def request_with_retries(self, deadline: float, opcode: int, body: bytes, retry: RetryState, attempt: AttemptResult = None) -> Reply:
+    async def request_with_retries(
+        self, deadline: float, opcode: int, body: bytes, retry: RetryState, attempt: AttemptResult = None
+    ) -> Reply:
         """Carry out a request that has its turn: again and again, as far as `retry` allows, until its deadline.
 
         `attempt` is what came of a first try, if there was one. Errors as of `request`.

@@ -48,7 +48,9 @@ async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: fl
         raise ProtocolError(f"the server's answer to a transaction cannot be read: {error}") from None
 
 
-async def delete_range(kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int = 0) -> Number:
+async def delete_range(
+    kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int = 0
+) -> Number:
     """Delete the keys from one up to another, and count them. An empty `end` is no bound.
 
     If they are too much for one command, each part has `chunk_keys` of them, by default DELETE_CHUNK_KEYS, and fewer where
@@ -74,7 +76,9 @@ async def delete_range(kv: AsyncClient, first: bytes, end: bytes, remaining_s: R
     return total
 
 
-async def _split_keys(kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int) -> list[bytes]:
+async def _split_keys(
+    kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int
+) -> list[bytes]:
     """Keys that cut a range into parts which can be deleted at once."""
     bounds = []
     left = chunk_keys

@@ -147,7 +147,8 @@ class Steps:
         self, key: Text, by: int = 1, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
         """Add to a whole number. The result is the sum."""
-        return self._write(Opcode.INCR, key, encode_increment(by), lambda result: decode_number(result.answer), ttl, lease)
+        increment = encode_increment(by)
+        return self._write(Opcode.INCR, key, increment, lambda result: decode_number(result.answer), ttl, lease)
 
     def append(
         self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None

@@ -221,7 +221,8 @@ class ChangeFeed:
                 except ValueError as error:
                     ended.set_result(ProtocolError(f"the server's changes cannot be read: {error}"))
                 else:
-                    if not keep_listening or (until is not None and self._received_revision is not None and self._received_revision >= until):
+                    received = self._received_revision
+                    if not keep_listening or (until is not None and received is not None and received >= until):
                         ended.set_result(None)
 
         body = encode_watch(self._request._replace(after=self._received_revision))

@@ -10,7 +10,7 @@ from fastkv._core.log.as_user import command_of
 from fastkv._core.log.command import decode_command
 from fastkv._core.log.entry import Entry
 from fastkv._core.operations import OPERATIONS, Argument
-from fastkv.wire.client import decode_append_argument
+from fastkv.wire.client import appended_bytes
 from fastkv.wire.counter import decode_number
 
 NAMES: dict[int, str] = {
@@ -34,7 +34,7 @@ _SHOWN: dict[int, Callable[[bytes], bytes]] = {
     Argument.NOTHING: bytes,
     Argument.VALUE: bytes,
     Argument.NUMBER: lambda encoded: b"%d" % decode_number(encoded),
-    Argument.ADDITION: decode_append_argument,
+    Argument.ADDITION: appended_bytes,
     Argument.BOUND: bytes,
     Argument.STEPS: lambda steps: b"%d bytes of steps" % len(steps),
     Argument.TERM: _deed_in,

@@ -271,7 +271,7 @@ def encode_append_argument(data: bytes) -> bytes:
     return bytes(4) + data
 
 
-def decode_append_argument(encoded: bytes) -> bytes:
+def appended_bytes(encoded: bytes) -> bytes:
     """The bytes that an APPEND_VALUE appends."""
     return encoded[4:]
 

@@ -33,7 +33,9 @@ class RecipesMixin:
         """An election: `async with kv.election("scheduler").campaign("host-1") as term:`."""
         return Election(self, recipe_prefix("election", name))
 
-    def barrier(self: RecipeClient, name: Text, parties: int, *, ttl: float = 10.0, wait: float | None = None) -> Barrier:
+    def barrier(
+        self: RecipeClient, name: Text, parties: int, *, ttl: float = 10.0, wait: float | None = None
+    ) -> Barrier:
         """A barrier: `await kv.barrier("ready", 3).wait()` returns once three are there.
 
         A party that was not heard from for `ttl` seconds is not counted. `wait` limits the waiting, in seconds.
