@@ -11,7 +11,7 @@ import yaml
 from fastkv._core.codes import Status
 from fastkv.cli.hints import ADVICE
 from fastkv.errors import error_for
-from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_NOT_YET
+from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from tests.api.http.test_docs import raised
 from tests.failures_page import ROWS
 
@@ -57,5 +57,5 @@ def test_a_status_that_has_another_name_in_python_says_so(status: Status) -> Non
 
 def test_exit_statuses() -> None:
     assert {row[0] for row in ROWS if row[0].isdigit()} == {
-        "0", str(EXIT_FAILED), "2", str(EXIT_BROKEN), str(EXIT_NOT_YET)
+        "0", str(EXIT_FAILED), "2", str(EXIT_BROKEN), str(EXIT_TEMPFAIL)
     }  # fmt: skip

@@ -20,8 +20,8 @@ from fastkv.kv.auth import Access, NotPossibleError, changed
 from fastkv.logging_setup import ConsoleFormatter, JsonFormatter, NodeContext
 from fastkv.redaction import redact
 from fastkv.service.audit_log import audited
-from fastkv.service.authentication import first_line_of
-from fastkv.service.principal import NOBODY
+from fastkv.service.authentication import read_first_line
+from fastkv.service.principal import UNRESTRICTED
 from tests.cli.test_commands import run
 
 # Every secret below is made of these parts, which occur in no message.
@@ -122,7 +122,7 @@ def test_client_errors_and_representations() -> None:
 def test_an_admin_file_that_is_not_utf_8(tmp_path: Path) -> None:
     (tmp_path / "admin").write_bytes(b"alice:QZQ\xa7")
     with pytest.raises(ValueError, match="not valid UTF-8") as raised:
-        first_line_of(str(tmp_path / "admin"))
+        read_first_line(str(tmp_path / "admin"))
     assert_no_secret(str(raised.value))
 
 
@@ -131,7 +131,7 @@ def test_removing_a_token_by_its_whole_text(caplog: pytest.LogCaptureFixture) ->
     with pytest.raises(NotPossibleError, match="before the dot, t1") as raised:
         changed(Access(), request)
     with caplog.at_level(logging.INFO):
-        audited(NOBODY, request, lambda *_: None)(0, {})
+        audited(UNRESTRICTED, request, lambda *_: None)(0, {})
     assert "name='t1'" in caplog.text
     assert_no_secret(caplog.text + str(raised.value))
 

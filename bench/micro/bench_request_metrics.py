@@ -13,8 +13,8 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.node import NodeStatus
 from fastkv.raft import LEADER, Member, Membership
-from fastkv.server.metrics import Figures, NodeMetrics
-from fastkv.service.request_metrics import RawRequests, RequestMetrics
+from fastkv.server.metrics import NodeMetrics, NodeStats
+from fastkv.service.request_metrics import BinaryRequestMetrics, RequestMetrics
 
 COUNT = 1024
 ASKED = (Opcode.GET, Opcode.PUT, Opcode.DELETE, Opcode.SCAN, Opcode.STATUS, Opcode.SESSION, Opcode.ADMIN, Opcode.PING)
@@ -32,7 +32,7 @@ def counted() -> RequestStats:
     return stats
 
 
-def figures() -> Figures:
+def figures() -> NodeStats:
     """A node of three, at some moment."""
     node = NodeStatus(
         node_id="node-1", role=LEADER, term=3, leader="node-1", leads_because="silence",
@@ -44,7 +44,7 @@ def figures() -> Figures:
         fetch_progress=None, alarm="", refusal="", doubts=(), fetch_problem="", time_known=True, leases=2,
         keys_expiring=3, keys_expired=4, watchers=5, watchers_dropped=0, history_bytes=1 << 20, oldest_revision=1,
     )  # fmt: skip
-    return Figures(
+    return NodeStats(
         node=node, leader_changes=2, store_bytes=1 << 20, disk_bytes=1 << 33, disk_free_bytes=1 << 32,
         election_timeout_s=0.1,
         connections={"client": 5, "peer": 2, "http": 1}, peer_round_trip_seconds={"node-2": 0.001, "node-3": 0.001},
@@ -75,5 +75,5 @@ def bench_scrape(measure: Measure) -> None:
     for op in ROUTES:
         for code in ("OK", "KEY_NOT_FOUND", "NO_LEADER", "OVERLOADED"):
             http.observe(op, code, 0.001)
-    node = NodeMetrics(figures, [http, RawRequests(counted())])
+    node = NodeMetrics(figures, [http, BinaryRequestMetrics(counted())])
     assert measure.repeat(node.render).count(b"\n") > 400

@@ -34,19 +34,19 @@ from fastkv.storage.write_back import Throttle
 
 log = logging.getLogger(__name__)
 
-TICKS_A_HEARTBEAT = 5
+TICKS_PER_HEARTBEAT = 5
 """A tick is a fifth of a heartbeat: fine enough to spread election timeouts."""
 IDLE_MS = 500
 """A node that has nothing to do looks after itself so often."""
 MEMTABLE_SHARE, CACHE_SHARE = 20, 8
 """A part so large of the memory may go to each memtable, and to the cache."""
 
-DISK_PATIENCE_MS = 750
+MAX_DISK_LAG_MS = 750
 """How long a leader's disk may lack entries that the others have, or two election timeouts if those are longer. Then
 the node hands leadership over. So with a disk that does not answer at all it leads for less than a second, the handover
 included."""
 
-WATCH_MARK_MS = 5000
+WATCH_PROGRESS_MS = 5000
 """How often watchers for whom there is nothing are told so."""
 
 CLOCK_DRIFT = 0.1
@@ -55,7 +55,7 @@ CLOCK_DRIFT = 0.1
 
 def tick_s(config: NodeConfig) -> float:
     """How long a tick is, in seconds."""
-    return config.raft.heartbeat_timeout_ms / 1000 / TICKS_A_HEARTBEAT
+    return config.raft.heartbeat_timeout_ms / 1000 / TICKS_PER_HEARTBEAT
 
 
 boot_time_ns = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
@@ -66,7 +66,7 @@ run out.
 """
 
 
-class Assembly:
+class NodeBuilder:
     """One node's parts. `post_to_loop(callback, *arguments)` brings a call onto the loop from another thread."""
 
     def __init__(
@@ -172,7 +172,7 @@ class Assembly:
             RaftParameters(
                 node_id=self._config.node_id,
                 election_ticks=self._election_ticks,
-                heartbeat_ticks=TICKS_A_HEARTBEAT,
+                heartbeat_ticks=TICKS_PER_HEARTBEAT,
                 max_append_bytes=raft.max_append_bytes,
                 max_append_entries=raft.max_append_entries,
                 max_inflight_bytes=raft.max_inflight_bytes,
@@ -183,7 +183,7 @@ class Assembly:
             recovered.hard_state,
             RaftLog(recovered.base_index, recovered.base_term, recovered.segments, self.log),
             random.SystemRandom(),
-            membership=Membership.decode(self.machine.membership) or self._first_members(),
+            membership=Membership.decode(self.machine.membership) or self._initial_members(),
             applied=self.machine.applied_index,
             configurations=recovered.configurations,
             awaits_snapshot=self._directory.awaits_snapshot,
@@ -200,10 +200,10 @@ class Assembly:
         A follower may count a tick just as the heartbeat arrives. After a pause, it counts up to a heartbeat's worth of
         ticks at once. And its clock may run faster than ours.
         """
-        counted = max(0, self._election_ticks - TICKS_A_HEARTBEAT - 1)
+        counted = max(0, self._election_ticks - TICKS_PER_HEARTBEAT - 1)
         return int(counted * self._tick_s * 1e9 * (1 - CLOCK_DRIFT))
 
-    def _first_members(self) -> Membership:
+    def _initial_members(self) -> Membership:
         """The founders of the cluster: the members in the configuration, until the log names others."""
         if self._config.cluster.join or self._directory.joins:
             return Membership()         # the cluster exists already, and will tell who belongs to it
@@ -265,12 +265,12 @@ class Assembly:
             snapshot_chunk_bytes=raft.snapshot_chunk_bytes,
             snapshot_window_bytes=raft.snapshot_window_bytes,
             snapshot_timeout_ticks=self._ticks(raft.snapshot_timeout_ms),
-            rest_ticks=TICKS_A_HEARTBEAT,
+            rest_ticks=TICKS_PER_HEARTBEAT,
             idle_ticks=self._ticks(IDLE_MS),
-            disk_patience_ticks=self._ticks(max(DISK_PATIENCE_MS, 2 * raft.election_timeout_ms)),
+            disk_patience_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
             watch_unread_bytes=limits.watch_bytes,
-            watch_mark_ticks=self._ticks(WATCH_MARK_MS),
+            watch_mark_ticks=self._ticks(WATCH_PROGRESS_MS),
             lease_reads=raft.reads == "lease",
             raft_address=str(own.raft),
             http_address=str(own.http),

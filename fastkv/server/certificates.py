@@ -10,7 +10,7 @@ from fastkv.net.certificates import CertificateFiles, Certificates
 from fastkv.net.tls import Encryption
 
 
-def encryption_of(config: NodeConfig) -> Encryption | None:
+def load_tls(config: NodeConfig) -> Encryption | None:
     """None where there is no TLS. ConfigError where a file cannot be used."""
     tls = config.tls
     if not tls.enabled:

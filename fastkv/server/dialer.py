@@ -36,66 +36,66 @@ class Link(Protocol):
 L = TypeVar("L", bound=Link)
 
 
-class Dialler:
+class Dialer:
     """Opens links for one owner, encrypted where there is `encryption`."""
 
     def __init__(self, names: Names | None = None, encryption: Encryption | None = None) -> None:
         self._names = names or Names()
         self._encryption = encryption
 
-    async def reach(self, addresses: Sequence[str], make: Callable[[str], L]) -> L:
+    async def connect(self, addresses: Sequence[str], factory: Callable[[str], L]) -> L:
         """Connect to the first of these addresses that accepts a HELLO; early ones of the list begin first.
 
-        `make(address)` makes the link to an address. If somebody answers but nobody accepts, this returns the last link
+        `factory(address)` makes the link to an address. If somebody answers but nobody accepts, this returns the last link
         that was refused: it has ended, and knows why. OSError if nobody answers.
         """
-        greetings: _Greetings[L] = _Greetings(make, self._encryption)
+        handshakes: _Handshakes[L] = _Handshakes(factory, self._encryption)
 
         async def try_address(address: str) -> L:
             host, _, port = address.rpartition(":")
             found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
-            return await race([partial(greetings.greet, address, numeric, int(port)) for numeric in found], _drop)
+            return await race([partial(handshakes.handshake, address, numeric, int(port)) for numeric in found], _drop)
 
         try:
             return await race([partial(try_address, address) for address in addresses], _drop)
         except AllFailed as failed:
-            if greetings.refused is None:
+            if handshakes.refused is None:
                 raise OSError(str(failed)) from None
-            return greetings.refused
+            return handshakes.refused
 
 
-class _Greetings(Generic[L]):
+class _Handshakes(Generic[L]):
     """The HELLOs of one attempt to reach a peer, one after another."""
 
-    def __init__(self, make: Callable[[str], L], encryption: Encryption | None) -> None:
+    def __init__(self, factory: Callable[[str], L], encryption: Encryption | None) -> None:
         self.refused: L | None = None
         """The link that was turned away last."""
-        self._make = make
+        self._factory = factory
         self._encryption = encryption
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    async def greet(self, address: str, numeric: str, port: int) -> L:
+    async def handshake(self, address: str, numeric: str, port: int) -> L:
         """Say HELLO on a connection, unless another one has been accepted already."""
-        connected = await _connected(numeric, port)
+        connected = await _connect_socket(numeric, port)
         try:
-            await self._turn.acquire()
+            await self._lock.acquire()
         except BaseException:
             connected.close()
             raise
         link = None
         try:
-            link = await self._say_hello(partial(self._make, address), connected)
+            link = await self._send_hello(partial(self._factory, address), connected)
         except ssl.SSLError as error:
             if self._encryption is None or not self._encryption.clear:
                 raise ConnectionError(f"{address}: no encrypted connection: {error.reason or error}") from None
-            link = await self._say_hello(partial(self._make, address), await _connected(numeric, port), clear=True)
+            link = await self._send_hello(partial(self._factory, address), await _connect_socket(numeric, port), clear=True)
         finally:
             if link is None:
-                self._turn.release()
+                self._lock.release()
         return link
 
-    async def _say_hello(self, make: Callable[[], L], connected: socket.socket, *, clear: bool = False) -> L:
-        loop, protocol = asyncio.get_running_loop(), cast(Callable[[], asyncio.BaseProtocol], make)
+    async def _send_hello(self, factory: Callable[[], L], connected: socket.socket, *, clear: bool = False) -> L:
+        loop, protocol = asyncio.get_running_loop(), cast(Callable[[], asyncio.BaseProtocol], factory)
         if self._encryption is None or clear:
             _, made = await loop.create_connection(protocol, sock=connected)
         else:
@@ -117,7 +117,7 @@ class _Greetings(Generic[L]):
         raise ConnectionRefusedError("whoever is there accepts no link")
 
 
-async def _connected(numeric: str, port: int) -> socket.socket:
+async def _connect_socket(numeric: str, port: int) -> socket.socket:
     """Open a TCP connection. OSError, also if nobody answers in time."""
     family, kind, protocol, _, where = socket.getaddrinfo(
         numeric, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST

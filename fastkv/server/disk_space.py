@@ -20,27 +20,27 @@ class DiskSpace:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._asking: threading.Thread | None = None
-        self._ask()
+        self._thread: threading.Thread | None = None
+        self._stat()
 
     @property
     def total_bytes(self) -> int:
         """Bytes in all."""
-        return self._answer[0]
+        return self._sizes[0]
 
     @property
     def free_bytes(self) -> int:
         """Bytes that may still be written."""
-        return self._answer[1]
+        return self._sizes[1]
 
     def refresh(self) -> None:
         """Look the figures up on a thread, unless they are fresh. Does not wait."""
-        if (self._asking is None or not self._asking.is_alive()) and time.monotonic() - self._asked > MAX_AGE_S:
+        if (self._thread is None or not self._thread.is_alive()) and time.monotonic() - self._updated_s > MAX_AGE_S:
             # A daemon, because the end of the process must not wait for such a disk either.
-            self._asking = threading.Thread(target=self._ask, name="disk space", daemon=True)
-            self._asking.start()
+            self._thread = threading.Thread(target=self._stat, name="disk space", daemon=True)
+            self._thread.start()
 
-    def _ask(self) -> None:
+    def _stat(self) -> None:
         found = os.statvfs(self._path)
-        self._answer = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
-        self._asked = time.monotonic()
+        self._sizes = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
+        self._updated_s = time.monotonic()

@@ -16,16 +16,16 @@ RESERVED = 256
 PORTS = 2
 
 
-def provide(connections: int) -> int:
+def raise_limit(connections: int) -> int:
     """Raise the soft limit for that many connections on each port, and return how many each port may have."""
     needed = PORTS * connections + RESERVED
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    most = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
-    if soft != resource.RLIM_INFINITY and soft < most:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, hard))
-    if most == needed:
+    limit = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
+    if soft != resource.RLIM_INFINITY and soft < limit:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    if limit == needed:
         return connections
-    possible = max((most - RESERVED) // PORTS, 1)
+    possible = max((limit - RESERVED) // PORTS, 1)
     log.warning(
         "this process may have %d files open, so at most %d connections on each port instead of limits.connections = "
         "%d: raise the hard limit (ulimit -Hn, LimitNOFILE) to %d",

@@ -16,7 +16,7 @@ _TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3
 """Of mallopt(3)."""
 
 
-def keep_freed() -> None:
+def retain_freed_memory() -> None:
     """Keep up to KEPT_BYTES. Nothing happens with a C library other than GNU's."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:

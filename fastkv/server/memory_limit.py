@@ -13,9 +13,9 @@ def usable_bytes(cgroups: Path = CGROUPS, own: Path = Path("/proc/self/cgroup"))
     limits = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     group = next((line[3:].strip("/") for line in _text(own).splitlines() if line.startswith("0::")), "")
     for path in (cgroups / group / "memory.max", cgroups / "memory.max", cgroups / "memory/memory.limit_in_bytes"):
-        said = _text(path).strip()
-        if said.isdigit():          # "max" is no limit
-            limits.append(int(said))
+        value = _text(path).strip()
+        if value.isdigit():          # "max" is no limit
+            limits.append(int(value))
     return min(limits)
 
 

@@ -3,7 +3,7 @@
 prometheus-client writes the text, but does not count. The hot path adds to plain numbers, compiled or not, and a
 collector reads these at each scrape. So metrics cost an operation only an addition or two.
 
-* `Figures` is what is known of a node at one moment: its status, and what else its process counts;
+* `NodeStats` is what is known of a node at one moment: its status, and what else its process counts;
 * `NodeMetrics` makes the text of that and of what the faces have counted (`service.request_counts`).
 """
 
@@ -36,17 +36,17 @@ CHECKPOINT_BOUNDS_S = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 3
 
 _READ_CODES = ("OK", "NO_LEADER", "OVERLOADED", "TIMEOUT")
 _WRITE_CODES = ("OK", "NO_LEADER", "OVERLOADED", "NO_SPACE", "OUTCOME_UNKNOWN")
-_WATCHED_FOR = {
+_ALERT_CODES = {
     "get": _READ_CODES, "scan": _READ_CODES, "put": _WRITE_CODES, "delete": _WRITE_CODES, "watch": ("COMPACTED",),
 }  # fmt: skip
-_FROM_THE_START = tuple((op, code) for op, codes in _WATCHED_FOR.items() for code in codes)
+_PREINITIALIZED = tuple((op, code) for op, codes in _ALERT_CODES.items() for code in codes)
 """Shown also while they are 0: Prometheus sees the first failure as an increase only if it has seen the 0 before."""
 
 _REASONS = tuple(reason_name(number) for number in (None, *Reason))
 
 
 @dataclass(slots=True, kw_only=True)
-class Figures:
+class NodeStats:
     """What a process knows of its node when it is scraped. What it does not count yet stays at its default."""
 
     node: NodeStatus
@@ -68,20 +68,20 @@ class Figures:
     """The latest round trip to each peer, by its id."""
     certificate_expires_at: float = 0.0
     """In seconds since 1970; 0 without TLS."""
-    too_much_asked: Mapping[str, int] = field(default_factory=dict)
+    rate_limited: Mapping[str, int] = field(default_factory=dict)
     """Requests refused because a user or an address asked for too much, by which of the two."""
     log_lines_lost: int = 0
     """Lines for the log that people read which were dropped, because nobody took them in time."""
 
 
 class NodeMetrics(Collector):
-    """The metrics of one node: `figures()` is called at each scrape, `requests` are those of its faces.
+    """The metrics of one node: `stats()` is called at each scrape, `requests` are those of its faces.
 
     Has a registry of its own, so that several nodes can live in one process.
     """
 
-    def __init__(self, figures: Callable[[], Figures], requests: Iterable[Requests]) -> None:
-        self._figures = figures
+    def __init__(self, stats: Callable[[], NodeStats], requests: Iterable[Requests]) -> None:
+        self._stats = stats
         self._requests = tuple(requests)
         self._registry = CollectorRegistry()
         self._registry.register(self)
@@ -97,27 +97,27 @@ class NodeMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         """The families of this node, as prometheus-client asks for them."""
-        figures = self._figures()
-        yield from _consensus(figures)
-        yield from _storage(figures)
-        yield from _expiry_and_history(figures.node)
-        yield from _faces(figures, self._requests)
+        stats = self._stats()
+        yield from _consensus(stats)
+        yield from _storage(stats)
+        yield from _expiry_and_history(stats.node)
+        yield from _apis(stats, self._requests)
         labels = ("version", "python")
         build = GaugeMetricFamily(f"{PREFIX}_build_info", "What is running; the value is 1.", labels=labels)
         build.add_metric((__version__, platform.python_version()), 1)
         yield build
 
 
-def _consensus(figures: Figures) -> Iterator[Metric]:
-    node = figures.node
+def _consensus(stats: NodeStats) -> Iterator[Metric]:
+    node = stats.node
     yield _gauge("server_has_leader", "1 while a leader is known.", bool(node.leader))
     yield _gauge("server_is_leader", "1 while this node leads.", node.role == LEADER)
-    yield _counter("server_leader_changes", "Leaderships that this node has seen begin.", figures.leader_changes)
-    begun = CounterMetricFamily(f"{PREFIX}_server_leaderships", "Times this node came to lead.", labels=("reason",))
+    yield _counter("server_leader_changes", "Leaderships that this node has seen begin.", stats.leader_changes)
+    leaderships = CounterMetricFamily(f"{PREFIX}_server_leaderships", "Times this node came to lead.", labels=("reason",))
     for reason in _REASONS:
-        begun.add_metric((reason,), figures.leads_because.get(reason, 0))
-    yield begun
-    timeout_s = figures.election_timeout_s
+        leaderships.add_metric((reason,), stats.leads_because.get(reason, 0))
+    yield leaderships
+    timeout_s = stats.election_timeout_s
     yield _gauge("raft_election_timeout_seconds", "The setting raft.election_timeout_ms.", timeout_s)
     yield _gauge("server_refuses_writes", "1 while every write is refused, as on a full disk.", node.refuses_writes)
     yield _gauge("raft_term", "The current Raft term.", node.term)
@@ -131,31 +131,31 @@ def _consensus(figures: Figures) -> Iterator[Metric]:
     round_trips = GaugeMetricFamily(
         f"{PREFIX}_peer_round_trip_seconds", "The latest round trip to a peer.", labels=("peer",)
     )
-    for peer, seconds in figures.peer_round_trip_seconds.items():
+    for peer, seconds in stats.peer_round_trip_seconds.items():
         round_trips.add_metric((peer,), seconds)
     yield round_trips
 
 
-def _storage(figures: Figures) -> Iterator[Metric]:
-    node = figures.node
-    yield _histogram("wal_fsync_duration_seconds", "One fdatasync of the write-ahead log.", figures.fsync_seconds)
-    yield _histogram("wal_batch_entries", "Log entries in one write of the write-ahead log.", figures.batch_entries)
-    yield _histogram("checkpoint_duration_seconds", "One checkpoint of the store.", figures.checkpoint_seconds)
+def _storage(stats: NodeStats) -> Iterator[Metric]:
+    node = stats.node
+    yield _histogram("wal_fsync_duration_seconds", "One fdatasync of the write-ahead log.", stats.fsync_seconds)
+    yield _histogram("wal_batch_entries", "Log entries in one write of the write-ahead log.", stats.batch_entries)
+    yield _histogram("checkpoint_duration_seconds", "One checkpoint of the store.", stats.checkpoint_seconds)
     yield _gauge("store_away", "1 while checkpoints do not reach PostgreSQL.", bool(node.store_away))
     yield _gauge("keys", "Keys in the store.", node.keys)
-    yield _gauge("store_bytes", "Bytes of the store on disk.", figures.store_bytes)
+    yield _gauge("store_bytes", "Bytes of the store on disk.", stats.store_bytes)
     yield _gauge("wal_bytes", "Bytes of the write-ahead log on disk.", node.log_bytes)
-    yield _gauge("disk_bytes", "Bytes of the data directory's file system.", figures.disk_bytes)
-    yield _gauge("disk_free_bytes", "Bytes of it that are free.", figures.disk_free_bytes)
+    yield _gauge("disk_bytes", "Bytes of the data directory's file system.", stats.disk_bytes)
+    yield _gauge("disk_free_bytes", "Bytes of it that are free.", stats.disk_free_bytes)
     yield _gauge("snapshot_open", "Consistent views held open for scans.", node.views_open)
     installed = node.snapshots_installed
     yield _counter("snapshots_installed", "Snapshots that took the place of this node's state.", installed)
     yield _counter("snapshot_sent_bytes", "Bytes of snapshots sent to other nodes.", node.snapshot_bytes_sent)
     yield _counter("snapshot_received_bytes", "Bytes of snapshots fetched.", node.snapshot_bytes_received)
     yield _gauge("state_alarm", "1 while this node's state differs from the others'.", bool(node.alarm))
-    yield _counter("log_lines_lost", "Lines of the node's log that nobody took in time.", figures.log_lines_lost)
-    ends = figures.certificate_expires_at
-    yield _gauge("certificate_expiry_timestamp_seconds", "When the certificate ends; 0 without TLS.", ends)
+    yield _counter("log_lines_lost", "Lines of the node's log that nobody took in time.", stats.log_lines_lost)
+    expires_at = stats.certificate_expires_at
+    yield _gauge("certificate_expiry_timestamp_seconds", "When the certificate ends; 0 without TLS.", expires_at)
 
 
 def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:
@@ -171,33 +171,33 @@ def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:
     yield _gauge("history_bytes", "Bytes of the changes that are kept in memory.", node.history_bytes)
 
 
-def _faces(figures: Figures, requests: tuple[Requests, ...]) -> Iterator[Metric]:
+def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
     connections = GaugeMetricFamily(f"{PREFIX}_connections", "Open connections.", labels=("kind",))
-    for kind, count in sorted(figures.connections.items()):
+    for kind, count in sorted(stats.connections.items()):
         connections.add_metric((kind,), count)
     yield connections
 
-    totals: Counter[tuple[str, str]] = Counter(dict.fromkeys(_FROM_THE_START, 0))
+    totals: Counter[tuple[str, str]] = Counter(dict.fromkeys(_PREINITIALIZED, 0))
     durations: dict[str, Distribution] = {}
-    for face in requests:
-        totals.update(face.totals)
-        for op, duration in face.durations.items():
+    for api in requests:
+        totals.update(api.totals)
+        for op, duration in api.durations.items():
             durations.setdefault(op, Distribution(duration.bounds)).add(duration)
     counted = CounterMetricFamily(f"{PREFIX}_requests", "Requests answered.", labels=("op", "code"))
     for (op, code), count in sorted(totals.items()):
         counted.add_metric((op, code), count)
     yield counted
     text = "Requests refused because a user or an address asked for too much."
-    too_much = CounterMetricFamily(f"{PREFIX}_requests_limited", text, labels=("by",))
+    limited = CounterMetricFamily(f"{PREFIX}_requests_limited", text, labels=("by",))
     for by in ("user", "address"):
-        too_much.add_metric((by,), figures.too_much_asked.get(by, 0))
-    yield too_much
-    lasted = HistogramMetricFamily(
+        limited.add_metric((by,), stats.rate_limited.get(by, 0))
+    yield limited
+    latency = HistogramMetricFamily(
         f"{PREFIX}_request_duration_seconds", "From a request's arrival to its answer.", labels=("op",)
     )
     for op, duration in sorted(durations.items()):
-        lasted.add_metric((op,), duration.buckets(), duration.total)
-    yield lasted
+        latency.add_metric((op,), duration.buckets(), duration.total)
+    yield latency
 
 
 def _gauge(name: str, text: str, value: float) -> Metric:

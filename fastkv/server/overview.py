@@ -18,7 +18,7 @@ from fastkv.api.redis import counts
 from fastkv.node import NodeStatus
 from fastkv.node.members import part_in
 from fastkv.raft import LEADER
-from fastkv.server.metrics import Figures
+from fastkv.server.metrics import NodeStats
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
 from fastkv.service.roles import ROLE_NAMES
 
@@ -31,7 +31,7 @@ FAULTS = frozenset(
 
 LEADERSHIPS = 100
 """How many of the latest changes of the leader are remembered."""
-EXPLAINED = 20
+REPORTED_REASONS = 20
 """For how many of its latest leaderships a node tells the others why they began."""
 
 
@@ -41,19 +41,19 @@ class Overview:
     def __init__(
         self,
         status: Callable[[], NodeStatus],
-        faces: Iterable[Requests],
+        apis: Iterable[Requests],
         round_trips_s: Callable[[], Mapping[str, float]],
     ) -> None:
         self._status = status
-        self._faces = tuple(faces)
+        self._apis = tuple(apis)
         self._round_trips_s = round_trips_s
         self._leaderships: deque[dict[str, Any]] = deque(maxlen=LEADERSHIPS)
-        self._began: deque[tuple[int, str]] = deque(maxlen=EXPLAINED)
+        self._began: deque[tuple[int, str]] = deque(maxlen=REPORTED_REASONS)
         """The leaderships of this node: the term of each, and why it began."""
         self.leads_because: Counter[str] = Counter()
         """How often this node came to lead, by the reason."""
 
-    def led_by(self, leader: str, term: int) -> None:
+    def record_leader(self, leader: str, term: int) -> None:
         """Note who leads; empty for nobody. Nothing happens if that is known already."""
         last = self._leaderships[-1] if self._leaderships else {"leader": None, "term": 0}
         if last["leader"] != (leader or None) or (leader and last["term"] != term) or not self._leaderships:
@@ -71,36 +71,36 @@ class Overview:
         return self._report(self._status())
 
     def _report(self, node: NodeStatus) -> dict[str, Any]:
-        said: dict[str, Any] = {
+        reported: dict[str, Any] = {
             "load": self._load(),
             "round_trips_ms": {peer: round(1000 * took, 3) for peer, took in self._round_trips_s().items()},
             "leads_because": {str(term): reason for term, reason in self._began},
         }
         if node.role == LEADER:
-            said["lags"] = node.lags
-        return said
+            reported["lags"] = node.lags
+        return reported
 
     def _load(self) -> dict[str, Any]:
-        reads, writes, failed = _nothing(), _nothing(), 0
-        for face in self._faces:
-            for op, duration in face.durations.items():
+        reads, writes, failed = _empty_buckets(), _empty_buckets(), 0
+        for api in self._apis:
+            for op, duration in api.durations.items():
                 if op in READ_OPS:
                     reads = _sum(reads, duration.counts)
                 elif op in WRITE_OPS:
                     writes = _sum(writes, duration.counts)
             ours = READ_OPS | WRITE_OPS
-            failed += sum(count for (op, code), count in face.totals.items() if op in ours and code in FAULTS)
+            failed += sum(count for (op, code), count in api.totals.items() if op in ours and code in FAULTS)
         return {"reads": reads, "writes": writes, "failed": failed}
 
     # -- what a person is shown --------------------------------------------------------------------------------------
 
-    def describe(self, figures: Figures) -> dict[str, Any]:
+    def describe(self, stats: NodeStats) -> dict[str, Any]:
         """The members and their leaders. A member that was not heard from lately is Unknown, with nulls.
 
         `counted_at_ms` is the time at which the member's counters were read, by this node's clock. Counters begin at 0
         with each process. `bounds_ms` are the upper bounds of their buckets; the last bucket has none.
         """
-        node, now_ms = figures.node, _now_ms()
+        node, now_ms = stats.node, _now_ms()
         lags = _lags(node)
         members = []
         for member in node.membership.members:
@@ -111,21 +111,21 @@ class Overview:
         return {
             "now_ms": now_ms,
             "members": members,
-            "leaderships": self._explained(node),
+            "leaderships": self._with_reasons(node),
             "bounds_ms": [round(1000 * bound, 3) for bound in REQUEST_BOUNDS_S],
-            "store_bytes": figures.store_bytes,
-            "disk_bytes": figures.disk_bytes,
-            "disk_free_bytes": figures.disk_free_bytes,
+            "store_bytes": stats.store_bytes,
+            "disk_bytes": stats.disk_bytes,
+            "disk_free_bytes": stats.disk_free_bytes,
             "proposals_pending": node.proposals_pending,
-            "connections": dict(figures.connections),
+            "connections": dict(stats.connections),
         }
 
-    def _explained(self, node: NodeStatus) -> list[dict[str, Any]]:
+    def _with_reasons(self, node: NodeStatus) -> list[dict[str, Any]]:
         """The leaderships, each with the reason that its leader gave; null if it was not heard from since."""
         for one in self._leaderships:
             status = node.peers.get(one["leader"]) if one["leader"] and one["reason"] is None else None
-            said = status.report.get("leads_because") if status is not None else None
-            if isinstance(said, dict) and isinstance(reason := said.get(str(one["term"])), str):
+            reported = status.report.get("leads_because") if status is not None else None
+            if isinstance(reported, dict) and isinstance(reason := reported.get(str(one["term"])), str):
                 one["reason"] = reason
         return list(self._leaderships)
 
@@ -137,7 +137,7 @@ class Overview:
             "applied_index": node.applied_index,
             "heard_ms": 0,
             "counted_at_ms": now_ms,
-            **_known(self._report(node)),
+            **_parse_report(self._report(node)),
         }
 
 
@@ -155,7 +155,7 @@ def _other(node: NodeStatus, node_id: str, now_ms: int) -> dict[str, Any]:
         "applied_index": status.applied_index,
         "heard_ms": heard_ms,
         "counted_at_ms": now_ms - heard_ms,
-        **_known(status.report),
+        **_parse_report(status.report),
     }
 
 
@@ -164,13 +164,13 @@ def _lags(node: NodeStatus) -> Mapping[str, int]:
     if node.role == LEADER:
         return node.lags
     leader = node.peers.get(node.leader)
-    said = leader.report.get("lags") if leader is not None else None
-    if not isinstance(said, dict):
+    reported = leader.report.get("lags") if leader is not None else None
+    if not isinstance(reported, dict):
         return {}
-    return {member: lag for member, lag in said.items() if isinstance(lag, int)}
+    return {member: lag for member, lag in reported.items() if isinstance(lag, int)}
 
 
-def _known(report: dict[str, Any]) -> dict[str, Any]:
+def _parse_report(report: dict[str, Any]) -> dict[str, Any]:
     """The part of a node's report that this version understands. The node may run any version."""
     load, round_trips = report.get("load"), report.get("round_trips_ms")
     return {
@@ -179,7 +179,7 @@ def _known(report: dict[str, Any]) -> dict[str, Any]:
     }
 
 
-def _nothing() -> list[int]:
+def _empty_buckets() -> list[int]:
     return [0] * (len(REQUEST_BOUNDS_S) + 1)
 
 

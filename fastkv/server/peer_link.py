@@ -35,17 +35,17 @@ from fastkv.net.resolver import Names
 from fastkv.net.tls import Encryption
 from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
-from fastkv.server.dialer import Dialler
+from fastkv.server.dialer import Dialer
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, URGENT_PEER_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
 log = logging.getLogger(__name__)
 
-FIRST_BACKOFF_S = 0.02
-LAST_BACKOFF_S = 0.5
+MIN_BACKOFF_S = 0.02
+MAX_BACKOFF_S = 0.5
 USER_TIMEOUT_MS = 3000
 """The kernel gives up a link whose bytes are not acknowledged for this long: a cable cut sends no FIN."""
-ANSWER_LIMIT_BYTES = 65536
+RESPONSE_LIMIT_BYTES = 65536
 COPIED_BYTES: Final = 65536
 """Frames that are shorter all together are copied into one, which costs less than to hand over each."""
 BURST_BYTES = 128 << 20
@@ -78,7 +78,7 @@ class PeerLink(asyncio.Protocol):
         """The status and the text with which the peer turned us away."""
         self.version = 0
         """The version of the protocol that the peer has chosen."""
-        self.far_end = ""
+        self.remote_address = ""
         """Where the connection goes: an address and a port."""
         self.secured: ssl.SSLObject | None = None
         """What encrypts the connection; None in clear text."""
@@ -86,7 +86,7 @@ class PeerLink(asyncio.Protocol):
         """The connection that carries the urgent frames: this one until there is a second."""
         self._hello = hello
         self._on_answer = on_answer
-        self._reader = FrameReader(ANSWER_LIMIT_BYTES)
+        self._reader = FrameReader(RESPONSE_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
         self._pending: list[bytes] = []
         self.pending_bytes = 0
@@ -106,7 +106,7 @@ class PeerLink(asyncio.Protocol):
             self.abort()
             return
         host, port = peer[:2]
-        self.far_end = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        self.remote_address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         self.secured = transport.get_extra_info("ssl_object")
         transport.get_extra_info("socket").setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, USER_TIMEOUT_MS)
         self._transport.write(self._hello)
@@ -114,11 +114,11 @@ class PeerLink(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         try:
             for opcode, _, code, _, body in self._reader.feed(data):
-                self._answered(opcode, code, body)
+                self._handle_frame(opcode, code, body)
         except (FrameTooLarge, ValueError):
             self.abort()
 
-    def _answered(self, opcode: int, code: int, body: bytes) -> None:
+    def _handle_frame(self, opcode: int, code: int, body: bytes) -> None:
         if opcode == Opcode.HELLO and code == Status.OK:
             reply = decode_hello_reply(body, PEER_ROLE)
             self.version = reply.version
@@ -148,7 +148,7 @@ class PeerLink(asyncio.Protocol):
         self.pending_bytes += len(frame)
         return len(self._pending) == 1
 
-    def keeps_up(self, offered_bytes: int) -> bool:
+    def has_capacity(self, offered_bytes: int) -> bool:
         """Whether there is room for so much more, without which the peer can do: consensus goes first."""
         assert self._transport is not None, "a link is ready"
         self._offered_bytes += offered_bytes
@@ -201,7 +201,7 @@ class _Peer:
 
     def __init__(self, addresses: tuple[str, ...]) -> None:
         self.addresses = addresses
-        self.dialled = ""
+        self.connected_address = ""
         """Where the link goes."""
         self.tried: tuple[str, ...] = ()
         """The addresses that were tried when that one was found."""
@@ -250,7 +250,7 @@ class PeerLinks:
         self._on_lost = on_lost
         self._on_refused = on_refused
         self._cluster_version = cluster_version
-        self._dialler = Dialler(names, encryption)
+        self._dialer = Dialer(names, encryption)
         self._encryption = encryption
         self._peers: dict[str, _Peer] = {}
         self._dirty: list[PeerLink] = []
@@ -264,22 +264,22 @@ class PeerLinks:
         """Begin to dial every peer."""
         self._started = True
         for name, peer in self._peers.items():
-            self._begin(name, peer)
+            self._start_peer(name, peer)
         self._ping()
 
     def set_peers(self, addresses: Addresses) -> None:
         """Set the peers to reach, each at one of its addresses."""
         for name in [name for name in self._peers if name not in addresses]:
-            self._end(self._peers.pop(name))
+            self._stop_peer(self._peers.pop(name))
         for name, candidates in addresses.items():
             peer = self._peers.get(name)
             if peer is None:
                 peer = self._peers[name] = _Peer(candidates)
                 if self._started:
-                    self._begin(name, peer)
+                    self._start_peer(name, peer)
             elif peer.addresses != candidates:
                 peer.addresses = candidates
-                if peer.link is not None and peer.dialled not in candidates:
+                if peer.link is not None and peer.connected_address not in candidates:
                     peer.link.abort()
                 peer.nudge.set()
 
@@ -309,7 +309,7 @@ class PeerLinks:
         """Queue a frame for each peer that keeps up with what it is sent. For others it is lost."""
         for peer in self._peers.values():
             link = peer.link
-            if link is not None and link.ready and link.keeps_up(len(frame)) and link.queue(frame):
+            if link is not None and link.ready and link.has_capacity(len(frame)) and link.queue(frame):
                 self._dirty.append(link)
 
     def flush(self) -> None:
@@ -337,7 +337,7 @@ class PeerLinks:
         A peer whose addresses have changed since then is left out, because nobody knows whether it is still there.
         """
         linked = {name: peer for name, peer in self._peers.items() if peer.link is not None and peer.link.ready}
-        return {name: peer.dialled for name, peer in linked.items() if peer.tried == peer.addresses}
+        return {name: peer.connected_address for name, peer in linked.items() if peer.tried == peer.addresses}
 
     @property
     def missing(self) -> Addresses:
@@ -359,10 +359,10 @@ class PeerLinks:
 
     # -- one peer ----------------------------------------------------------------------------------------------------
 
-    def _begin(self, name: str, peer: _Peer) -> None:
-        peer.task = asyncio.get_running_loop().create_task(self._keep(name, peer), name=f"link to {name}")
+    def _start_peer(self, name: str, peer: _Peer) -> None:
+        peer.task = asyncio.get_running_loop().create_task(self._maintain_link(name, peer), name=f"link to {name}")
 
-    def _end(self, peer: _Peer) -> None:
+    def _stop_peer(self, peer: _Peer) -> None:
         if peer.task is not None:
             peer.task.cancel()
             self._ending.add(peer.task)
@@ -371,33 +371,33 @@ class PeerLinks:
             peer.link.abort()
             peer.link = None
 
-    async def _keep(self, name: str, peer: _Peer) -> None:
-        backoff = FIRST_BACKOFF_S
-        said = ""
+    async def _maintain_link(self, name: str, peer: _Peer) -> None:
+        backoff = MIN_BACKOFF_S
+        last_logged = ""
         while True:
             link = await self._dial(name, peer)
             if link is not None:
                 peer.link = link
                 if await link.answered:
-                    await self._join_second(name, link)
+                    await self._open_urgent_connection(name, link)
                 await link.closed
                 peer.link = None
-                if self._step_down(peer, link):
+                if self._downgrade_version(peer, link):
                     continue
                 if link.accepted:
-                    backoff = FIRST_BACKOFF_S
+                    backoff = MIN_BACKOFF_S
                     log.info("link to %s lost", name)
                 if link.refusal is not None:
                     status, text = link.refusal
-                    if text != said:
-                        said = text
+                    if text != last_logged:
+                        last_logged = text
                         log.error("%s refuses our link: %s", name, text)
                     self._on_refused(name, status, text)
                 self._on_lost(name)
             await self._pause(peer, backoff * (0.5 + self._jitter.random()))
-            backoff = min(backoff * 2, LAST_BACKOFF_S)
+            backoff = min(backoff * 2, MAX_BACKOFF_S)
 
-    def _step_down(self, peer: _Peer, link: PeerLink) -> bool:
+    def _downgrade_version(self, peer: _Peer, link: PeerLink) -> bool:
         """Whether to dial again, in an older version: the peer may be of a release that knows no other."""
         refused = link.refusal is not None and link.refusal[0] == Status.UNSUPPORTED_VERSION
         again = refused and not peer.version and self._newest > OLDEST_PROTOCOL_VERSION
@@ -409,43 +409,43 @@ class PeerLinks:
         if peer.tried == candidates:
             # The last address comes first: any other node that gets a HELLO gives up the link that it had from this
             # node.
-            addresses = tuple(sorted(addresses, key=lambda address: address != peer.dialled))
+            addresses = tuple(sorted(addresses, key=lambda address: address != peer.connected_address))
 
         def answered(address: str, link: PeerLink, reply: HelloReply) -> bool:
             if reply.version < self._cluster_version():
                 log.warning("%s speaks version %d of the protocol, and the cluster a later one", name, reply.version)
                 return False
-            if not self._proves(link, name):
+            if not self._has_certificate(link, name):
                 log.error("whoever answers for %s at %s has no certificate of that node", name, address)
                 return False
             if reply.node_id != name or not self._on_linked(name, reply.disk):
                 log.warning("%s at %s is another node than the member", reply.node_id, address)
                 return False
             peer.link = link        # what the node says now already goes there
-            peer.dialled, peer.tried = address, candidates
+            peer.connected_address, peer.tried = address, candidates
             log.info("link to %s up", name)
             return True
 
         hello = self._hello(PEER_ROLE, peer.version or self._newest)
         try:
-            return await self._dialler.reach(addresses, lambda address: PeerLink(hello, partial(answered, address)))
+            return await self._dialer.connect(addresses, lambda address: PeerLink(hello, partial(answered, address)))
         except OSError as error:
             log.debug("cannot reach %s at %s: %s", name, ", ".join(addresses) or "no address", error)
             return None
 
-    def _proves(self, link: PeerLink, name: str) -> bool:
+    def _has_certificate(self, link: PeerLink, name: str) -> bool:
         return self._encryption is None or self._encryption.is_node(link.secured, name)
 
-    async def _join_second(self, name: str, link: PeerLink) -> None:
+    async def _open_urgent_connection(self, name: str, link: PeerLink) -> None:
         """Give a link its second connection, to the same address. If the peer refuses it, the link keeps to one."""
         hello = self._hello(URGENT_PEER_ROLE, link.version)
         try:
-            second = await self._dialler.reach(
-                [link.far_end],
-                lambda _: PeerLink(hello, lambda link, reply: reply.node_id == name and self._proves(link, name)),
+            second = await self._dialer.connect(
+                [link.remote_address],
+                lambda _: PeerLink(hello, lambda link, reply: reply.node_id == name and self._has_certificate(link, name)),
             )
         except OSError as error:
-            log.debug("no second connection to %s at %s: %s", name, link.far_end, error)
+            log.debug("no second connection to %s at %s: %s", name, link.remote_address, error)
             link.abort()
             return
         link.closed.add_done_callback(lambda _: second.abort())

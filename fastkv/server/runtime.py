@@ -20,7 +20,7 @@ import uvloop
 
 from fastkv._core.frontend.binary_connection import Role
 from fastkv.api.binary.backup_sender import BackupServer
-from fastkv.api.binary.server import RawServer
+from fastkv.api.binary.server import BinaryServer
 from fastkv.api.http import HttpServer
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import HostPort, NodeConfig, is_loopback
@@ -30,22 +30,22 @@ from fastkv.node import Addresses, Transport
 from fastkv.offline.bootstrap_check import check_first_start
 from fastkv.raft import LEADER
 from fastkv.server import fd_limit, malloc_tuning, signals, systemd
-from fastkv.server.builder import Assembly, tick_s
-from fastkv.server.certificates import encryption_of
+from fastkv.server.builder import NodeBuilder, tick_s
+from fastkv.server.certificates import load_tls
 from fastkv.server.disk_space import DiskSpace
 from fastkv.server.metrics import (
     BATCH_BOUNDS,
     CHECKPOINT_BOUNDS_S,
     DISK_BOUNDS_S,
-    Figures,
     NodeMetrics,
+    NodeStats,
 )
 from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
-from fastkv.server.scheduler import Turns
-from fastkv.service.authentication import example_of_signing_in
-from fastkv.service.node_service import LocalService
-from fastkv.service.request_metrics import Distribution, RawRequests, Requests
+from fastkv.server.scheduler import Scheduler
+from fastkv.service.authentication import login_example
+from fastkv.service.node_service import NodeService
+from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
 from fastkv.service.roles import ROLE_NAMES
 from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
@@ -58,19 +58,19 @@ log = logging.getLogger(__name__)
 EXIT_FAILED = 1
 EXIT_BROKEN = 70
 """The exit status if an invariant was broken, or a disk did not keep what it was given."""
-EXIT_NOT_YET = 75
+EXIT_TEMPFAIL = 75
 """The exit status if the address to listen on, or its name, does not exist yet. EX_TEMPFAIL of sysexits(3)."""
 
 
 def run(config: NodeConfig) -> int:
     """Serve until SIGTERM, SIGINT or the end of the terminal. Returns the process's exit status."""
-    signals.ignore_needless_hangups()
-    malloc_tuning.keep_freed()
+    signals.ignore_sighup_without_terminal()
+    malloc_tuning.retain_freed_memory()
     setup_logging(config.logging, config.node_id)
     try:
-        if begins := check_first_start(config):
-            log.warning("%s", begins)
-        connections = fd_limit.provide(config.limits.connections)
+        if notice := check_first_start(config):
+            log.warning("%s", notice)
+        connections = fd_limit.raise_limit(config.limits.connections)
         config = dataclasses.replace(config, limits=dataclasses.replace(config.limits, connections=connections))
         return uvloop.run(_serve(config))
     except FastKVError as error:
@@ -78,7 +78,7 @@ def run(config: NodeConfig) -> int:
     except OSError as error:
         log.critical("cannot start: %s", error)
         if isinstance(error, socket.gaierror) or error.errno == errno.EADDRNOTAVAIL:
-            return EXIT_NOT_YET
+            return EXIT_TEMPFAIL
     return EXIT_FAILED
 
 
@@ -92,7 +92,7 @@ async def _serve(config: NodeConfig) -> int:
             await asyncio.to_thread(systemd.notify, systemd.READY, "STATUS=serving")
             status = await runtime.stopped
             await asyncio.to_thread(systemd.notify, systemd.STOPPING, "STATUS=handing over")
-            await runtime.leave()
+            await runtime.drain()
             return status
         finally:
             await runtime.close()
@@ -125,9 +125,9 @@ class Runtime:
 
     def _open(self, directory: DataDirectory) -> None:
         config = self.config
-        self._encryption = encryption = encryption_of(config)
+        self._encryption = encryption = load_tls(config)
         self._checkpoint_seconds = Distribution(CHECKPOINT_BOUNDS_S)
-        parts = Assembly(
+        parts = NodeBuilder(
             config,
             directory,
             post_to_loop=self._post,
@@ -135,9 +135,9 @@ class Runtime:
         )
         self.store, self.machine, self.log, self.archive = parts.store, parts.machine, parts.log, parts.archive
         self._lag_file = parts.lag_file
-        self._turns = Turns(
+        self._scheduler = Scheduler(
             self.log, self.archive, tick_s(config),
-            on_leadership=self._announce, on_alarm=self._announce_alarm, on_broken=self._broken,
+            on_leadership=self._on_leadership_change, on_alarm=self._on_alarm_change, on_fatal=self._abort,
         )  # fmt: skip
         self.links = PeerLinks(
             config.node_id,
@@ -157,29 +157,29 @@ class Runtime:
         self._tracing: Tracing | None = None
         if config.tracing.enabled:
             self._tracing, transport = _traced(config, self.links)
-        self.node = self._turns.node = parts.node(
+        self.node = self._scheduler.node = parts.node(
             transport,
-            self._turns.wake,
-            count_time=self._turns.ticker.count,
+            self._scheduler.wake,
+            count_time=self._scheduler.ticker.count,
             on_members=self._members_changed,
             on_removed=self._removed,
             report=lambda: self.overview.report(),
         )
         self.links.set_peers(self.node.addresses)
-        self.service = LocalService(
+        self.service = NodeService(
             config,
             self.node,
             lambda: self.metrics.render(),
-            lambda: self.overview.describe(self._figures()),
+            lambda: self.overview.describe(self._stats()),
             lambda: self.links.missing,
             parts.archive,
             encryption,
             self.links.offer,
         )
         self.redis = RedisServer(
-            config, self.node, self.service, others=lambda: len(self.raw.connections), encryption=encryption
+            config, self.node, self.service, others=lambda: len(self.binary.connections), encryption=encryption
         )
-        self.raw = RawServer(
+        self.binary = BinaryServer(
             config,
             self.node,
             self.service,
@@ -188,31 +188,31 @@ class Runtime:
             disk=directory.disk,
             restored=directory.restored,
             on_peer=self.links.nudge,
-            on_broken=self._broken,
+            on_fatal=self._abort,
             tracing=self._tracing,
             encryption=encryption,
         )
         self.http = HttpServer(self.service, config.limits, tracing=self._tracing, encryption=encryption)
         self._bootstrapping = parts.is_fresh and config.node_id == config.cluster.bootstrap_id
         self._disk = DiskSpace(config.data_dir)
-        faces: list[Requests] = [self.http.requests, self.redis.requests, RawRequests(self.node.outbox.stats)]
-        self.metrics = NodeMetrics(self._figures, faces)
-        self.overview = Overview(self.node.status, faces, lambda: self.links.round_trips_s)
+        apis: list[Requests] = [self.http.requests, self.redis.requests, BinaryRequestMetrics(self.node.outbox.stats)]
+        self.metrics = NodeMetrics(self._stats, apis)
+        self.overview = Overview(self.node.status, apis, lambda: self.links.round_trips_s)
 
     # -- life --------------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
         """Listen, dial the peers, and begin to count time."""
         config = self.config
-        for number in signals.stopping():
+        for number in signals.stop_signals():
             self._loop.add_signal_handler(number, self._stop, 0)
-        await self._listen("raw TCP", self.raw.start, config.server.host, config.server.raft_port)
+        await self._listen("raw TCP", self.binary.start, config.server.host, config.server.raft_port)
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
         if config.server.redis_port:
             await self._listen("Redis clients", self.redis.start, config.server.host, config.server.redis_port)
         self.links.start()
         self._bootstrap_if_linked()
-        self._turns.start()
+        self._scheduler.start()
         log.info(
             "fastkv %s serves raw TCP on %s and HTTP on %s, data in %s",
             __version__,
@@ -220,7 +220,7 @@ class Runtime:
             HostPort(config.server.host, config.server.http_port),
             config.data_dir,
         )
-        self._say_who_may_ask()
+        self._log_auth_mode()
 
     async def _listen(self, what: str, start: Callable[..., object], host: str, port: int) -> None:
         try:
@@ -231,19 +231,19 @@ class Runtime:
 
     async def close(self) -> None:
         """Answer whoever waits, close sockets, make the log durable, release the directory's files."""
-        self._turns.ticker.stop()
+        self._scheduler.ticker.stop()
         self.node.stop()
-        await self.service.relay.close()
-        self.service.callers.close()
+        await self.service.scan_forwarder.close()
+        self.service.authenticator.close()
         await self.http.close()
         await self.redis.close()
-        await self.raw.close()
+        await self.binary.close()
         await self.links.close()
-        self._turns.close()
+        self._scheduler.close()
         self._lag_file.close()
         self.log.close()
         if self.archive is not None:
-            self._turns.offer_to_archive()
+            self._scheduler.offer_to_archive()
             self.archive.close()
         self.machine.close()
         self.store.close()
@@ -262,9 +262,9 @@ class Runtime:
             if node.term == 0:
                 self.node.campaign()
 
-    def _say_who_may_ask(self) -> None:
+    def _log_auth_mode(self) -> None:
         if self.config.auth.enabled:
-            log.info("clients sign in, as in: %s", example_of_signing_in(self.config))
+            log.info("clients sign in, as in: %s", login_example(self.config))
         elif self.config.security.insecure and not is_loopback(self.config.server.host):
             log.warning(
                 "security.insecure is set: everybody who reaches %s can read and write everything, in clear text",
@@ -277,7 +277,7 @@ class Runtime:
 
     def _members_changed(self, addresses: Addresses) -> None:
         self.links.set_peers(addresses)
-        self.raw.drop_removed()
+        self.binary.drop_removed()
 
     def _removed(self, text: str) -> None:
         """Stop, because the cluster has removed this node. That is no failure."""
@@ -285,25 +285,25 @@ class Runtime:
             log.warning("stopping: %s. To use this machine again, empty %s and add it", text, self.config.data_dir)
             self._stop(0)
 
-    async def leave(self) -> None:
+    async def drain(self) -> None:
         """Prepare a clean stop: hand leadership over, and answer what was taken, so that nobody loses anything.
 
         First, the node accepts no new connections. Once another node leads, it takes no more requests from the open
         ones, and the new leader answers those under way. Then clients are told that the rest was not done.
         """
-        self.raw.stop_accepting()
+        self.binary.stop_accepting()
         self.redis.stop_accepting()
         drained = asyncio.Event()
         self.node.drain(drained.set)
         await drained.wait()
-        self.raw.stop_taking()
-        self.redis.stop_taking()
+        self.binary.stop_reading()
+        self.redis.stop_reading()
         await self.http.close()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(self.config.limits.request_timeout_ms / 1000):
-                await self._turns.until_idle()
+                await self._scheduler.until_idle()
 
-    def _broken(self, error: BaseException) -> None:
+    def _abort(self, error: BaseException) -> None:
         """Stop at once: an invariant is broken or the disk has failed, so nothing more may be acknowledged."""
         refused = isinstance(error, DataElsewhere)      # a start-up check that had to wait for PostgreSQL
         log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
@@ -315,12 +315,12 @@ class Runtime:
         """Have the loop call a thread's callback. An exception in it stops the node, as in a turn."""
 
         def call() -> None:
-            if self._turns.closed:
+            if self._scheduler.closed:
                 return
             try:
                 callback(*arguments)
             except Exception as error:
-                self._broken(error)
+                self._abort(error)
 
         self._loop.call_soon_threadsafe(call)
 
@@ -336,15 +336,15 @@ class Runtime:
         try:
             self.node.refused_by(peer, status, text)
         except Exception as error:
-            self._broken(error)
+            self._abort(error)
 
     def _on_lost(self, peer: str) -> None:
         self.node.peer_lost(peer)
 
-    def _figures(self) -> Figures:
+    def _stats(self) -> NodeStats:
         """What /metrics shows."""
         self._disk.refresh()
-        return Figures(
+        return NodeStats(
             node=self.node.status(),
             leader_changes=self._leader_changes,
             leads_because=self.overview.leads_because,
@@ -353,8 +353,8 @@ class Runtime:
             disk_bytes=self._disk.total_bytes,
             disk_free_bytes=self._disk.free_bytes,
             connections={
-                "client": self.raw.count(Role.CLIENT),
-                "peer": self.raw.count(Role.PEER),
+                "client": self.binary.count(Role.CLIENT),
+                "peer": self.binary.count(Role.PEER),
                 "redis": len(self.redis.connections),
                 "http": len(self.http.connections),
             },
@@ -362,24 +362,24 @@ class Runtime:
             checkpoint_seconds=self._checkpoint_seconds,
             batch_entries=Distribution(BATCH_BOUNDS, *self.log.batch_entries),
             peer_round_trip_seconds=self.links.round_trips_s,
-            too_much_asked={"user": self.service.users.refused, "address": self.service.addresses.refused},
+            rate_limited={"user": self.service.users.refused, "address": self.service.addresses.refused},
             log_lines_lost=lost_lines(),
             certificate_expires_at=self._encryption.ports.expires_at if self._encryption else 0.0,
         )
 
-    def _announce(self) -> None:
+    def _on_leadership_change(self) -> None:
         node = self.node.status()
         set_node_context(term=node.term, role=ROLE_NAMES[node.role])
         if node.leader and (node.term, node.leader) != self._leadership:
             self._leadership = (node.term, node.leader)
             self._leader_changes += 1
-        self.overview.led_by(node.leader, node.term)
+        self.overview.record_leader(node.leader, node.term)
         if node.role == LEADER:
-            self.service.callers.found(self.config.auth.admin_file)
-        why = {"reason": node.leads_because} if node.role == LEADER else None
-        log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "not known", extra=why)
+            self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)
+        extra = {"reason": node.leads_because} if node.role == LEADER else None
+        log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "not known", extra=extra)
 
-    def _announce_alarm(self) -> None:
+    def _on_alarm_change(self) -> None:
         if self.node.alarm:
             log.critical("serving nothing from now on: %s", self.node.alarm)
         else:

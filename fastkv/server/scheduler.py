@@ -8,20 +8,20 @@ from typing import Final
 
 from fastkv.node import Node
 from fastkv.raft import Leadership
-from fastkv.server.builder import TICKS_A_HEARTBEAT
-from fastkv.server.cpu_pressure import Processors
+from fastkv.server.builder import TICKS_PER_HEARTBEAT
+from fastkv.server.cpu_pressure import CpuPressure
 from fastkv.server.ticker import Ticker
 from fastkv.storage.archive import LogArchive
 from fastkv.storage.wal.wal import Wal
 
-TURNS_A_LOOK: Final = 128
+CPU_SAMPLE_ITERATIONS: Final = 128
 """After so many turns, a node finds out anew whether processors are scarce."""
 
 
-class Turns:
+class Scheduler:
     """Runs `node`, which is set once it is made: it needs `wake`.
 
-    `on_leadership` and `on_alarm` are called after a turn that has changed these. `on_broken` is given whatever the
+    `on_leadership` and `on_alarm` are called after a turn that has changed these. `on_fatal` is given whatever the
     node raises, and does not return.
     """
 
@@ -35,17 +35,17 @@ class Turns:
         *,
         on_leadership: Callable[[], None],
         on_alarm: Callable[[], None],
-        on_broken: Callable[[BaseException], None],
+        on_fatal: Callable[[BaseException], None],
     ) -> None:
         self._loop = asyncio.get_running_loop()
         self._log, self._archive = log, archive
-        self._on_leadership, self._on_alarm, self._on_broken = on_leadership, on_alarm, on_broken
-        self.ticker = Ticker(self._loop, tick_s, self._tick, most=TICKS_A_HEARTBEAT, may_rest=self._may_rest)
+        self._on_leadership, self._on_alarm, self._on_fatal = on_leadership, on_alarm, on_fatal
+        self.ticker = Ticker(self._loop, tick_s, self._tick, max_catch_up=TICKS_PER_HEARTBEAT, idle_ticks=self._idle_ticks)
         self.closed = False
         """Whether log and store are closed: what the loop has still scheduled must not reach them."""
         self._scheduled = False
-        self._processors = Processors()
-        self._turns = 0
+        self._cpu_pressure = CpuPressure()
+        self._iterations = 0
         self._leadership: Leadership | None = None
         self._alarm = ""
         self._idle: asyncio.Future[None] | None = None
@@ -65,7 +65,7 @@ class Turns:
         """Give the node a turn, once the loop has read all that has arrived."""
         if not self._scheduled:
             self._scheduled = True
-            self._loop.call_soon(self._turn)
+            self._loop.call_soon(self._run_iteration)
 
     def until_idle(self) -> asyncio.Future[None]:
         """A future that is done once nobody waits for an answer of this node."""
@@ -78,20 +78,20 @@ class Turns:
         if self._archive is not None:
             self._archive.offer(self._log.durable_position, self.node.commit_index)
 
-    def _turn(self) -> None:
+    def _run_iteration(self) -> None:
         if self.closed:
             return
         node = self.node
         self.ticker.count()
         self._scheduled = False
-        self._turns += 1
-        if self._turns % TURNS_A_LOOK == 0:
-            node.gathering.wanted = self._processors.were_scarce(self._loop.time())
+        self._iterations += 1
+        if self._iterations % CPU_SAMPLE_ITERATIONS == 0:
+            node.gathering.wanted = self._cpu_pressure.was_contended(self._loop.time())
         try:
             node.pump()
         except Exception as error:
-            self._on_broken(error)
-        self.ticker.review()
+            self._on_fatal(error)
+        self.ticker.reschedule()
         if node.leadership is not self._leadership:
             self._leadership = node.leadership
             self._on_leadership()
@@ -113,9 +113,9 @@ class Turns:
             self.node.tick(passed)
             self.offer_to_archive()
         except Exception as error:
-            self._on_broken(error)
+            self._on_fatal(error)
 
-    def _may_rest(self) -> int:
+    def _idle_ticks(self) -> int:
         return self.node.resting.ticks()
 
     def _on_durable(self) -> None:
@@ -123,4 +123,4 @@ class Turns:
             self._log.collect()
             self.node.durable()
         except Exception as error:
-            self._on_broken(error)
+            self._on_fatal(error)

@@ -11,7 +11,7 @@ import os
 import signal
 
 
-def ignore_needless_hangups() -> None:
+def ignore_sighup_without_terminal() -> None:
     """Ignore SIGHUP from now on, unless a terminal may send it. Before anything that takes long."""
     try:
         os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY))
@@ -19,7 +19,7 @@ def ignore_needless_hangups() -> None:
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
 
 
-def stopping() -> list[signal.Signals]:
+def stop_signals() -> list[signal.Signals]:
     """The signals to stop at. Without SIGHUP where it is ignored, as under nohup."""
     hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]
     return [signal.SIGTERM, signal.SIGINT, *hangup]

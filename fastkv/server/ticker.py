@@ -5,7 +5,7 @@ has moved: the loop would spin for half of its idle time. So a timer here waits 
 that comes late shortens the wait for the next one.
 
 While the node works, every tick has its timer. A node that may rest has one for many ticks, and whatever happens
-meanwhile has to find the ticks counted: `count` before the node hears something, `review` once it has dealt with it.
+meanwhile has to find the ticks counted: `count` before the node hears something, `reschedule` once it has dealt with it.
 """
 
 from __future__ import annotations
@@ -40,8 +40,8 @@ class Loop(Protocol):
 class Ticker:
     """Calls `on_ticks(count)` with how many ticks of `tick_s` seconds have passed since the call before.
 
-    `may_rest` says how many ticks may pass at once if nothing happens meanwhile. After a pause (a stopped process, a
-    suspended machine, a busy one) `most` are counted, or `most` fewer than were rested: the others are forgotten. So
+    `idle_ticks` says how many ticks may pass at once if nothing happens meanwhile. After a pause (a stopped process, a
+    suspended machine, a busy one) `max_catch_up` are counted, or `max_catch_up` fewer than were rested: the others are forgotten. So
     nodes that have stood still together hear each other before one of them takes the others for gone.
     """
 
@@ -51,17 +51,17 @@ class Ticker:
         tick_s: float,
         on_ticks: Callable[[int], None],
         *,
-        most: int,
-        may_rest: Callable[[], int] = lambda: 1,
+        max_catch_up: int,
+        idle_ticks: Callable[[], int] = lambda: 1,
     ) -> None:
         self._loop = loop
         self._tick_s = tick_s
         self._on_ticks = on_ticks
-        self._most = most
-        self._may_rest = may_rest
+        self._max_catch_up = max_catch_up
+        self._idle_ticks = idle_ticks
         self._counted = 0.0
         """The loop's time up to which ticks have been counted."""
-        self._rest = 1
+        self._sleep_ticks = 1
         """For how many ticks the timer was set."""
         self._due = 0.0
         self._timer: Timer | None = None
@@ -69,7 +69,7 @@ class Ticker:
     def start(self) -> None:
         """Begin to count."""
         self._counted = self._loop.time()
-        self._wait(1)
+        self._set_timer(1)
 
     def stop(self) -> None:
         """Stop counting."""
@@ -78,38 +78,38 @@ class Ticker:
 
     def count(self) -> None:
         """Count what has passed while the node rested: what it hears now, it hears now."""
-        if self._rest > 1:
-            self._take(self._passed())
+        if self._sleep_ticks > 1:
+            self._advance(self._passed())
 
-    def review(self) -> None:
+    def reschedule(self) -> None:
         """Something has happened while the node rested: wake it earlier if it has something to do earlier."""
-        if self._rest > 1:
-            rest = self._may_rest()
-            if self._counted + rest * self._tick_s < self._due:
+        if self._sleep_ticks > 1:
+            ticks = self._idle_ticks()
+            if self._counted + ticks * self._tick_s < self._due:
                 self.stop()
-                self._wait(rest)
+                self._set_timer(ticks)
 
     def _passed(self) -> int:
         return int((self._loop.time() - self._counted) / self._tick_s + 1e-6)
 
-    def _take(self, passed: int) -> None:
+    def _advance(self, passed: int) -> None:
         if passed > 0:
             self._counted += passed * self._tick_s
-            rested = min(passed, self._rest) - (self._most if self._has_paused() else 0)
-            self._on_ticks(max(rested, min(passed, self._most)))
+            slept = min(passed, self._sleep_ticks) - (self._max_catch_up if self._has_paused() else 0)
+            self._on_ticks(max(slept, min(passed, self._max_catch_up)))
 
     def _has_paused(self) -> bool:
         return self._loop.time() - self._due >= PAUSE_TICKS * self._tick_s
 
-    def _wait(self, rest: int) -> None:
-        self._rest = rest
-        self._due = self._counted + rest * self._tick_s
-        whole = math.ceil((self._due - self._loop.time()) / TIMER_S - 1e-6)     # 5.0000001 ms are 5
-        self._timer = self._loop.call_later(max(whole, 1) * TIMER_S, self._ring)
+    def _set_timer(self, ticks: int) -> None:
+        self._sleep_ticks = ticks
+        self._due = self._counted + ticks * self._tick_s
+        periods = math.ceil((self._due - self._loop.time()) / TIMER_S - 1e-6)     # 5.0000001 ms are 5
+        self._timer = self._loop.call_later(max(periods, 1) * TIMER_S, self._on_timer)
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         passed = self._passed()
-        if 1 < self._rest < passed and not self._has_paused():
-            passed = self._rest         # the node reads what has arrived meanwhile before it counts any more
-        self._take(passed)
-        self._wait(self._may_rest())
+        if 1 < self._sleep_ticks < passed and not self._has_paused():
+            passed = self._sleep_ticks         # the node reads what has arrived meanwhile before it counts any more
+        self._advance(passed)
+        self._set_timer(self._idle_ticks())

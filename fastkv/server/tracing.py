@@ -95,7 +95,7 @@ class Tracing:
         """Writes under way that may still be forwarded, and their contexts."""
         self._spans: dict[Request, Span] = {}
         self._announced: OrderedDict[tuple[str, int], list[str]] = OrderedDict()
-        self._carried_out: OrderedDict[tuple[str, int], list[Span]] = OrderedDict()
+        self._executing: OrderedDict[tuple[str, int], list[Span]] = OrderedDict()
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -132,7 +132,7 @@ class Tracing:
         body = "".join(contexts).encode()
         return encode_frame(Opcode.TRACE, 0, 0, forward_id, body) if contexts else None
 
-    def heard(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
+    def on_peer_frame(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
         """Look at a peer's frame before the node takes it. ValueError for an invalid TRACE."""
         if opcode == Opcode.TRACE:
             if len(body) % CONTEXT_BYTES or len(body) > CONTEXT_BYTES * CONTEXTS_LIMIT:
@@ -142,17 +142,17 @@ class Tracing:
             _remember(self._announced, (node_id, request_id), contexts)
         elif opcode == Opcode.FORWARD:
             contexts = self._announced.pop((node_id, request_id), [])
-            spans = [self._carry_out(node_id, context) for context in contexts]
+            spans = [self._start_execution_span(node_id, context) for context in contexts]
             if spans:
-                _remember(self._carried_out, (node_id, request_id), spans)
+                _remember(self._executing, (node_id, request_id), spans)
 
-    def _carry_out(self, node_id: str, context: str) -> Span:
+    def _start_execution_span(self, node_id: str, context: str) -> Span:
         parent = _PROPAGATOR.extract({"traceparent": context}, Context())
         return self._tracer.start_span("carry out", parent, SpanKind.SERVER, {"fastkv.from": node_id})
 
     def answered(self, node_id: str, forward_id: int, status: int) -> None:
         """End the spans of a forwarded batch, whose results leave."""
-        for span in self._carried_out.pop((node_id, forward_id), ()):
+        for span in self._executing.pop((node_id, forward_id), ()):
             _finish(span, Status(status).name)
 
     def close(self) -> None:

@@ -12,18 +12,18 @@ from fastkv.service.principal import Caller
 log = logging.getLogger("fastkv.audit")
 
 Deliver = Callable[[int, dict[str, Any]], None]
-SECRET = frozenset({"password", "sha256"})
+SECRET_FIELDS = frozenset({"password", "sha256"})
 
 
 def audited(caller: Caller, request: Mapping[str, Any], deliver: Deliver) -> Deliver:
     """The same receiver of an answer, which also writes down what was asked for and what came of it."""
     if request.get("remove") == "token" and isinstance(token := request.get("name"), str):
         request = {**request, "name": token.partition(".")[0]}      # in case the whole token was passed
-    asked = ", ".join(f"{name}={value!r}" for name, value in request.items() if name not in SECRET)
+    summary = ", ".join(f"{name}={value!r}" for name, value in request.items() if name not in SECRET_FIELDS)
 
-    def told(status: int, answer: dict[str, Any]) -> None:
+    def log_and_deliver(status: int, response: dict[str, Any]) -> None:
         outcome = Status(status).name
-        log.info("%s asked for %s: %s", caller.name or "somebody", asked, outcome, extra={"caller": caller.name})
-        deliver(status, answer)
+        log.info("%s asked for %s: %s", caller.name or "somebody", summary, outcome, extra={"caller": caller.name})
+        deliver(status, response)
 
-    return told
+    return log_and_deliver

@@ -24,164 +24,164 @@ from fastkv._core.frontend.replies import status_message
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.auth import ADMIN, Access, Role, Token
 from fastkv.node import Node
-from fastkv.service.principal import NOBODY, Caller
-from fastkv.service.rate_limits import Allowances
+from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.rate_limits import RateLimiterRegistry
 
 log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-Known = Callable[[Caller | None, str], None]
+AuthCallback = Callable[[Caller | None, str], None]
 """Gets who it is, or None and what is wrong."""
 
 NO_USERS = "this cluster has no users yet: `fastkv user init NAME` makes the first, on one of its machines"
-NOT_YET = "this node has not found its cluster yet, and knows no users; try again"
-WRONG = "there is no such user, or the password is another one"
-WRONG_TOKEN = "that token is not known, or has ended"
+USERS_NOT_LOADED = "this node has not found its cluster yet, and knows no users; try again"
+BAD_PASSWORD = "there is no such user, or the password is another one"
+BAD_TOKEN = "that token is not known, or has ended"
 BUSY = "too many passwords are being checked; try again"
-MOST_CHECKED = 64
+MAX_PENDING_CHECKS = 64
 """Passwords that wait to be checked. Each wrong one keeps its place for a while, which limits the guesses."""
-WRONG_COSTS_S = 0.25
-FOUND_AGAIN_S = 0.1
-TOKEN_AGAIN_S = 10.0
+FAILURE_DELAY_S = 0.25
+BOOTSTRAP_RETRY_S = 0.1
+TOKEN_RECHECK_S = 10.0
 """How often the end of a token in use is held against the cluster's time, at least: a new leader may set that on."""
 
 
-class Callers:
+class Authenticator:
     """The users of the cluster, as of the rules that this node has applied. Lives on the event loop."""
 
-    def __init__(self, node: Node, allowances: Allowances, *, enabled: bool) -> None:
+    def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, *, enabled: bool) -> None:
         self.enabled = enabled
         """Whether clients have to say who they are."""
         self.access = Access()
         self._node = node
-        self._allowances = allowances
-        self._founder = Caller("", Grants())
+        self._rate_limiters = rate_limiters
+        self._bootstrap_caller = Caller("", Grants())
         """Whoever makes the first user of a cluster that has none, and may do nothing else."""
         self._callers: dict[str, Caller] = {}
-        self._bearers: dict[Token, Caller] = {}
+        self._token_callers: dict[Token, Caller] = {}
         """Whoever has shown a token is a caller apart from its user, who ends with the token."""
-        self._next_end: asyncio.TimerHandle | None = None
-        self.on_gone: Callable[[Caller], object] = lambda caller: None
+        self._expiry_timer: asyncio.TimerHandle | None = None
+        self.on_revoked: Callable[[Caller], object] = lambda caller: None
         """Hears of each caller whose user or token is no more."""
         self._secret = os.urandom(32)
-        self._right: dict[bytes, str] = {}
+        self._verified: dict[bytes, str] = {}
         """The password hash that each recognised password belongs to, by its keyed hash."""
-        self._checking: dict[bytes, list[Known]] = {}
+        self._pending: dict[bytes, list[AuthCallback]] = {}
         """Who waits for each password that is being checked; a browser asks several times at once."""
         self._pool: ThreadPoolExecutor | None = None
         node.guard.asks = enabled
-        node.guard.on_rules = self.follow
-        self.follow()
+        node.guard.on_rules = self.reload
+        self.reload()
 
-    def follow(self) -> None:
+    def reload(self) -> None:
         """Other rules are applied: from now on everybody may do what these say."""
         self.access = Access.decode(self._node.guard.document)
-        self._founder.rights = frozenset() if self.access.users else frozenset({"users"})
+        self._bootstrap_caller.rights = frozenset() if self.access.users else frozenset({"users"})
         for name in self._callers.keys() - self.access.users.keys():
-            self._dismiss(self._callers.pop(name))
-        for token in self._bearers.keys() - self.access.tokens.values():
-            self._dismiss(self._bearers.pop(token))
-        for caller in (*self._callers.values(), *self._bearers.values()):
-            _allow(caller, self.access.role_of(caller.name))
+            self._revoke(self._callers.pop(name))
+        for token in self._token_callers.keys() - self.access.tokens.values():
+            self._revoke(self._token_callers.pop(token))
+        for caller in (*self._callers.values(), *self._token_callers.values()):
+            _apply_role(caller, self.access.role_of(caller.name))
 
-    def _dismiss(self, caller: Caller) -> None:
+    def _revoke(self, caller: Caller) -> None:
         """Let the open connections of a caller do nothing any more, also if somebody gets that name later."""
-        _allow(caller, Role())
-        caller.dismissed = True
-        self.on_gone(caller)
+        _apply_role(caller, Role())
+        caller.revoked = True
+        self.on_revoked(caller)
 
-    def _end_tokens(self) -> None:
+    def _expire_tokens(self) -> None:
         """Dismiss the bearers of tokens whose time has come, and look again at the next one's."""
-        if self._next_end is not None:
-            self._next_end.cancel()
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
         now_ms = self._node.time.now_ms
-        if ended := [token for token in self._bearers if 0 < token.ends_ms <= now_ms]:
-            for token in ended:
-                self._dismiss(self._bearers.pop(token))
+        if expired := [token for token in self._token_callers if 0 < token.ends_ms <= now_ms]:
+            for token in expired:
+                self._revoke(self._token_callers.pop(token))
             self._node.watches.close()      # as at a change of the rules: whoever may still have one goes on
             self._node.ingress.request_wake()
-        if left_s := [(token.ends_ms - now_ms) / 1000 for token in self._bearers if token.ends_ms > 0]:
-            self._next_end = asyncio.get_running_loop().call_later(min(TOKEN_AGAIN_S, *left_s), self._end_tokens)
+        if left_s := [(token.ends_ms - now_ms) / 1000 for token in self._token_callers if token.ends_ms > 0]:
+            self._expiry_timer = asyncio.get_running_loop().call_later(min(TOKEN_RECHECK_S, *left_s), self._expire_tokens)
 
-    def named(self, name: str) -> Caller | None:
+    def caller_for(self, name: str) -> Caller | None:
         """The caller of that name; None where there is no such user."""
         if name not in self.access.users:
             return None
         caller = self._callers.get(name)
         if caller is None:
-            caller = self._callers[name] = Caller(name, Grants(name), frozenset(), self._allowances.of(name))
-            _allow(caller, self.access.role_of(name))
+            caller = self._callers[name] = Caller(name, Grants(name), frozenset(), self._rate_limiters.of(name))
+            _apply_role(caller, self.access.role_of(name))
         return caller
 
-    def who(self, credentials: str, certified: str, known: Known, *, from_here: bool = False) -> None:
+    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, from_here: bool = False) -> None:
         """Find out who asks, by their credentials or else by whom their certificate names."""
         if not self.enabled:
-            known(NOBODY, "")
+            on_result(UNRESTRICTED, "")
             return
         if not self.access.users:
             # The users may be in a part of the log that is not received or not applied yet.
             guard = self._node.guard
-            allowed = (from_here or bool(certified)) and not credentials and guard.has_replayed
-            why = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else NOT_YET
-            known(self._founder if allowed else None, "" if allowed else why)
+            allowed = (from_here or bool(certificate_name)) and not credentials and guard.has_replayed
+            reason = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else USERS_NOT_LOADED
+            on_result(self._bootstrap_caller if allowed else None, "" if allowed else reason)
             return
-        scheme, _, said = credentials.partition(" ")
+        scheme, _, credential = credentials.partition(" ")
         if not credentials:
-            caller = self.named(certified) if certified else None
-            known(caller, "" if caller else "this node has to know who asks: give a user and a password, or a token")
+            caller = self.caller_for(certificate_name) if certificate_name else None
+            on_result(caller, "" if caller else "this node has to know who asks: give a user and a password, or a token")
         elif scheme.lower() == "bearer":
-            caller = self._by_token(said.strip())
-            known(caller, "" if caller else WRONG_TOKEN)
+            caller = self._by_token(credential.strip())
+            on_result(caller, "" if caller else BAD_TOKEN)
         elif scheme.lower() == "basic":
-            self._by_password(said.strip(), known)
+            self._by_password(credential.strip(), on_result)
         else:
-            known(None, "credentials are `Basic` or `Bearer`")
+            on_result(None, "credentials are `Basic` or `Bearer`")
 
-    def _by_token(self, said: str) -> Caller | None:
-        name, _, secret = said.partition(".")
+    def _by_token(self, credential: str) -> Caller | None:
+        name, _, secret = credential.partition(".")
         token = self.access.tokens.get(name)
-        right = hmac.compare_digest(sha256_of(secret), token.sha256 if token else "")
-        if token is None or not right or 0 < token.ends_ms <= self._node.time.now_ms:
+        matches = hmac.compare_digest(hash_token(secret), token.sha256 if token else "")
+        if token is None or not matches or 0 < token.ends_ms <= self._node.time.now_ms:
             return None
-        caller = self._bearers.get(token)
-        if caller is None and (user := self.named(token.user)) is not None:
-            caller = self._bearers[token] = Caller(user.name, Grants(user.name), frozenset(), user.allowance)
-            _allow(caller, self.access.role_of(user.name))
-            self._end_tokens()
+        caller = self._token_callers.get(token)
+        if caller is None and (user := self.caller_for(token.user)) is not None:
+            caller = self._token_callers[token] = Caller(user.name, Grants(user.name), frozenset(), user.rate_limiter)
+            _apply_role(caller, self.access.role_of(user.name))
+            self._expire_tokens()
         return caller
 
-    def _by_password(self, said: str, known: Known) -> None:
-        given = name_and_password(said)
+    def _by_password(self, credential: str, on_result: AuthCallback) -> None:
+        given = decode_basic_credentials(credential)
         if given is None:
-            known(None, "`Basic` is followed by the Base64 of NAME:PASSWORD")
+            on_result(None, "`Basic` is followed by the Base64 of NAME:PASSWORD")
             return
         name, password = given
         user = self.access.users.get(name)
         stored = user.password if user else ""
-        mark = hmac.digest(self._secret, f"{name}:{password}".encode(), "sha256")
-        if stored and hmac.compare_digest(self._right.get(mark, ""), stored):
-            known(self.named(name), "")
-        elif mark in self._checking:
-            self._checking[mark].append(known)
-        elif len(self._checking) >= MOST_CHECKED:
-            known(None, BUSY)
+        digest = hmac.digest(self._secret, f"{name}:{password}".encode(), "sha256")
+        if stored and hmac.compare_digest(self._verified.get(digest, ""), stored):
+            on_result(self.caller_for(name), "")
+        elif digest in self._pending:
+            self._pending[digest].append(on_result)
+        elif len(self._pending) >= MAX_PENDING_CHECKS:
+            on_result(None, BUSY)
         else:
-            self._checking[mark] = [known]
-            checked = self._on_thread(is_password, stored, password)
-            checked.add_done_callback(lambda done: self._checked(name, stored, mark, done))
+            self._pending[digest] = [on_result]
+            checked = self._on_thread(verify_password, stored, password)
+            checked.add_done_callback(lambda done: self._on_verified(name, stored, digest, done))
 
-    def _checked(self, name: str, stored: str, mark: bytes, done: asyncio.Future[bool]) -> None:
+    def _on_verified(self, name: str, stored: str, digest: bytes, done: asyncio.Future[bool]) -> None:
         user = self.access.users.get(name)      # who may have got another password meanwhile
         if not done.cancelled() and done.result() and user is not None and user.password == stored:
-            self._right[mark] = stored
-            self._tell(mark, self.named(name), "")
+            self._verified[digest] = stored
+            self._notify(digest, self.caller_for(name), "")
         else:
-            asyncio.get_running_loop().call_later(WRONG_COSTS_S, self._tell, mark, None, WRONG)
+            asyncio.get_running_loop().call_later(FAILURE_DELAY_S, self._notify, digest, None, BAD_PASSWORD)
 
-    def _tell(self, mark: bytes, caller: Caller | None, why: str) -> None:
-        for known in self._checking.pop(mark):
-            known(caller, why)
+    def _notify(self, digest: bytes, caller: Caller | None, reason: str) -> None:
+        for on_result in self._pending.pop(digest):
+            on_result(caller, reason)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Have a change of the rules carried out, with the hash of a password in the place of the password."""
@@ -197,14 +197,14 @@ class Callers:
         def hashed(done: asyncio.Future[str]) -> None:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "this node stops; nothing was done"})
-            elif not caller.may("users"):       # the rules have changed during the hashing
+            elif not caller.has_permission("users"):       # the rules have changed during the hashing
                 deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
             else:
                 self._node.admin({**request, "password": done.result()}, deliver)
 
-        self._on_thread(hash_of, password).add_done_callback(hashed)
+        self._on_thread(hash_password, password).add_done_callback(hashed)
 
-    def found(self, path: str) -> None:
+    def bootstrap_admin(self, path: str) -> None:
         """As the leader of a cluster that has no users yet: make the one in this file its administrator.
 
         Where there is none, say how to make one. Both wait until the entries of earlier leaders are applied, which may
@@ -213,9 +213,9 @@ class Callers:
         guard = self._node.guard
         if not self.enabled or self.access.users or not guard.leads:
             return
-        again = partial(asyncio.get_running_loop().call_later, FOUND_AGAIN_S, self.found, path)
+        retry = partial(asyncio.get_running_loop().call_later, BOOTSTRAP_RETRY_S, self.bootstrap_admin, path)
         if not guard.is_settled:
-            again()
+            retry()
             return
 
         def done(status: int, answer: dict[str, Any]) -> None:
@@ -224,7 +224,7 @@ class Callers:
             elif status == Status.INVALID_REQUEST:
                 log.error("auth.admin_file: the user of %s cannot be made: %s", path, answer["error"])
             else:
-                again()
+                retry()
 
         def read(reading: asyncio.Future[str]) -> None:
             if reading.cancelled():
@@ -237,14 +237,14 @@ class Callers:
                 name, _, password = reading.result().partition(":")
                 if password:
                     user = {"set": "user", "name": name, "password": password, "roles": [ADMIN]}
-                    self.admin(self._founder, {"do": "rules", **user}, done)
+                    self.admin(self._bootstrap_caller, {"do": "rules", **user}, done)
                 else:
                     log.error("auth.admin_file: the first line of %s has to be NAME:PASSWORD", path)
 
         if path == OFF:
             log.warning("%s", NO_USERS)
         else:
-            self._on_thread(first_line_of, path).add_done_callback(read)
+            self._on_thread(read_first_line, path).add_done_callback(read)
 
     def _on_thread(self, work: Callable[..., T], *arguments: str) -> asyncio.Future[T]:
         self._pool = self._pool or ThreadPoolExecutor(1, "passwords")
@@ -252,40 +252,40 @@ class Callers:
 
     def close(self) -> None:
         """Check no more passwords and tokens."""
-        if self._next_end is not None:
-            self._next_end.cancel()
+        if self._expiry_timer is not None:
+            self._expiry_timer.cancel()
         if self._pool is not None:
             self._pool.shutdown(wait=False, cancel_futures=True)
 
 
-def _allow(caller: Caller, role: Role) -> None:
+def _apply_role(caller: Caller, role: Role) -> None:
     assert caller.grants is not None, "a user has grants"
     caller.grants.replace(role.reads, role.writes)
     caller.rights = role.rights
 
 
-def name_and_password(said: str) -> tuple[str, str] | None:
+def decode_basic_credentials(credential: str) -> tuple[str, str] | None:
     """What follows `Basic`, taken apart; None where it is not that."""
     try:
-        name, colon, password = b64decode(said, validate=True).decode().partition(":")
+        name, colon, password = b64decode(credential, validate=True).decode().partition(":")
     except ValueError:      # no ASCII, no Base64, or no UTF-8 within
         return None
     return (name, password) if colon else None
 
 
-def example_of_signing_in(config: NodeConfig) -> str:
+def login_example(config: NodeConfig) -> str:
     """A command that asks this node, for whoever reads its log."""
     authority = "system" if config.tls.ca == OFF else config.tls.ca
     encrypted = f" --ca {authority}" if config.tls.enabled else ""
     return f"FASTKV_USER=NAME fastkv cluster status --endpoints {config.cluster.nodes[config.node_id].raft}{encrypted}"
 
 
-def sha256_of(secret: str) -> str:
+def hash_token(secret: str) -> str:
     """How the secret of a token is stored."""
     return hashlib.sha256(secret.encode()).hexdigest()
 
 
-def first_line_of(path: str) -> str:
+def read_first_line(path: str) -> str:
     """The text of a file, up to the end of its first line."""
     try:
         with open(path, encoding="utf-8") as file:
@@ -294,14 +294,14 @@ def first_line_of(path: str) -> str:
         raise ValueError(f"{path} is not valid UTF-8") from None
 
 
-def hash_of(password: str) -> str:
+def hash_password(password: str) -> str:
     """How a password is stored. To be called on a thread."""
     from argon2 import PasswordHasher
 
     return PasswordHasher().hash(password)
 
 
-def is_password(stored: str, password: str) -> bool:
+def verify_password(stored: str, password: str) -> bool:
     """Whether a password belongs to a hash; it takes as long where there is none. To be called on a thread."""
     from argon2 import PasswordHasher
     from argon2.exceptions import Argon2Error, InvalidHashError

@@ -8,19 +8,19 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-PIECE = 2000
+CHUNK_ITEMS = 2000
 """How many items of an answer are dealt with in one turn: some milliseconds' worth."""
 
 
-def in_pieces(items: Sequence[T], make: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]) -> None:
-    """Call `done` with what `make` has made of the items, a piece at a time; at once if there are few of them."""
-    made: list[bytes] = []
+def map_in_chunks(items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]) -> None:
+    """Call `done` with what `encode` has made of the items, a piece at a time; at once if there are few of them."""
+    chunks: list[bytes] = []
 
-    def go_on(at: int) -> None:
-        made.append(make(items[at : at + PIECE]))
-        if at + PIECE < len(items):
-            asyncio.get_running_loop().call_soon(go_on, at + PIECE)
+    def run_chunk(start: int) -> None:
+        chunks.append(encode(items[start : start + CHUNK_ITEMS]))
+        if start + CHUNK_ITEMS < len(items):
+            asyncio.get_running_loop().call_soon(run_chunk, start + CHUNK_ITEMS)
         else:
-            done(made)
+            done(chunks)
 
-    go_on(0)
+    run_chunk(0)

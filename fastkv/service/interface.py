@@ -15,9 +15,9 @@ from typing import Any, Protocol
 from fastkv.config import NodeConfig
 from fastkv.node import NodeStatus
 from fastkv.node.watches import Tell, Wanted
-from fastkv.service.authentication import Known
+from fastkv.service.authentication import AuthCallback
 from fastkv.service.principal import Caller
-from fastkv.service.rate_limits import Allowances
+from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.wire.members import ClusterStatus
 
 Deliver = Callable[[int, int, int, bytes], None]
@@ -30,7 +30,7 @@ call may come before the method that was given `deliver` has returned.
 
 
 class Service(Protocol):
-    """One node, as a face sees it. Implemented by `local.LocalService`, and by a dictionary in the tests."""
+    """One node, as a face sees it. Implemented by `local.NodeService`, and by a dictionary in the tests."""
 
     @property
     def config(self) -> NodeConfig:
@@ -41,17 +41,17 @@ class Service(Protocol):
         """Whether the node can serve: a leader is known and storage works. Equals `health()["status"] == "ok"`."""
 
     @property
-    def asks_who(self) -> bool:
+    def auth_required(self) -> bool:
         """Whether clients have to say who they are, or to show a certificate."""
 
     @property
-    def addresses(self) -> Allowances:
+    def addresses(self) -> RateLimiterRegistry:
         """How much may be asked for from each address. Faces count their requests there, and in the caller's."""
 
-    def who(self, credentials: str, certified: str, known: Known, *, from_here: bool = False) -> None:
+    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, from_here: bool = False) -> None:
         """Find out who asks: by what HTTP has in `Authorization`, or else by whom their certificate names.
 
-        `known(caller, why)` gets None and the reason where nobody may ask so. It may be called before this returns.
+        `on_result(caller, why)` gets None and the reason where nobody may ask so. It may be called before this returns.
         """
 
     @property

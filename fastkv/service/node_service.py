@@ -20,14 +20,14 @@ from fastkv.node.log_inspect import PAGE_BYTES, described, first_of_page
 from fastkv.node.watches import Tell, Wanted, Watch
 from fastkv.raft import LEADER
 from fastkv.service.audit_log import audited
-from fastkv.service.authentication import Callers, Known
-from fastkv.service.chunked import in_pieces
+from fastkv.service.authentication import AuthCallback, Authenticator
+from fastkv.service.chunked import map_in_chunks
 from fastkv.service.held_messages import HeldMessages
 from fastkv.service.interface import Deliver
 from fastkv.service.principal import Caller
-from fastkv.service.rate_limits import Allowances
+from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.service.roles import ROLE_NAMES
-from fastkv.service.scan_forwarding import PageRelay, sign, signed_by
+from fastkv.service.scan_forwarding import ScanForwarder, split_cursor, tag_cursor
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
 from fastkv.wire.client import ScanRequest, decode_scan_request, encode_scan_page
@@ -42,7 +42,7 @@ PUBLISH_SINCE = 3
 """The version of the protocol that tells other nodes of messages."""
 
 
-class LocalService:
+class NodeService:
     """Implements `service.Service` over a node in this process. Runs on the node's loop."""
 
     def __init__(
@@ -66,24 +66,24 @@ class LocalService:
         self._encryption = encryption
         self.on_published: Callable[[bytes, bytes], object] = lambda channel, message: None
         self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
-        self.relay = PageRelay(config.cluster.name, encryption)
+        self.scan_forwarder = ScanForwarder(config.cluster.name, encryption)
         limits, stats = config.limits, node.outbox.stats
-        self.users = Allowances(stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
-        self.addresses = Allowances(
+        self.users = RateLimiterRegistry(stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
+        self.addresses = RateLimiterRegistry(
             stats, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
         )
-        self.callers = Callers(node, self.users, enabled=config.auth.enabled)
+        self.authenticator = Authenticator(node, self.users, enabled=config.auth.enabled)
         self._sinks: dict[Caller, CallbackSink] = {}
-        self.callers.on_gone = lambda caller: self._sinks.pop(caller, None)
+        self.authenticator.on_revoked = lambda caller: self._sinks.pop(caller, None)
 
     @property
-    def asks_who(self) -> bool:
+    def auth_required(self) -> bool:
         """Whether clients have to say who they are, or to show a certificate."""
-        return self.callers.enabled or self.config.tls.verify_clients
+        return self.authenticator.enabled or self.config.tls.verify_clients
 
-    def who(self, credentials: str, certified: str, known: Known, *, from_here: bool = False) -> None:
-        """Find out who asks; see `service.Service.who`."""
-        self.callers.who(credentials, certified, known, from_here=from_here)
+    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, from_here: bool = False) -> None:
+        """Find out who asks; see `service.Service.authenticate`."""
+        self.authenticator.authenticate(credentials, certificate_name, on_result, from_here=from_here)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
@@ -120,7 +120,7 @@ class LocalService:
 
     def receive_published(self, channel: bytes, message: bytes) -> None:
         """Pass a message from another node to `on_published`, once this node has the current permissions."""
-        if self.callers.enabled:
+        if self.authenticator.enabled:
             self._held.add(channel, message)
         else:
             self.on_published(channel, message)
@@ -170,7 +170,7 @@ class LocalService:
                     return encode_lease_list([Lease(one, ttl, max(0, due - now_ms), count) for one, ttl, due, count in some])
 
                 head = encode_leases_header(now_ms, len(listed), 0)
-                in_pieces(listed, encoded, lambda made: deliver(Status.OK, 0, 0, b"".join([head, *made])))
+                map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
             elif (shown := leases.shown(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
             elif _may_read(caller, b"", b"") or caller.owns(leases.owner_of(lease_id)):
@@ -182,13 +182,13 @@ class LocalService:
                 deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
 
         if lease_id or _may_read(caller, b"", b""):
-            self._read_soon(serve, deliver)
+            self._after_read_index(serve, deliver)
         else:
             deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
 
     def confirm(self, deliver: Deliver) -> None:
         """Deliver OK once all that was acknowledged before is applied here; see `service.Service.confirm`."""
-        self._read_soon(lambda: deliver(Status.OK, 0, 0, b""), deliver)
+        self._after_read_index(lambda: deliver(Status.OK, 0, 0, b""), deliver)
 
     def confirm_permissions(self, deliver: Deliver) -> None:
         """Deliver OK once this node has the current permissions; see `service.Service.confirm_permissions`."""
@@ -199,12 +199,12 @@ class LocalService:
             else:
                 deliver(status, flags, revision, payload)
 
-        if self.callers.enabled:
+        if self.authenticator.enabled:
             self.confirm(confirmed)
         else:
             deliver(Status.OK, 0, 0, b"")
 
-    def _read_soon(self, serve: Callable[[], None], deliver: Deliver) -> None:
+    def _after_read_index(self, serve: Callable[[], None], deliver: Deliver) -> None:
         """Call `serve` once the state is confirmed, or deliver why it is not."""
         ingress = self._node.ingress
         if ingress.refuse_reads:
@@ -249,12 +249,12 @@ class LocalService:
             return
         if request.cursor:
             try:
-                owner, cursor = signed_by(request.cursor)
+                owner, cursor = split_cursor(request.cursor)
             except CursorExpired as error:
                 deliver(Status.CURSOR_EXPIRED, 0, 0, str(error).encode())
                 return
             if owner != self.config.node_id:
-                self._relay_scan(owner, body, deliver)
+                self._forward_scan(owner, body, deliver)
                 return
             request = replace(request, cursor=cursor)
 
@@ -262,14 +262,14 @@ class LocalService:
         if confirmed and not self._node.ingress.refuse_reads:
             self._serve_scan(request, deliver)      # a cursor's view was confirmed when it was opened
         else:
-            self._read_soon(lambda: self._serve_scan(request, deliver), deliver)
+            self._after_read_index(lambda: self._serve_scan(request, deliver), deliver)
 
-    def _relay_scan(self, owner: str, body: bytes, deliver: Deliver) -> None:
+    def _forward_scan(self, owner: str, body: bytes, deliver: Deliver) -> None:
         member = self._node.member(owner)
         if member is None or not member.raft:
             deliver(Status.CURSOR_EXPIRED, 0, 0, b"no member of this cluster keeps the listing's snapshot; start again")
             return
-        self.relay.fetch(owner, member.raft, body, deliver)
+        self.scan_forwarder.fetch(owner, member.raft, body, deliver)
 
     def _serve_scan(self, request: ScanRequest, deliver: Deliver, *, patient: bool = False) -> None:
         limits = self.config.limits
@@ -280,9 +280,9 @@ class LocalService:
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
                 patient=patient,
             )
-        except WouldWait as away:
+        except WouldWait as error:
             self._node.machine.fetches.put_off(
-                away.args[0],
+                error.args[0],
                 lambda: self._serve_scan(request, deliver, patient=True),
                 lambda status: deliver(status, 0, 0, status_message(status)),
             )
@@ -293,7 +293,7 @@ class LocalService:
         except FutureRevision as error:
             deliver(Status.FUTURE_REVISION, 0, error.revision, b"")
         else:
-            cursor = sign(self.config.node_id, page.cursor)
+            cursor = tag_cursor(self.config.node_id, page.cursor)
             deliver(Status.OK, 0, 0, encode_scan_page(page.revision, page.count, cursor, page.items))
 
     def _callback_failed(self, error: BaseException) -> None:
@@ -301,23 +301,23 @@ class LocalService:
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Ask for other members, another leader, or other rules; see `fastkv.node.admin`."""
-        does = request.get("do")
-        if does == "members":
+        action = request.get("do")
+        if action == "members":
             self._node.admin(request, deliver)
             return
-        if does != "access":
+        if action != "access":
             deliver = audited(caller, request, deliver)
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status != Status.OK:
                 status = Status.NO_LEADER if status == Status.TIMEOUT else status       # nothing was done
                 deliver(status, {"error": status_message(status).decode()})
-            elif not caller.may("users" if does in ("rules", "access") else "members"):
+            elif not caller.has_permission("users" if action in ("rules", "access") else "members"):
                 deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
-            elif does == "rules":
-                self.callers.admin(caller, request, deliver)
-            elif does == "access":
-                deliver(Status.OK, self.callers.access.described())
+            elif action == "rules":
+                self.authenticator.admin(caller, request, deliver)
+            elif action == "access":
+                deliver(Status.OK, self.authenticator.access.described())
             else:
                 self._node.admin(request, deliver)
 
@@ -417,10 +417,10 @@ class LocalService:
 
     def _problems(self, node: NodeStatus) -> list[str]:
         archive = self._archive.problem if self._archive is not None else ""
-        away = [node.fetch_problem, archive, node.store_away]
-        return [node.alarm, node.refusal, *node.doubts, *self._unfound(node), *away]
+        storage_problems = [node.fetch_problem, archive, node.store_away]
+        return [node.alarm, node.refusal, *node.doubts, *self._unreachable_peers(node), *storage_problems]
 
-    def _unfound(self, node: NodeStatus) -> list[str]:
+    def _unreachable_peers(self, node: NodeStatus) -> list[str]:
         """While there is no leader: which nodes this one cannot find, and where it looks for them."""
         if node.leader:
             return []

@@ -18,21 +18,21 @@ class Caller:
     """The keys that they may read and write; None for all."""
     rights: frozenset[str] | None = None
     """What else they may do, of `kv.access.RIGHTS`; None for everything."""
-    allowance: RateLimiter | None = None
+    rate_limiter: RateLimiter | None = None
     """How much they may ask for; None for as much as they like."""
-    dismissed: bool = False
+    revoked: bool = False
     """Whether the user was removed, or the token was removed or has expired."""
 
-    def may(self, right: str) -> bool:
+    def has_permission(self, permission: str) -> bool:
         """Whether they have one of these rights."""
-        return self.rights is None or right in self.rights
+        return self.rights is None or permission in self.rights
 
     def owns(self, owner: int) -> bool:
         """Return whether this caller is the user with the id `owner`."""
-        return self.grants is not None and self.grants.user_id == owner and not self.dismissed
+        return self.grants is not None and self.grants.user_id == owner and not self.revoked
 
 
-NOBODY = Caller()
+UNRESTRICTED = Caller()
 """The caller of every request where clients need not say who they are, and of the cluster's own nodes."""
-STRANGER = Caller("", Grants(), frozenset())
+ANONYMOUS = Caller("", Grants(), frozenset())
 """Somebody who has not said who they are where that is asked for."""

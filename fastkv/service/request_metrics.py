@@ -1,7 +1,7 @@
 """How requests are counted: how many, by operation and code, and how long they took.
 
 Both labels come from small fixed sets (routes or opcodes, and codes), never from what a client sends. `RequestMetrics`
-counts the requests of the HTTP face, `RawRequests` reads what the raw port has counted.
+counts the requests of the HTTP face, `BinaryRequestMetrics` reads what the raw port has counted.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _OPS: dict[int, str] = {
     Opcode.LEASES: "leases",
 }
 _CODES = {int(status): status.name for status in Status}
-_UNASKED = frozenset({Opcode.GOODBYE})
+_UNSOLICITED = frozenset({Opcode.GOODBYE})
 """What a node says without being asked."""
 
 
@@ -108,7 +108,7 @@ class RequestMetrics:
         duration.observe(seconds)
 
 
-class RawRequests:
+class BinaryRequestMetrics:
     """The requests of the raw port, as its compiled connections have counted them."""
 
     def __init__(self, counted: RequestStats) -> None:
@@ -119,7 +119,7 @@ class RawRequests:
         """Requests by operation and code."""
         totals: Counter[tuple[str, str]] = Counter()
         for (opcode, status), count in self._stats.totals().items():
-            if opcode not in _UNASKED:
+            if opcode not in _UNSOLICITED:
                 totals[_OPS.get(opcode, OTHER), _CODES.get(status, "UNKNOWN")] += count
         return totals
 
@@ -127,7 +127,7 @@ class RawRequests:
     def durations(self) -> dict[str, Distribution]:
         """How long they took, by operation."""
         durations: dict[str, Distribution] = {}
-        for opcode in {opcode for opcode, _ in self._stats.totals()} - _UNASKED:
+        for opcode in {opcode for opcode, _ in self._stats.totals()} - _UNSOLICITED:
             op = _OPS.get(opcode, OTHER)
             durations.setdefault(op, Distribution(REQUEST_BOUNDS_S)).add(
                 Distribution(REQUEST_BOUNDS_S, *self._stats.latencies(opcode))

@@ -27,22 +27,22 @@ _HEADER = struct.Struct("<IBBHQ")
 Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
-def sign(node_id: str, cursor: bytes) -> bytes:
+def tag_cursor(node_id: str, cursor: bytes) -> bytes:
     """A node's cursor as clients get it: `u8 length | node id | cursor`. Empty if the cursor is."""
     name = node_id.encode()
     return bytes([len(name)]) + name + cursor if cursor else b""
 
 
-def signed_by(cursor: bytes) -> tuple[str, bytes]:
+def split_cursor(cursor: bytes) -> tuple[str, bytes]:
     """The node that gave a cursor out, and the node's own cursor. CursorExpired if the bytes are not a cursor."""
-    behind = 1 + int.from_bytes(cursor[:1])
+    name_end = 1 + int.from_bytes(cursor[:1])
     try:
-        return cursor[1:behind].decode(), cursor[behind:]
+        return cursor[1:name_end].decode(), cursor[name_end:]
     except UnicodeDecodeError:
         raise CursorExpired("that is no cursor of this cluster; start the listing again without it") from None
 
 
-class PageRelay:
+class ScanForwarder:
     """Fetches pages from other nodes of a cluster."""
 
     def __init__(self, cluster: str, encryption: Encryption | None = None) -> None:
@@ -60,7 +60,7 @@ class PageRelay:
     async def _fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
         try:
             async with asyncio.timeout(TIMEOUT_S):
-                status, payload = await self._ask(node_id, address, body)
+                status, payload = await self._request(node_id, address, body)
         except asyncio.CancelledError:
             deliver(Status.SHUTTING_DOWN, 0, 0, b"this node stops")
             raise
@@ -70,25 +70,25 @@ class PageRelay:
             payload = f"{node_id}, which keeps the listing's snapshot, cannot be reached: {reason}".encode()
         deliver(status, 0, 0, payload)
 
-    async def _ask(self, node_id: str, address: str, body: bytes) -> tuple[int, bytes]:
+    async def _request(self, node_id: str, address: str, body: bytes) -> tuple[int, bytes]:
         host, _, port = address.rpartition(":")
         found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
         try:
-            reader, writer = await race([partial(self._reach, node_id, numeric, int(port)) for numeric in found], _drop)
+            reader, writer = await race([partial(self._connect, node_id, numeric, int(port)) for numeric in found], _drop)
         except AllFailed as failed:
             raise OSError(str(failed)) from None
         try:
             writer.write(encode_frame(Opcode.SCAN, 0, 0, 1, body))
-            return await self._answer(reader)
+            return await self._read_response(reader)
         finally:
             writer.close()
 
-    async def _reach(self, node_id: str, numeric: str, port: int) -> Stream:
+    async def _connect(self, node_id: str, numeric: str, port: int) -> Stream:
         """Connect to a node that answers a HELLO."""
         reader, writer = await self._open(numeric, port)
         try:
             writer.write(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", self._cluster)))
-            status, payload = await self._answer(reader)
+            status, payload = await self._read_response(reader)
             if status != Status.OK:
                 raise ConnectionRefusedError(payload.decode(errors="replace"))
             if (found := decode_hello_reply(payload).node_id) != node_id:
@@ -111,7 +111,7 @@ class PageRelay:
                     raise
         return await asyncio.open_connection(numeric, port)
 
-    async def _answer(self, reader: asyncio.StreamReader) -> tuple[int, bytes]:
+    async def _read_response(self, reader: asyncio.StreamReader) -> tuple[int, bytes]:
         length, _, _, status, _ = _HEADER.unpack(await reader.readexactly(FRAME_HEADER_BYTES))
         if length > ANSWER_LIMIT_BYTES:
             raise ValueError(f"an answer of {length} bytes")

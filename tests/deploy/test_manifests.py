@@ -19,7 +19,7 @@ from fastkv.cli.output import Exit
 from fastkv.config import NodeConfig, load_config
 from fastkv.config.settings import ServerSettings
 from fastkv.net.certificates import EVERY_NODE, node_uri
-from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_NOT_YET
+from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from fastkv.version import __version__
 from tests.deploy.composed import CERTS, ROOT, SERVICES
 
@@ -249,7 +249,7 @@ def test_the_unit_tries_again_for_as_long_as_that_may_help() -> None:
     assert settings["StartLimitIntervalSec"] == "0"
     given_up = set(map(int, settings["RestartPreventExitStatus"].split()))
     assert given_up == {EXIT_FAILED, Exit.USAGE}
-    assert not given_up & {EXIT_NOT_YET, EXIT_BROKEN}
+    assert not given_up & {EXIT_TEMPFAIL, EXIT_BROKEN}
 
 
 def test_three_machines() -> None:

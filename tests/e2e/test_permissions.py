@@ -17,7 +17,7 @@ from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.settings import Settings
 from fastkv.errors import PermissionDenied
-from fastkv.service.authentication import sha256_of
+from fastkv.service.authentication import hash_token
 from tests.e2e.cluster import Cluster, Node, eventually
 
 pytestmark = pytest.mark.e2e
@@ -258,7 +258,7 @@ def test_what_is_taken_away_is_gone_at_once_also_for_open_watches(node: Node) ->
 
 def test_a_token_that_is_removed_is_gone_for_open_connections_and_its_user_is_not(node: Node) -> None:
     with connected(node, "admin") as admin, connected(node, "reader") as by_password:
-        admin.admin({"do": "rules", "set": "token", "name": "t1", "user": "reader", "sha256": sha256_of("s3cret")})
+        admin.admin({"do": "rules", "set": "token", "name": "t1", "user": "reader", "sha256": hash_token("s3cret")})
         with fastkv.connect(node.endpoint, token="t1.s3cret") as kv, kv.watch(prefix="a/") as watch:
             admin.admin({"do": "rules", "remove": "token", "name": "t1"})
             admin.put(KEY, "1")

@@ -20,7 +20,7 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import PermissionDenied
 from fastkv.net.ca import Authority
 from fastkv.net.certificates import EVERY_NODE
-from fastkv.service.authentication import sha256_of
+from fastkv.service.authentication import hash_token
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, paused
@@ -81,7 +81,7 @@ def change(nodes: Cluster | list[Node], **asked: object) -> None:
 def add_user(cluster: Cluster, name: str, role: str) -> None:
     """Create a user with the token `NAME.secret`, and wait until every node knows it."""
     change(cluster, set="user", name=name, roles=[role])
-    change(cluster, set="token", name=name, user=name, sha256=sha256_of("secret"))
+    change(cluster, set="token", name=name, user=name, sha256=hash_token("secret"))
     for node in cluster:
         eventually(lambda at=node: name in at.request("GET", "/cluster/access")[1].get("tokens", ()), within_s=60,
                    what="the token")  # fmt: skip

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from fastkv.server.runtime import EXIT_NOT_YET
+from fastkv.server.runtime import EXIT_TEMPFAIL
 from tests.e2e.cluster import START_TIMEOUT_S, Node, eventually
 
 pytestmark = pytest.mark.e2e
@@ -84,5 +84,5 @@ def test_an_address_or_a_name_that_is_not_there_yet_may_be_tried_again(
     config.write_text(f'server: {{host: "{host}"}}\nsecurity: {{insecure: true}}\n')
     node.start(wrap=within, environment={"KV_CONFIG": str(config)})
     assert node.process is not None
-    assert node.process.wait(START_TIMEOUT_S) == EXIT_NOT_YET
+    assert node.process.wait(START_TIMEOUT_S) == EXIT_TEMPFAIL
     assert f"cannot listen for raw TCP on {host}" in node.log_text()

@@ -14,7 +14,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import NodeConfig, load_config
 from fastkv.raft_log_types import HardState, Segment
-from fastkv.server.builder import Assembly
+from fastkv.server.builder import NodeBuilder
 from fastkv.storage.directory import DataDirectory
 
 CLUSTER, NODE = "damaged", "node-1"
@@ -57,12 +57,12 @@ class Posted:
         callback(*arguments)
 
 
-def opened(config: NodeConfig, directory: DataDirectory, posted: Posted) -> Assembly:
+def opened(config: NodeConfig, directory: DataDirectory, posted: Posted) -> NodeBuilder:
     """What a start makes of the directory."""
-    return Assembly(config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None)
+    return NodeBuilder(config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None)
 
 
-def closed(parts: Assembly) -> None:
+def closed(parts: NodeBuilder) -> None:
     parts.log.close()
     parts.machine.close()
     parts.store.close()

@@ -1,6 +1,6 @@
 """Lives of the storage half of a node, each in a process of its own that may be killed at any moment.
 
-Directory, log, store and state machine are the production ones, opened as `Assembly` opens them; consensus is left out,
+Directory, log, store and state machine are the production ones, opened as `NodeBuilder` opens them; consensus is left out,
 as if this node were a cluster of its own: what its log has is committed. Entry i puts key i, so that the state at any
 index is known. Whatever a life promises (an entry acknowledged, a vote, the number of its disk, that it founds no
 cluster) it says on a pipe, after it has become durable; a later life has to keep it.
@@ -26,7 +26,7 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv.config import ClusterSettings, NodeConfig, StorageSettings
 from fastkv.kv.store import Snapshot, SnapshotInfo
 from fastkv.raft_log_types import HardState, Segment
-from fastkv.server.builder import Assembly
+from fastkv.server.builder import NodeBuilder
 from fastkv.storage.directory import DataDirectory
 from tests.postgres.engines import LMDB, Engine
 
@@ -99,7 +99,7 @@ class SmallNode:
             storage = replace(STORAGE, engine="postgres", postgres=engine.postgres)
         config = NodeConfig(node_id, cluster=ClusterSettings(data_dir=path), storage=storage)
         self.directory = DataDirectory.open(config.data_dir, cluster=config.cluster.name, node_id=node_id)
-        parts = Assembly(
+        parts = NodeBuilder(
             config,
             self.directory,
             post_to_loop=lambda callback, *arguments: self._posted.put((callback, arguments)),

@@ -52,8 +52,8 @@ from fastkv.kv.auth import Access, NotPossibleError, changed
 from fastkv.kv.scan_views import Cursor
 from fastkv.kv.store import StoreMeta
 from fastkv.raft import Member, Membership, Message, messages
-from fastkv.service.authentication import name_and_password
-from fastkv.service.scan_forwarding import sign, signed_by
+from fastkv.service.authentication import decode_basic_credentials
+from fastkv.service.scan_forwarding import split_cursor, tag_cursor
 from fastkv.storage.backup_file import Backup, encode_trailer, read_backup
 from fastkv.storage.lmdb.format import META_KEY, decode_meta, encode_meta
 from fastkv.storage.lmdb.verify import NAMES, NO_LIMIT, check_store
@@ -317,7 +317,7 @@ DECODERS: dict[str, Decoder] = {
     "hello": Decoder(client.decode_hello, [client.encode_hello_body(2, "node-1", "demo", disk=7, address="a:1")]),
     "http": Decoder(read_http, [bytes([step]) + b"".join(REQUESTS) for step in (3, 255)], ()),
     "redis": Decoder(read_redis, [bytes([step]) + REDIS for step in (3, 255)], (RespProtocolError,)),
-    "credentials": Decoder(lambda data: name_and_password(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
+    "credentials": Decoder(lambda data: decode_basic_credentials(data.decode("latin-1")), [b"YWxpY2U6c2VjcmV0"], ()),
     # what clients may ask
     "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_float, [b"-1.5e3", b"inf"], (CommandError,)),
@@ -325,7 +325,7 @@ DECODERS: dict[str, Decoder] = {
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),
     "scan cursor": Decoder(
-        lambda data: Cursor.decode(signed_by(data)[1]), [sign("node-1", Cursor(1, 7, 2, b"a").encode())],
+        lambda data: Cursor.decode(split_cursor(data)[1]), [tag_cursor("node-1", Cursor(1, 7, 2, b"a").encode())],
         (CursorExpired,),
     ),
     "watch": Decoder(watches.decode_watch, [watches.encode_watch(WATCH), watches.encode_cancel(7)]),

@@ -9,8 +9,8 @@ import pytest
 from fastkv._core.codes import Consistency, Opcode, Status
 from fastkv.config import NodeConfig
 from fastkv.kv import disk_reads
-from fastkv.service.node_service import LocalService
-from fastkv.service.principal import NOBODY
+from fastkv.service.node_service import NodeService
+from fastkv.service.principal import UNRESTRICTED
 from fastkv.wire.client import ScanRequest, encode_get_as_of, encode_scan_request
 from tests.core.test_transactions import within
 from tests.node.conftest import Answer, Bench
@@ -19,8 +19,8 @@ from tests.reference.txn_codec import get, scan
 
 def of_service(bench: Bench, ask: Callable[..., None], wanted: object) -> list[Answer]:
     answers: list[Answer] = []
-    service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
-    ask(service, NOBODY, wanted, lambda *answer: answers.append(answer))
+    service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
+    ask(service, UNRESTRICTED, wanted, lambda *answer: answers.append(answer))
     return answers
 
 
@@ -29,8 +29,8 @@ READS: dict[str, Callable[[Bench], list[Answer]]] = {
     "past": lambda bench: bench.ask(Opcode.GET, encode_get_as_of(b"cold", 1)),
     "key of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [get(b"cold")]).body),
     "range of a transaction": lambda bench: bench.ask(Opcode.TXN, within([], [scan(b"cold")]).body),
-    "listing": lambda bench: of_service(bench, LocalService.scan, encode_scan_request(ScanRequest(start=b"cold"))),
-    "several stale": lambda bench: of_service(bench, LocalService.read_stale, [b"cold"]),
+    "listing": lambda bench: of_service(bench, NodeService.scan, encode_scan_request(ScanRequest(start=b"cold"))),
+    "several stale": lambda bench: of_service(bench, NodeService.read_stale, [b"cold"]),
 }
 
 

@@ -13,12 +13,12 @@ import pytest
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.kv.auth import Access, changed
 from fastkv.service import authentication
-from fastkv.service.authentication import BUSY, WRONG, WRONG_TOKEN, Callers, hash_of, sha256_of
-from fastkv.service.principal import NOBODY, Caller
-from fastkv.service.rate_limits import Allowances
+from fastkv.service.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_password, hash_token
+from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.rate_limits import RateLimiterRegistry
 
 PASSWORD = "geheim: ü"
-HASH = hash_of(PASSWORD)
+HASH = hash_password(PASSWORD)
 
 
 class Guard:
@@ -38,14 +38,14 @@ def known_users(*changes: dict[str, Any]) -> Access:
     return access
 
 
-def made(access: Access, now_ms: int = 0) -> Callers:
+def made(access: Access, now_ms: int = 0) -> Authenticator:
     node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
-    return Callers(node, Allowances(RequestStats()), enabled=True)
+    return Authenticator(node, RateLimiterRegistry(RequestStats()), enabled=True)
 
 
-async def ask(of: Callers, credentials: str = "", certified: str = "", **more: bool) -> tuple[Caller | None, str]:
+async def ask(of: Authenticator, credentials: str = "", certificate_name: str = "", **more: bool) -> tuple[Caller | None, str]:
     heard: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
-    of.who(credentials, certified, lambda caller, why: heard.set_result((caller, why)), **more)
+    of.authenticate(credentials, certificate_name, lambda caller, why: heard.set_result((caller, why)), **more)
     return await heard
 
 
@@ -58,7 +58,7 @@ def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -
         users = made(Access())
         assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.NO_USERS)
         users._node.guard.is_settled = False
-        assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.NOT_YET)
+        assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.USERS_NOT_LOADED)
         users.close()
 
     asyncio.run(scenario())
@@ -66,9 +66,9 @@ def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -
 
 def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch: pytest.MonkeyPatch) -> None:
     checked: list[str] = []
-    monkeypatch.setattr(authentication, "WRONG_COSTS_S", 0)
-    real = authentication.is_password
-    monkeypatch.setattr(authentication, "is_password", lambda stored, given: checked.append(given) or real(stored, given))
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+    real = authentication.verify_password
+    monkeypatch.setattr(authentication, "verify_password", lambda stored, given: checked.append(given) or real(stored, given))
 
     async def scenario() -> None:
         users = made(known_users())
@@ -77,9 +77,9 @@ def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch:
         assert (await ask(users, basic("alice", PASSWORD)))[0] is answers[0][0], "one object for each user"
         assert checked == [PASSWORD]
         for name in ("alice", "nobody"):
-            assert await ask(users, basic(name, "guess")) == (None, WRONG)
+            assert await ask(users, basic(name, "guess")) == (None, BAD_PASSWORD)
         assert len(checked) == 3
-        monkeypatch.setattr(authentication, "MOST_CHECKED", 0)
+        monkeypatch.setattr(authentication, "MAX_PENDING_CHECKS", 0)
         assert await ask(users, basic("alice", "another")) == (None, BUSY)
         users.close()
 
@@ -94,12 +94,12 @@ def test_tokens_end_and_certificates_name_users() -> None:
         caller, _ = await ask(made(access, 999), "Bearer t1.s3cret")
         assert caller is not None
         assert caller.name == "bob"
-        assert await ask(made(access, 1000), "Bearer t1.s3cret") == (None, WRONG_TOKEN)
+        assert await ask(made(access, 1000), "Bearer t1.s3cret") == (None, BAD_TOKEN)
         for wrong in ("t1.other", "t2.s3cret", "t1", ""):
-            assert await ask(made(access), f"Bearer {wrong}") == (None, WRONG_TOKEN)
+            assert await ask(made(access), f"Bearer {wrong}") == (None, BAD_TOKEN)
         users = made(access)
-        assert (await ask(users, certified="bob"))[0] is users.named("bob")
-        assert (await ask(users, certified="mallory"))[0] is None
+        assert (await ask(users, certificate_name="bob"))[0] is users.caller_for("bob")
+        assert (await ask(users, certificate_name="mallory"))[0] is None
         assert (await ask(users, "Digest x"))[0] is None
         assert "Base64" in (await ask(users, "Basic ?"))[1]
         assert "Base64" in (await ask(users, "Basic ü"))[1]
@@ -108,19 +108,19 @@ def test_tokens_end_and_certificates_name_users() -> None:
 
 
 def test_a_token_ends_at_its_time_also_for_whoever_has_signed_in() -> None:
-    token = {"set": "token", "name": "t1", "user": "alice", "sha256": sha256_of("s3cret"), "ends_ms": 1000}
+    token = {"set": "token", "name": "t1", "user": "alice", "sha256": hash_token("s3cret"), "ends_ms": 1000}
 
     async def scenario() -> None:
         users, woken, closed = made(known_users(token), 999), asyncio.Event(), asyncio.Event()
         node: Any = users._node
         node.watches, node.ingress = SimpleNamespace(close=closed.set), SimpleNamespace(request_wake=woken.set)
-        (bearer, _), user = await ask(users, "Bearer t1.s3cret"), users.named("alice")
+        (bearer, _), user = await ask(users, "Bearer t1.s3cret"), users.caller_for("alice")
         assert bearer is not None
         assert user is not None
-        assert bearer.may("log")
+        assert bearer.has_permission("log")
         node.time.now_ms = 1000
         await woken.wait()
-        assert (bearer.may("log"), user.may("log"), closed.is_set()) == (False, True, True)
+        assert (bearer.has_permission("log"), user.has_permission("log"), closed.is_set()) == (False, True, True)
 
     asyncio.run(scenario())
 
@@ -131,7 +131,7 @@ def test_a_password_that_is_changed_while_it_is_checked_is_wrong() -> None:
         asking = asyncio.create_task(ask(users, basic("alice", PASSWORD)))
         await asyncio.sleep(0)
         users.access = known_users({"set": "user", "name": "alice", "password": "another hash"})
-        assert await asking == (None, WRONG)
+        assert await asking == (None, BAD_PASSWORD)
         users.close()
 
     asyncio.run(scenario())
@@ -143,11 +143,11 @@ def test_a_cluster_without_users_takes_the_first_from_its_own_machine() -> None:
         assert (await ask(users))[0] is None
         founder, _ = await ask(users, from_here=True)
         assert founder is not None
-        assert founder.may("users")
-        assert not founder.may("members")
+        assert founder.has_permission("users")
+        assert not founder.has_permission("members")
         users._node.guard.document = known_users().encode()  # type: ignore[misc]
-        users.follow()
-        assert not founder.may("users"), "the first was the last, on an open connection, too"
+        users.reload()
+        assert not founder.has_permission("users"), "the first was the last, on an open connection, too"
 
     asyncio.run(scenario())
 
@@ -155,4 +155,4 @@ def test_a_cluster_without_users_takes_the_first_from_its_own_machine() -> None:
 def test_where_nobody_is_asked_everybody_may_do_everything() -> None:
     users = made(known_users())
     users.enabled = False
-    assert asyncio.run(ask(users, "Basic nonsense")) == (NOBODY, "")
+    assert asyncio.run(ask(users, "Basic nonsense")) == (UNRESTRICTED, "")

@@ -1,18 +1,18 @@
 """Processors are scarce while the loop waits for one."""
 
-from fastkv.server.cpu_pressure import Processors
+from fastkv.server.cpu_pressure import CpuPressure
 
 
 def test_only_the_time_since_the_last_look_counts(tmp_path):
     counters = tmp_path / "schedstat"
-    processors = Processors(counters)
+    processors = CpuPressure(counters)
 
     def look(now_s, waited_ms):
         counters.write_text(f"900000000000 {waited_ms * 10**6} 7\n")
-        return processors.were_scarce(now_s)
+        return processors.was_contended(now_s)
 
     assert [look(1000, 50), look(1001, 350), look(1002, 355)] == [False, True, False]
 
 
 def test_a_kernel_that_does_not_count(tmp_path):
-    assert not Processors(tmp_path / "none").were_scarce(1.0)
+    assert not CpuPressure(tmp_path / "none").was_contended(1.0)

@@ -12,7 +12,7 @@ import fastkv
 from fastkv.chaos.ports import free_ports
 from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
-from fastkv.server.fd_limit import RESERVED, provide
+from fastkv.server.fd_limit import RESERVED, raise_limit
 from tests.e2e.cluster import Node, eventually
 
 
@@ -28,14 +28,14 @@ def limits(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, int]]:
 @pytest.mark.parametrize("hard", [1_000_000, resource.RLIM_INFINITY])
 def test_the_soft_limit_is_raised_as_far_as_it_is_needed(limits: list[tuple[int, int]], hard: int) -> None:
     limits.append((1024, hard))
-    assert provide(10_000) == 10_000
+    assert raise_limit(10_000) == 10_000
     assert limits[-1] == (20_000 + RESERVED, hard)
 
 
 @pytest.mark.parametrize("soft", [50_000, resource.RLIM_INFINITY])
 def test_a_limit_that_is_high_enough_is_left_alone(limits: list[tuple[int, int]], soft: int) -> None:
     limits.append((soft, resource.RLIM_INFINITY))
-    assert provide(10_000) == 10_000
+    assert raise_limit(10_000) == 10_000
     assert len(limits) == 1
 
 
@@ -43,11 +43,11 @@ def test_a_low_hard_limit_bounds_the_connections_and_is_told(
     limits: list[tuple[int, int]], caplog: pytest.LogCaptureFixture
 ) -> None:
     limits.append((1024, 4096))
-    assert provide(10_000) == (4096 - RESERVED) // 2
+    assert raise_limit(10_000) == (4096 - RESERVED) // 2
     assert limits[-1] == (4096, 4096)
     assert "ulimit -Hn" in caplog.text
     limits.append((100, 100))
-    assert provide(10_000) == 1
+    assert raise_limit(10_000) == 1
 
 
 @pytest.mark.e2e

@@ -15,9 +15,9 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.api.http.routes import KEY, MEMBER, ROUTES
 from fastkv.raft import FOLLOWER
-from fastkv.server.metrics import Figures, NodeMetrics
+from fastkv.server.metrics import NodeMetrics, NodeStats
 from fastkv.service import request_metrics
-from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Distribution, RawRequests, RequestMetrics
+from fastkv.service.request_metrics import REQUEST_BOUNDS_S, BinaryRequestMetrics, Distribution, RequestMetrics
 from fastkv.version import __version__
 from tests.server.node_status import status
 
@@ -76,7 +76,7 @@ PROMISED = {
 PAGE = Path(__file__).parents[2] / "docs" / "metrics.md"
 
 
-def figures(**changed: Any) -> Figures:
+def figures(**changed: Any) -> NodeStats:
     plain: dict[str, Any] = {
         "node": status(role=FOLLOWER, leader="node-2"),
         "leader_changes": 2,
@@ -87,7 +87,7 @@ def figures(**changed: Any) -> Figures:
         "disk_free_bytes": 1 << 32,
         "connections": {"client": 5, "peer": 2, "http": 1},
     }
-    return Figures(**{**plain, **changed})
+    return NodeStats(**{**plain, **changed})
 
 
 def samples(text: bytes) -> dict[tuple[str, frozenset[tuple[str, str]]], float]:
@@ -205,7 +205,7 @@ def test_what_the_raw_port_has_counted_is_read_by_name() -> None:
         stats.count(opcode, code, (now - took_us) % 2**32)
     http = RequestMetrics()
     http.observe("put", "OK", 0.5)
-    text = NodeMetrics(figures, [http, RawRequests(stats)]).render()
+    text = NodeMetrics(figures, [http, BinaryRequestMetrics(stats)]).render()
     assert value(text, "requests_total", op="put", code="OK") == 2
     assert value(text, "requests_total", op="put", code="NO_SPACE") == 1
     assert value(text, "requests_total", op="scan", code="OK") == 1

@@ -9,7 +9,7 @@ import pytest
 
 from fastkv.node import NodeStatus, PeerStatus
 from fastkv.raft import FOLLOWER, LEADER
-from fastkv.server.metrics import Figures
+from fastkv.server.metrics import NodeStats
 from fastkv.server.overview import FAULTS, LEADERSHIPS, Overview
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, RequestMetrics
 from tests.server.node_status import status
@@ -42,7 +42,7 @@ def overview_of(node: Node, *faces: RequestMetrics) -> Overview:
 
 
 def described(node: Node, overview: Overview) -> dict[str, Any]:
-    figures = Figures(
+    figures = NodeStats(
         node=node.status(), leader_changes=1, store_bytes=100, disk_bytes=1000, disk_free_bytes=500,
         connections={"http": 1}, election_timeout_s=0.1,
     )  # fmt: skip
@@ -117,12 +117,12 @@ def test_without_a_leader_nobody_knows_who_is_behind() -> None:
 def test_each_leadership_has_its_reason_from_whoever_led() -> None:
     node = Node()
     overview = overview_of(node)
-    overview.led_by("node-1", 3)
-    overview.led_by("node-1", 3)
-    overview.led_by("node-2", 4)
-    overview.led_by("node-3", 5)
+    overview.record_leader("node-1", 3)
+    overview.record_leader("node-1", 3)
+    overview.record_leader("node-2", 4)
+    overview.record_leader("node-3", 5)
     node.leads_because = "stop"
-    overview.led_by("node-1", 6)
+    overview.record_leader("node-1", 6)
     assert overview.leads_because == {"silence": 1, "stop": 1}
     assert overview.report()["leads_because"] == {"3": "silence", "6": "stop"}
     node.heard["node-2"] = dataclasses.replace(STATUS, report={"leads_because": {"4": "slow_disk", "2": "silence"}})
@@ -138,11 +138,11 @@ def test_leaderships_are_remembered_as_they_change() -> None:
     overview = overview_of(node)
     led = [("", 0), ("", 1), ("node-1", 1), ("node-1", 1), ("", 2), ("", 3), ("node-1", 3), ("node-1", 4)]
     for leader, term in led:
-        overview.led_by(leader, term)
+        overview.record_leader(leader, term)
     said = [(one["leader"], one["term"]) for one in described(node, overview)["leaderships"]]
     assert said == [(None, 0), ("node-1", 1), (None, 2), ("node-1", 3), ("node-1", 4)]
     for term in range(5, 5 + 2 * LEADERSHIPS):
-        overview.led_by("node-2", term)
+        overview.record_leader("node-2", term)
     latest = described(node, overview)["leaderships"]
     assert len(latest) == LEADERSHIPS
     assert latest[-1]["term"] == 4 + 2 * LEADERSHIPS

@@ -8,15 +8,15 @@ import pytest
 
 from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.net.peer_address import network_of
-from fastkv.service.rate_limits import FIRST_ROOM, Allowances
+from fastkv.service.rate_limits import MIN_CAPACITY, RateLimiterRegistry
 
 
 def test_without_limits_nobody_is_counted() -> None:
-    assert Allowances(RequestStats()).of("10.0.0.1") is None
+    assert RateLimiterRegistry(RequestStats()).of("10.0.0.1") is None
 
 
 def test_each_has_one_and_those_who_rest_are_forgotten() -> None:
-    allowances = Allowances(RequestStats(), in_flight=1)
+    allowances = RateLimiterRegistry(RequestStats(), in_flight=1)
     busy = allowances.of("busy")
     assert busy is not None
     assert (busy.acquire(), busy.acquire()) == (True, False)
@@ -25,7 +25,7 @@ def test_each_has_one_and_those_who_rest_are_forgotten() -> None:
     assert (resting.acquire(), resting.acquire()) == (True, False)
     resting.release()
     resting.release()
-    for number in range(FIRST_ROOM):
+    for number in range(MIN_CAPACITY):
         allowances.of(str(number))
     assert allowances.of("busy") is busy
     assert allowances.of("resting") is not resting

@@ -62,7 +62,7 @@ def loop() -> Loop:
 @pytest.mark.parametrize("tick_ms", [0.4, 1, 2.5, 5, 7.3, 20])
 def test_as_many_ticks_as_time_has_passed(loop: Loop, tick_ms: float) -> None:
     counted: list[int] = []
-    ticker = Ticker(loop, tick_ms / 1000, counted.append, most=5)
+    ticker = Ticker(loop, tick_ms / 1000, counted.append, max_catch_up=5)
     ticker.start()
     loop.run(2_000)
     assert abs(sum(counted) - 2_000 / tick_ms) <= max(1, 1 / tick_ms) + 1
@@ -71,7 +71,7 @@ def test_as_many_ticks_as_time_has_passed(loop: Loop, tick_ms: float) -> None:
 
 @pytest.mark.parametrize("tick_ms", [0.4, 1, 2.5, 5, 7.3, 20])
 def test_it_wakes_up_only_where_a_tick_is_due(loop: Loop, tick_ms: float) -> None:
-    ticker = Ticker(loop, tick_ms / 1000, lambda passed: None, most=5)
+    ticker = Ticker(loop, tick_ms / 1000, lambda passed: None, max_catch_up=5)
     ticker.start()
     loop.run(2_000)
     assert loop.rung <= 2_000 / max(tick_ms, 1) + 2
@@ -79,7 +79,7 @@ def test_it_wakes_up_only_where_a_tick_is_due(loop: Loop, tick_ms: float) -> Non
 
 def test_after_a_pause_most_of_it_is_forgotten(loop: Loop) -> None:
     counted: list[int] = []
-    ticker = Ticker(loop, 0.005, counted.append, most=5)
+    ticker = Ticker(loop, 0.005, counted.append, max_catch_up=5)
     ticker.start()
     loop.run(50)
     loop.pause(1_000)
@@ -96,7 +96,7 @@ class Resting:
         self.counted: list[tuple[int, int]] = []
         self.loop = loop
         self.ticker = Ticker(
-            loop, 0.005, lambda passed: self.counted.append((loop.now_ms, passed)), most=5, may_rest=lambda: self.rest
+            loop, 0.005, lambda passed: self.counted.append((loop.now_ms, passed)), max_catch_up=5, idle_ticks=lambda: self.rest
         )
         self.ticker.start()
 
@@ -127,7 +127,7 @@ def test_it_is_woken_earlier_if_something_has_come_up(loop: Loop) -> None:
     loop.run(52)
     node.ticker.count()
     node.rest = 1
-    node.ticker.review()
+    node.ticker.reschedule()
     loop.run(10)
     assert node.counted[-2:] == [(1_055, 1), (1_060, 1)]
 
@@ -150,14 +150,14 @@ def test_woken_a_little_late_it_first_reads_what_has_arrived(loop: Loop) -> None
     loop.run(1)
     assert node.counted[-1] == (1_111, 20)        # as many as it would have slept
     node.rest = 1                                 # as it might campaign at the next one
-    node.ticker.review()
+    node.ticker.reschedule()
     loop.run(2)
     assert node.counted[-1] == (1_112, 1)         # one turn of the loop later; it may have heard something
 
 
 def test_no_tick_comes_after_it_was_stopped(loop: Loop) -> None:
     counted: list[int] = []
-    ticker = Ticker(loop, 0.005, counted.append, most=5)
+    ticker = Ticker(loop, 0.005, counted.append, max_catch_up=5)
     ticker.start()
     loop.run(20)
     ticker.stop()
@@ -178,7 +178,7 @@ def test_it_counts_by_a_real_loop() -> None:
 
         loop = asyncio.get_running_loop()
         began = loop.time()
-        ticker = Ticker(loop, 0.005, note, most=5)
+        ticker = Ticker(loop, 0.005, note, max_catch_up=5)
         ticker.start()
         async with asyncio.timeout(30):
             await came.wait()

@@ -164,7 +164,7 @@ def test_a_forwarded_write_is_carried_out_within_its_trace(face: Face, traced: T
             ("node-2", Opcode.TRACE, 7), ("node-2", Opcode.FORWARD, 7)
         ]  # fmt: skip
         for _, opcode, number, body in wire.sent:
-            leader.tracing.heard("node-1", opcode, number, body)
+            leader.tracing.on_peer_frame("node-1", opcode, number, body)
         assert leader.spans() == []
         back.send("node-1", encode_frame(Opcode.FORWARD_REPLY, 0, Status.OK, 7, b"results"))
     (entry,), (carried_out,) = traced.spans(), leader.spans()
@@ -187,8 +187,8 @@ def test_what_is_not_sampled_is_not_announced(face: Face, traced: Traced) -> Non
 
 
 def test_a_refused_batch_is_an_error_and_a_foreign_answer_is_none(traced: Traced) -> None:
-    traced.tracing.heard("node-1", Opcode.TRACE, 7, PARENT.encode())
-    traced.tracing.heard("node-1", Opcode.FORWARD, 7, b"")
+    traced.tracing.on_peer_frame("node-1", Opcode.TRACE, 7, PARENT.encode())
+    traced.tracing.on_peer_frame("node-1", Opcode.FORWARD, 7, b"")
     traced.tracing.answered("node-3", 7, Status.OK)
     assert traced.spans() == []
     traced.tracing.answered("node-1", 7, Status.NOT_LEADER)
@@ -202,14 +202,14 @@ TOO_MANY = PARENT.encode() * (CONTEXTS_LIMIT + 1)
 @pytest.mark.parametrize("body", [b"x", PARENT.encode() + b"x", b"\xff" * CONTEXT_BYTES, TOO_MANY])
 def test_a_frame_that_is_none_is_refused(traced: Traced, body: bytes) -> None:
     with pytest.raises(ValueError):  # noqa: PT011 (a decoder's, or codecs')
-        traced.tracing.heard("node-1", Opcode.TRACE, 7, body)
+        traced.tracing.on_peer_frame("node-1", Opcode.TRACE, 7, body)
 
 
 def test_what_is_remembered_is_bounded(traced: Traced, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tracing, "BATCHES_LIMIT", 3)
     for number in range(5):
-        traced.tracing.heard("node-1", Opcode.TRACE, number, PARENT.encode())
+        traced.tracing.on_peer_frame("node-1", Opcode.TRACE, number, PARENT.encode())
     for number in range(5):
-        traced.tracing.heard("node-1", Opcode.FORWARD, number, b"")
+        traced.tracing.on_peer_frame("node-1", Opcode.FORWARD, number, b"")
         traced.tracing.answered("node-1", number, Status.OK)
     assert len(traced.spans()) == 3

@@ -76,8 +76,8 @@ class Process:
         self._finishing = self._working = False
         self.links = Links(self)
         self.ticker = Ticker(
-            Clock(self), self.world.plan.tick_us / 1e6, self._tick, most=self.world.plan.heartbeat_ticks,
-            may_rest=lambda: self.node.resting.ticks(),
+            Clock(self), self.world.plan.tick_us / 1e6, self._tick, max_catch_up=self.world.plan.heartbeat_ticks,
+            idle_ticks=lambda: self.node.resting.ticks(),
         )  # fmt: skip
         parts = assemble(self, on_removed=self._removed)
         self.store, self.state, self.log, self.raft, self.node = (
@@ -217,7 +217,7 @@ class Process:
         self._turn_due = False
         self.ticker.count()
         self.node.pump()
-        self.ticker.review()
+        self.ticker.reschedule()
         self._check()
         if not self._syncing:
             self._sync()

@@ -68,7 +68,7 @@ cdef class BaseConnection(Sink):
         """Count requests for the caller and the address from now on."""
         while self.in_flight:
             self.end_request()
-        self.user_limiter, self.address_limiter = None if caller is None else caller.allowance, address
+        self.user_limiter, self.address_limiter = None if caller is None else caller.rate_limiter, address
         self.limited = self.user_limiter is not None or address is not None
         return 0
 

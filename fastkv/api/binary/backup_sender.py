@@ -18,7 +18,7 @@ from typing import Protocol
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.replies import status_message
-from fastkv.api.binary.tls_relay import Relay
+from fastkv.api.binary.tls_relay import TlsRelay
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull
 from fastkv.node import Node
@@ -35,7 +35,7 @@ MAX_BACKUPS = 4
 """How many backups there may be at a time. Each holds old pages of the store."""
 STALLED_S = 60
 """A client that takes nothing for this long loses its backup."""
-GONE = b"that snapshot is gone; begin again"
+BACKUP_GONE = b"that snapshot is gone; begin again"
 CLIENT_GONE = "whoever asked for it is gone"
 SO_MAX_PACING_RATE = 47
 """From asm-generic/socket.h; Python has no name for it."""
@@ -55,7 +55,7 @@ class Client(Protocol):
         """Hand over the socket once all answers are sent; None if they cannot be. The connection ends in any case."""
 
 
-class _Made:
+class _PendingBackup:
     """A backup that is being made for a client, or is ready until the client asks for its bytes."""
 
     __slots__ = ("stream",)
@@ -71,38 +71,38 @@ class BackupServer:
         self._node = node
         self._store = store
         self._bytes_per_s = bytes_per_s
-        self._made: dict[Client, _Made] = {}
+        self._pending: dict[Client, _PendingBackup] = {}
         self._sending: dict[LmdbStream, socket.socket] = {}
 
-    def asked(self, client: Client, body: bytes, deliver: Deliver) -> None:
+    def handle_request(self, client: Client, body: bytes, deliver: Deliver) -> None:
         """Carry out a client's BACKUP request. ValueError if the body is none."""
-        ask = decode_backup_request(body)
-        made = self._made.get(client)
-        if not ask.index:
-            self._make(client, ask, deliver)
-        elif made is None or made.stream is None or not _is_of(made.stream, ask):
-            deliver(Status.KEY_NOT_FOUND, GONE)
+        request = decode_backup_request(body)
+        pending = self._pending.get(client)
+        if not request.index:
+            self._prepare(client, request, deliver)
+        elif pending is None or pending.stream is None or not _matches(pending.stream, request):
+            deliver(Status.KEY_NOT_FOUND, BACKUP_GONE)
         else:
-            self._send(client, made.stream, deliver)
+            self._send(client, pending.stream, deliver)
 
-    def forget(self, client: Client) -> None:
+    def on_disconnect(self, client: Client) -> None:
         """Drop the backup of a client that is gone."""
-        made = self._made.pop(client, None)
-        if made is not None and made.stream is not None:
-            made.stream.close(CLIENT_GONE)
+        pending = self._pending.pop(client, None)
+        if pending is not None and pending.stream is not None:
+            pending.stream.close(CLIENT_GONE)
 
     # -- steps -------------------------------------------------------------------------------------------------------
 
-    def _make(self, client: Client, ask: BackupRequest, deliver: Deliver) -> None:
-        self.forget(client)
-        if len(self._made) + len(self._sending) >= MAX_BACKUPS:
+    def _prepare(self, client: Client, request: BackupRequest, deliver: Deliver) -> None:
+        self.on_disconnect(client)
+        if len(self._pending) + len(self._sending) >= MAX_BACKUPS:
             deliver(Status.OVERLOADED, f"{MAX_BACKUPS} backups are being taken from this node already".encode())
             return
-        made = self._made[client] = _Made()
+        pending = self._pending[client] = _PendingBackup()
 
         def fail(status: int, text: bytes = b"") -> None:
-            if self._made.get(client) is made:
-                self.forget(client)
+            if self._pending.get(client) is pending:
+                self.on_disconnect(client)
             deliver(status, text or status_message(status))
 
         def confirmed() -> None:
@@ -117,23 +117,23 @@ class BackupServer:
 
         def ready(stream: LmdbStream | None, error: BaseException | None) -> None:
             if stream is None:
-                fail(*self._what_failed(error))
-            elif self._made.get(client) is not made:
+                fail(*self._error_response(error))
+            elif self._pending.get(client) is not pending:
                 stream.close(CLIENT_GONE)
             else:
-                made.stream = stream
-                stream.on_end = lambda error: self._ended(client, stream, error)
+                pending.stream = stream
+                stream.on_end = lambda error: self._on_stream_end(client, stream, error)
                 deliver(Status.OK, _offer(stream.info))
 
         ingress = self._node.ingress
         if ingress.refuse_reads:
             fail(ingress.refuse_reads)
-        elif ask.stale:
+        elif request.stale:
             confirmed()
         else:
             ingress.add_read_task(confirmed, fail)
 
-    def _what_failed(self, error: BaseException | None) -> tuple[int, bytes]:
+    def _error_response(self, error: BaseException | None) -> tuple[int, bytes]:
         if isinstance(error, DamagedStore):
             self._node.distrust(str(error))
             return Status.CORRUPT_STATE, str(error).encode()
@@ -143,13 +143,13 @@ class BackupServer:
         return status, f"this node cannot make a snapshot: {error}".encode()
 
     def _send(self, client: Client, stream: LmdbStream, deliver: Deliver) -> None:
-        del self._made[client]
+        del self._pending[client]
         deliver(Status.OK, b"")
         if client.ssl_object is None:
             receiver = paced = client.detach()
         else:
             transport = client.release_transport()
-            relay = transport and Relay(transport)
+            relay = transport and TlsRelay(transport)
             receiver, paced = (relay.writer, relay.paced) if relay else (None, None)
         if receiver is None or paced is None:
             stream.close("the client takes no answers")
@@ -158,21 +158,21 @@ class BackupServer:
         # Not SO_SNDTIMEO: with that, a process that is stopped and continued gets EINTR, and LMDB gives up (signal(7)).
         paced.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, STALLED_S * 1000)
         self._sending[stream] = paced
-        self._share_pace()
+        self._share_bandwidth()
         stream.send(receiver)
 
-    def _ended(self, client: Client, stream: LmdbStream, error: BaseException | None) -> None:
-        made = self._made.get(client)
-        if made is not None and made.stream is stream:
-            del self._made[client]
+    def _on_stream_end(self, client: Client, stream: LmdbStream, error: BaseException | None) -> None:
+        pending = self._pending.get(client)
+        if pending is not None and pending.stream is stream:
+            del self._pending[client]
         if self._sending.pop(stream, None) is not None:
-            self._share_pace()
+            self._share_bandwidth()
         if error is None:
             log.info("a backup was sent, as of entry %d: %d bytes", stream.info.applied_index, stream.info.nbytes)
         else:
             log.warning("a backup was not sent to its end: %s", error)
 
-    def _share_pace(self) -> None:
+    def _share_bandwidth(self) -> None:
         for receiver in self._sending.values():
             try:
                 receiver.setsockopt(
@@ -188,5 +188,5 @@ def _offer(info: StreamInfo) -> bytes:
     )
 
 
-def _is_of(stream: LmdbStream, ask: BackupRequest) -> bool:
-    return (ask.index, ask.state_hash) == (stream.info.applied_index, stream.info.state_hash)
+def _matches(stream: LmdbStream, request: BackupRequest) -> bool:
+    return (request.index, request.state_hash) == (stream.info.applied_index, stream.info.state_hash)

@@ -12,15 +12,15 @@ from fastkv.wire.client import PEER_ROLE, Hello
 VERSION_WITHOUT_RANGES = 1
 
 
-def agree(hello: Hello, newest: int, cluster: int) -> tuple[int, str]:
+def negotiate_version(hello: Hello, newest: int, cluster: int) -> tuple[int, str]:
     """The version to speak after this HELLO; 0 and the reason if there is none.
 
     `newest` is the newest version that this node speaks. `cluster` is the version that its cluster speaks, which
     another node has to know; 0 if this node has not joined the cluster yet.
     """
     version = min(hello.version, newest)
-    knows_ranges = newest > VERSION_WITHOUT_RANGES
-    if version < max(hello.oldest, OLDEST_PROTOCOL_VERSION) or (hello.version > newest and not knows_ranges):
+    supports_ranges = newest > VERSION_WITHOUT_RANGES
+    if version < max(hello.oldest, OLDEST_PROTOCOL_VERSION) or (hello.version > newest and not supports_ranges):
         ours = _versions(OLDEST_PROTOCOL_VERSION, newest)
         return 0, f"this node speaks {ours} of the protocol, not {_versions(hello.oldest, hello.version)}"
     if hello.role == PEER_ROLE and cluster and not hello.oldest <= cluster <= hello.version:

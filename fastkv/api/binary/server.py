@@ -18,17 +18,17 @@ from fastkv._core.frontend.binary_connection import BinaryConnection, Role, is_r
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
-from fastkv.api.binary.handshake import VERSION_WITHOUT_RANGES, agree
-from fastkv.api.binary.watches import RawWatches
-from fastkv.api.redis.server import CLEAR_TEXT, RedisServer
+from fastkv.api.binary.handshake import VERSION_WITHOUT_RANGES, negotiate_version
+from fastkv.api.binary.watches import BinaryWatches
+from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, interfaces
 from fastkv.net.certificates import common_name
 from fastkv.net.listener import Listening, listen
 from fastkv.net.peer_address import from_this_machine, network_of
 from fastkv.net.tls import Encryption
 from fastkv.node import Node
-from fastkv.service.node_service import LocalService
-from fastkv.service.principal import NOBODY, Caller
+from fastkv.service.node_service import NodeService
+from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.wire.client import (
     CLIENT_ROLE,
     PEER_ROLE,
@@ -48,9 +48,9 @@ _TRACE = int(Opcode.TRACE)
 _PUBLISH = int(Opcode.PUBLISH)
 
 HELLO_TIMEOUT_S = 5.0
-RIGHTS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
-"""What callers need for requests that concern no key of theirs. `LocalService.admin` knows its own."""
-CLEAR_TEXT_REFUSED = encode_frame(
+REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
+"""What callers need for requests that concern no key of theirs. `NodeService.admin` knows its own."""
+TLS_REQUIRED_FRAME = encode_frame(
     Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
     b"this node takes encrypted connections only: give the client the cluster's authority, as `tls` or --ca",
 )  # fmt: skip
@@ -59,15 +59,15 @@ CLEAR_TEXT_REFUSED = encode_frame(
 class BatchTracing(Protocol):
     """What the port needs of whoever traces the batches that peers forward."""
 
-    def heard(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
+    def on_peer_frame(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
         """A peer's frame, before the node takes it. ValueError for a TRACE that is none."""
 
 
-def _clear_text_refused(said: bytes) -> bytes:
-    return CLEAR_TEXT if is_resp(said) else CLEAR_TEXT_REFUSED
+def _tls_required_error(received: bytes) -> bytes:
+    return TLS_REQUIRED_REPLY if is_resp(received) else TLS_REQUIRED_FRAME
 
 
-class RawServer:
+class BinaryServer:
     """Accepts clients and peers on one port; `redis` gets who speaks Redis' protocol there.
 
     `on_peer` is told when a peer has dialled us.
@@ -77,14 +77,14 @@ class RawServer:
         self,
         config: NodeConfig,
         node: Node,
-        service: LocalService,
+        service: NodeService,
         backups: BackupServer,
         redis: RedisServer,
         *,
         disk: int,
         restored: str,
         on_peer: Callable[[str], None],
-        on_broken: Callable[[BaseException], None],
+        on_fatal: Callable[[BaseException], None],
         tracing: BatchTracing | None = None,
         encryption: Encryption | None = None,
     ) -> None:
@@ -96,22 +96,22 @@ class RawServer:
         self._disk = disk
         self._restored = restored
         self._on_peer = on_peer
-        self._on_broken = on_broken
+        self._on_fatal = on_fatal
         self._tracing = tracing
         self._encryption = encryption
         self._server: Listening | None = None
-        self._unknown: dict[BinaryConnection, asyncio.TimerHandle] = {}
+        self._hello_timers: dict[BinaryConnection, asyncio.TimerHandle] = {}
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
-        self._watches = RawWatches(service, node.ingress.request_wake)
+        self._watches = BinaryWatches(service, node.ingress.request_wake)
         self.connections: set[BinaryConnection] = set()
 
     async def start(self, host: str, port: int) -> None:
         """Listen. OSError where the port is taken."""
         encryption = self._encryption
         self._server = await listen(
-            self._accept, interfaces(host), port, certificates=encryption.ports if encryption else None,
-            clear=self._accept if encryption is not None and encryption.clear else None, refusal=_clear_text_refused,
+            self._create_connection, interfaces(host), port, certificates=encryption.ports if encryption else None,
+            clear=self._create_connection if encryption is not None and encryption.clear else None, refusal=_tls_required_error,
         )  # fmt: skip
 
     def drop_removed(self) -> None:
@@ -128,7 +128,7 @@ class RawServer:
         if self._server is not None:
             self._server.close()
 
-    def stop_taking(self) -> None:
+    def stop_reading(self) -> None:
         """Take no more requests from clients. Those that were taken are answered; later ones are never carried out."""
         for connection in self.connections:
             connection.begin_drain()
@@ -143,10 +143,10 @@ class RawServer:
 
     def count(self, role: Role) -> int:
         """How many connections have this role. For peers, how many nodes: each has one or two connections."""
-        those = [connection for connection in self.connections if connection.role == role]
-        return len({connection.peer_id for connection in those}) if role == Role.PEER else len(those)
+        matching = [connection for connection in self.connections if connection.role == role]
+        return len({connection.peer_id for connection in matching}) if role == Role.PEER else len(matching)
 
-    def _accept(self) -> BinaryConnection:
+    def _create_connection(self) -> BinaryConnection:
         limits = self._config.limits
         return BinaryConnection(
             self._node.outbox,
@@ -170,15 +170,15 @@ class RawServer:
             )
             return
         loop = asyncio.get_running_loop()
-        self._unknown[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
+        self._hello_timers[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
 
     def connection_lost(self, connection: BinaryConnection) -> None:
         """The connection is closed, from whichever side."""
         self.connections.discard(connection)
         self._disks.pop(connection, None)
-        self._backups.forget(connection)
-        self._watches.forget(connection)
-        self._forget_timer(connection)
+        self._backups.on_disconnect(connection)
+        self._watches.on_disconnect(connection)
+        self._cancel_hello_timer(connection)
 
     def resp_detected(self, connection: BinaryConnection, received: bytes) -> None:
         """A Redis client has come."""
@@ -198,7 +198,7 @@ class RawServer:
             connection.close_with_error(Status.INVALID_REQUEST, f"not a HELLO: {error}")
             return
         cluster = self._config.cluster.name
-        version, refusal = agree(hello, self._node.versions.newest, self._node.versions.in_force)
+        version, refusal = negotiate_version(hello, self._node.versions.newest, self._node.versions.in_force)
         if not version:
             connection.close_with_error(Status.UNSUPPORTED_VERSION, refusal)
         elif hello.cluster != cluster and (hello.cluster or hello.role in PEER_ROLES):
@@ -214,32 +214,32 @@ class RawServer:
             connection.close_with_error(
                 Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)"
             )
-        elif doubt := self._doubt(connection, hello):
-            connection.close_with_error(Status.UNAUTHENTICATED, doubt)
+        elif problem := self._certificate_error(connection, hello):
+            connection.close_with_error(Status.UNAUTHENTICATED, problem)
         elif hello.role == URGENT_PEER_ROLE and not self._is_linked(hello):
             connection.close_with_error(
                 Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to"
             )
         elif hello.role in PEER_ROLES:
-            self._welcome_peer(connection, request_id, hello, version)
+            self._accept_peer(connection, request_id, hello, version)
         elif self._encryption is not None and self._encryption.is_any_node(connection.ssl_object):
-            self._welcome(connection, request_id, hello, version, NOBODY)       # it asks for a client of its own
+            self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)       # it asks for a client of its own
         else:
             secured = connection.ssl_object
-            certified = common_name(secured.getpeercert()) if secured else ""
+            certificate_name = common_name(secured.getpeercert()) if secured else ""
 
-            def known(caller: Caller | None, why: str) -> None:
+            def on_result(caller: Caller | None, reason: str) -> None:
                 if connection.role != Role.UNKNOWN:
                     return          # it is gone, or has said another HELLO meanwhile
                 if caller is None:
-                    connection.close_with_error(Status.UNAUTHENTICATED, why)
+                    connection.close_with_error(Status.UNAUTHENTICATED, reason)
                 else:
-                    self._welcome(connection, request_id, hello, version, caller)
+                    self._accept_hello(connection, request_id, hello, version, caller)
 
             from_here = from_this_machine(connection.get_extra_info)
-            self._service.who(hello.credentials.decode(errors="replace"), certified, known, from_here=from_here)
+            self._service.authenticate(hello.credentials.decode(errors="replace"), certificate_name, on_result, from_here=from_here)
 
-    def _welcome_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
+    def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:
             status, text = self._node.hear_hello(hello.id, hello.disk, hello.address)
             if status != Status.OK:
@@ -247,16 +247,16 @@ class RawServer:
                 return
             self._drop_peer(hello.id)       # of one node only the newest link counts
         self._disks[connection] = hello.disk
-        self._welcome(connection, request_id, hello, version, NOBODY)
+        self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)
         if hello.role == PEER_ROLE:
             self._on_peer(hello.id)
 
-    def _welcome(
+    def _accept_hello(
         self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller
     ) -> None:
         """Give a connection its role, and answer its HELLO."""
         limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
-        self._forget_timer(connection)
+        self._cancel_hello_timer(connection)
         frame_bytes = limits.peer_frame_bytes if is_peer else limits.client_frame_bytes
         if is_peer:
             connection.configure(Role.PEER, hello.id, frame_bytes, caller)
@@ -277,7 +277,7 @@ class RawServer:
         )
         self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))
 
-    def _doubt(self, connection: BinaryConnection, hello: Hello) -> str:
+    def _certificate_error(self, connection: BinaryConnection, hello: Hello) -> str:
         """Why whoever says this HELLO is not believed to be who they say; empty where they are."""
         secured, encryption = connection.ssl_object, self._encryption
         if hello.role in PEER_ROLES:
@@ -291,7 +291,7 @@ class RawServer:
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
         """A client's request that the ingress does not take."""
         received_us = self._node.outbox.stats.now_us
-        if opcode in RIGHTS and not connection.caller.may(RIGHTS[opcode]):
+        if opcode in REQUIRED_PERMISSIONS and not connection.caller.has_permission(REQUIRED_PERMISSIONS[opcode]):
             text = status_message(Status.PERMISSION_DENIED)
             self._reply(connection, request_id, opcode, Status.PERMISSION_DENIED, text)
         elif opcode == Opcode.SCAN:
@@ -303,7 +303,7 @@ class RawServer:
 
             self._service.scan(connection.caller, body, deliver)
         elif opcode == Opcode.WATCH:
-            self._watches.asked(connection, request_id, body)
+            self._watches.handle_request(connection, request_id, body)
         elif opcode == Opcode.LEASES:
             self._leases(connection, request_id, body)
         elif opcode == Opcode.ADMIN:
@@ -320,15 +320,15 @@ class RawServer:
     def _admin(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         received_us = self._node.outbox.stats.now_us
 
-        def deliver(status: int, answer: dict[str, Any]) -> None:
-            self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(answer), received_us)
+        def deliver(status: int, response: dict[str, Any]) -> None:
+            self._reply(connection, request_id, Opcode.ADMIN, status, orjson.dumps(response), received_us)
 
         try:
-            asked = orjson.loads(body)
+            request = orjson.loads(body)
         except orjson.JSONDecodeError:
-            asked = None
-        if isinstance(asked, dict):
-            self._service.admin(connection.caller, asked, deliver)
+            request = None
+        if isinstance(request, dict):
+            self._service.admin(connection.caller, request, deliver)
         else:
             deliver(Status.INVALID_REQUEST, {"error": "an ADMIN body is a JSON object"})
 
@@ -349,17 +349,17 @@ class RawServer:
         except ValueError as error:
             self._reply(connection, request_id, Opcode.LOG, Status.INVALID_REQUEST, str(error).encode())
         else:
-            answer = orjson.dumps(self._service.log(first, limit))
-            self._reply(connection, request_id, Opcode.LOG, Status.OK, answer)
+            response = orjson.dumps(self._service.log(first, limit))
+            self._reply(connection, request_id, Opcode.LOG, Status.OK, response)
 
     def _backup(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         received_us = self._node.outbox.stats.now_us
 
-        def deliver(status: int, answer: bytes) -> None:
-            self._reply(connection, request_id, Opcode.BACKUP, status, answer, received_us)
+        def deliver(status: int, response: bytes) -> None:
+            self._reply(connection, request_id, Opcode.BACKUP, status, response, received_us)
 
         try:
-            self._backups.asked(connection, body, deliver)
+            self._backups.handle_request(connection, body, deliver)
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, str(error).encode())
 
@@ -367,7 +367,7 @@ class RawServer:
         """A frame of another node."""
         try:
             if self._tracing is not None:
-                self._tracing.heard(node_id, opcode, request_id, body)
+                self._tracing.on_peer_frame(node_id, opcode, request_id, body)
             if opcode == _PUBLISH:
                 self._service.receive_published(*decode_publish(body))
             elif opcode != _TRACE:      # for tracing only, and ignored while that is off
@@ -378,7 +378,7 @@ class RawServer:
             log.error("closing the link from %s: %s", node_id, error)
             self._drop_peer(node_id)
         except Exception as error:
-            self._on_broken(error)
+            self._on_fatal(error)
 
     # -- helpers -----------------------------------------------------------------------------------------------------
 
@@ -406,7 +406,7 @@ class RawServer:
             if connection.role == Role.PEER and connection.peer_id == node_id:
                 connection.abort()
 
-    def _forget_timer(self, connection: BinaryConnection) -> None:
-        timer = self._unknown.pop(connection, None)
+    def _cancel_hello_timer(self, connection: BinaryConnection) -> None:
+        timer = self._hello_timers.pop(connection, None)
         if timer is not None:
             timer.cancel()

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 import socket
 
-PIECE_BYTES = 64 * 1024
+CHUNK_BYTES = 64 * 1024
 """How much is encrypted at a time: some 50 µs."""
 
 
-class Relay(asyncio.Protocol):
+class TlsRelay(asyncio.Protocol):
     """Takes a transport over, and ends it after the last byte."""
 
     def __init__(self, transport: asyncio.Transport) -> None:
@@ -23,21 +23,21 @@ class Relay(asyncio.Protocol):
         self._transport = transport
         self._writable = asyncio.Event()
         self._writable.set()
-        transport.set_write_buffer_limits(high=4 * PIECE_BYTES)
+        transport.set_write_buffer_limits(high=4 * CHUNK_BYTES)
         transport.set_protocol(self)
-        self._task = asyncio.get_running_loop().create_task(self._carry())
+        self._task = asyncio.get_running_loop().create_task(self._copy())
 
     @property
     def paced(self) -> socket.socket:
         """The socket that the bytes leave by."""
-        leaving: socket.socket = self._transport.get_extra_info("socket")
-        return leaving
+        outgoing: socket.socket = self._transport.get_extra_info("socket")
+        return outgoing
 
-    async def _carry(self) -> None:
+    async def _copy(self) -> None:
         loop = asyncio.get_running_loop()
         with self._source:
-            while piece := await loop.sock_recv(self._source, PIECE_BYTES):
-                self._transport.write(piece)
+            while chunk := await loop.sock_recv(self._source, CHUNK_BYTES):
+                self._transport.write(chunk)
                 await self._writable.wait()
         self._transport.close()
 

@@ -14,7 +14,7 @@ from fastkv.wire.watches import decode_watch
 _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})
 
 
-class RawWatches:
+class BinaryWatches:
     """All watches of all connections. `flush` has the node send what was answered."""
 
     def __init__(self, service: Service, flush: Callable[[], None]) -> None:
@@ -22,7 +22,7 @@ class RawWatches:
         self._flush = flush
         self._ends: dict[BinaryConnection, dict[int, Callable[[], None]]] = {}
 
-    def asked(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
+    def handle_request(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         """Begin a watch, whose answers have this request id, or end one."""
         try:
             request = decode_watch(body)
@@ -30,33 +30,33 @@ class RawWatches:
             connection.reply(request_id, Opcode.WATCH, Status.INVALID_REQUEST, 0, str(error).encode())
             self._flush()
             return
-        mine = self._ends.setdefault(connection, {})
+        watches = self._ends.setdefault(connection, {})
         if isinstance(request, int):
-            if (end := mine.pop(request, None)) is not None:
+            if (end := watches.pop(request, None)) is not None:
                 end()
             connection.reply(request_id, Opcode.WATCH, Status.OK, 0, b"")
             self._flush()
             return
 
-        if (former := mine.pop(request_id, None)) is not None:
-            former()                # nobody could tell its answers from those of this one
+        if (previous := watches.pop(request_id, None)) is not None:
+            previous()                # nobody could tell its answers from those of this one
         ended = False
 
-        def tell(status: int, revision: int, events: bytes) -> None:
+        def on_events(status: int, revision: int, events: bytes) -> None:
             nonlocal ended
             if status != Status.OK:
                 ended = True
-                mine.pop(request_id, None)
-            said = revision.to_bytes(8, "little") + events if status in _HAVE_REVISIONS else status_message(status)
-            connection.reply(request_id, Opcode.WATCH, status, 0, said)
+                watches.pop(request_id, None)
+            payload = revision.to_bytes(8, "little") + events if status in _HAVE_REVISIONS else status_message(status)
+            connection.reply(request_id, Opcode.WATCH, status, 0, payload)
             self._flush()
 
         wanted = Wanted(request.start, request.end, request.with_prev, request.causes)
-        end = self._service.watch(connection.caller, wanted, request.after, tell, lambda: connection.unread)
+        end = self._service.watch(connection.caller, wanted, request.after, on_events, lambda: connection.unread)
         if not ended:               # it may have been refused at once
-            mine[request_id] = end
+            watches[request_id] = end
 
-    def forget(self, connection: BinaryConnection) -> None:
+    def on_disconnect(self, connection: BinaryConnection) -> None:
         """A connection is closed: end its watches."""
         for end in self._ends.pop(connection, {}).values():
             end()

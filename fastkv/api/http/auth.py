@@ -23,8 +23,8 @@ def identify(context: Context, request: Request, handler: Callable[[Context, Req
         try:
             if caller is None:
                 raise HttpError(401, "UNAUTHENTICATED", why, headers=SIGN_IN)
-            request.count_for(caller.allowance)
-            if (needed := RIGHTS.get(request.path)) is not None and not caller.may(needed):
+            request.count_for(caller.rate_limiter)
+            if (needed := RIGHTS.get(request.path)) is not None and not caller.has_permission(needed):
                 raise HttpError(403, "PERMISSION_DENIED", f"{caller.name} has no role with the right {needed}")
             request.caller = caller
             handler(context, request)
@@ -36,4 +36,4 @@ def identify(context: Context, request: Request, handler: Callable[[Context, Req
     if context.service.config.tls.verify_clients and not certified:
         raise HttpError(401, "UNAUTHENTICATED", "this node serves only clients that have a certificate")
     credentials = request.headers.get(b"authorization", b"").decode("latin-1")
-    context.service.who(credentials, certified, known, from_here=request.connection.from_here)
+    context.service.authenticate(credentials, certified, known, from_here=request.connection.from_here)

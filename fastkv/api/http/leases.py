@@ -13,7 +13,7 @@ from fastkv.api.http.params import MAX_LEASE, Params, idempotency_key, invalid, 
 from fastkv.api.http.params import ttl_ms as checked_ttl_ms
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import error_from_status, json_body, set_bytes
-from fastkv.service.chunked import in_pieces
+from fastkv.service.chunked import map_in_chunks
 from fastkv.wire.transactions import encode_lease_argument
 from fastkv.wire.watches import Lease, decode_leases, decode_leases_at, lease_count_of
 
@@ -78,7 +78,7 @@ def leases(context: Context, request: Request) -> None:
         def answer(made: list[bytes]) -> None:
             request.respond(200, b'{"leases":[%b]}\n' % b",".join(made))
 
-        in_pieces(range(lease_count_of(payload)), written, answer)
+        map_in_chunks(range(lease_count_of(payload)), written, answer)
 
     _look(context, request, 0, done)
 

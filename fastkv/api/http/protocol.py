@@ -24,7 +24,7 @@ from fastkv.api.http.responses import CONTINUE
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import from_this_machine, network_of
-from fastkv.service.principal import NOBODY, Caller
+from fastkv.service.principal import UNRESTRICTED, Caller
 
 MAX_DISPATCHED: Final = 32
 """Pipelined requests of one connection that the node works on at once."""
@@ -77,7 +77,7 @@ class HttpProtocol(asyncio.Protocol):
         """Whether nothing but the node's health is told here: in clear text, on a port that is encrypted."""
         self.since = server.now
         """When the present state began, on the server's coarse clock."""
-        self.caller = NOBODY
+        self.caller = UNRESTRICTED
         """Whom the client's certificate names."""
         self.network = ""
         """Where the client is; see `net.machine`."""

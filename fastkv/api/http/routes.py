@@ -95,7 +95,7 @@ def handle(context: Context, request: Request) -> None:
             handler(context, request)
             return
         request.count_for(context.service.addresses.of(request.connection.network))
-        if context.service.asks_who:
+        if context.service.auth_required:
             identify(context, request, handler)
         else:
             handler(context, request)

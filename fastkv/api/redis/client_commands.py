@@ -50,7 +50,7 @@ def _format_client(session: Session) -> str:
 
 def _visible(session: Session, permission: str) -> Iterator[Session]:
     """The connections that this one may see, or change."""
-    sees_all = session.caller.may(permission)
+    sees_all = session.caller.has_permission(permission)
     return (each for each in session.clients.sessions.values() if sees_all or each.caller is session.caller)
 
 

@@ -11,7 +11,7 @@ from fastkv.api.redis.limits import MAX_NAME_BYTES
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply, SimpleString, printable
 from fastkv.api.redis.session import Session
 from fastkv.redaction import HIDDEN
-from fastkv.service.principal import STRANGER
+from fastkv.service.principal import ANONYMOUS
 
 REDIS_VERSION = "7.0.15"
 """The Redis whose commands, answers and errors these are. Clients decide by it what they may ask for."""
@@ -30,7 +30,7 @@ NO_PASSWORD = (
 
 async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
     """Speak for a user from now on: by their password, or by a token where that is all there is."""
-    if not session.service.asks_who:
+    if not session.service.auth_required:
         if name != DEFAULT_USER:
             raise CommandError(WRONG_PASSWORD)
         return
@@ -47,7 +47,7 @@ async def auth(session: Session, arguments: Sequence[bytes]) -> Reply:
     """AUTH [user] password."""
     if len(arguments) > 2:
         raise CommandError(SYNTAX_ERROR)
-    if len(arguments) == 1 and not session.service.asks_who:
+    if len(arguments) == 1 and not session.service.auth_required:
         raise CommandError(NO_PASSWORD)
     await authenticate(session, arguments[0] if len(arguments) == 2 else DEFAULT_USER, arguments[-1])
     return OK
@@ -63,7 +63,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
     login, name = _hello_options(arguments[1:])
     if login is not None:
         await authenticate(session, *login)
-    if session.caller is STRANGER:
+    if session.caller is ANONYMOUS:
         raise CommandError(HELLO_FIRST)
     if name is not None:
         session.name = name

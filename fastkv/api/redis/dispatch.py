@@ -32,7 +32,7 @@ from fastkv.api.redis.command_table import Command, find
 from fastkv.api.redis.limits import ReplyBudget
 from fastkv.api.redis.replies import NO_REPLY, CommandError, Reply, ReplySequence
 from fastkv.api.redis.session import BoundCommand, Session
-from fastkv.service.principal import STRANGER
+from fastkv.service.principal import ANONYMOUS
 
 KEY_MODULES = (strings, bitops, lcs, counters, expiry, keys, multi)
 CONNECTION_MODULES = (connection_commands, client_commands, pubsub)
@@ -90,7 +90,7 @@ async def _execute(session: Session, arguments: Sequence[bytes], over_limit: Com
 def _lookup(session: Session, arguments: Sequence[bytes]) -> Command:
     """The command that is meant. Refused if it is not possible here."""
     command = find(COMMANDS, arguments)
-    if session.caller is STRANGER and command.requires_auth:
+    if session.caller is ANONYMOUS and command.requires_auth:
         raise CommandError("NOAUTH Authentication required.", "UNAUTHENTICATED")
     if session.subscriber_mode and not command.while_subscribed:
         raise CommandError(f"ERR Can't execute '{command.name}': {SUBSCRIBER_MODE_ERROR}")

@@ -17,7 +17,7 @@ from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.snapshot_read import Records, read, records
 from fastkv.api.redis.txn_buffer import KeysNotLoaded, TxnBuffer, Value
 from fastkv.service.interface import Service
-from fastkv.service.principal import NOBODY, Caller
+from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.wire.transactions import (
     Compare,
     Step,
@@ -94,7 +94,7 @@ class OptimisticTxnRunner:
         otherwise = [get_step(key) for key in found] if reads_again else []
         # A key that is due may be ended by whoever finds it so, also by somebody who may only read.
         only_expired = all(value is None and key in buffer.expired for key, value in buffer.changes.items())
-        caller = NOBODY if only_expired else self.caller
+        caller = UNRESTRICTED if only_expired else self.caller
         transaction = encode_transaction(compares, steps, otherwise)
         reply = await call_service(lambda deliver: self._service.write(caller, Opcode.TXN, b"", transaction, deliver))
         outcome = decode_outcome(reply.payload)

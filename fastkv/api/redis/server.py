@@ -20,7 +20,7 @@ from fastkv.net.listener import Listening, listen
 from fastkv.net.tls import Encryption
 from fastkv.node import Node
 from fastkv.service.interface import Service
-from fastkv.service.principal import STRANGER, Caller
+from fastkv.service.principal import ANONYMOUS, Caller
 from fastkv.service.request_metrics import OTHER, RequestMetrics
 
 log = logging.getLogger(__name__)
@@ -30,7 +30,7 @@ AUTH_TIMEOUT_S = 5.0
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH this node serves only clients that have a certificate"
 INTERNAL_ERROR = "UNCERTAIN this node could not answer; the command may or may not have been done"
-CLEAR_TEXT = (
+TLS_REQUIRED_REPLY = (
     b"-ERR this node takes encrypted connections only: give the client the cluster's authority, as --tls --cacert\r\n"
 )
 
@@ -68,7 +68,7 @@ class RedisServer:
         encryption = self._encryption
         self._listening = await listen(
             self._create_connection, interfaces(host), port, certificates=encryption.ports if encryption else None,
-            clear=self._create_connection if encryption is not None and encryption.clear else None, refusal=lambda _: CLEAR_TEXT,
+            clear=self._create_connection if encryption is not None and encryption.clear else None, refusal=lambda _: TLS_REQUIRED_REPLY,
         )  # fmt: skip
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:
@@ -84,7 +84,7 @@ class RedisServer:
         if self._listening is not None:
             self._listening.close()
 
-    def stop_taking(self) -> None:
+    def stop_reading(self) -> None:
         """Take no more commands. A connection is closed once those that were taken are answered."""
         for connection in list(self.connections):
             connection.finish()
@@ -92,7 +92,7 @@ class RedisServer:
     async def close(self) -> None:
         """Stop listening, let the last answers out, and close every connection."""
         self.stop_accepting()
-        self.stop_taking()
+        self.stop_reading()
         if self._tasks:
             _, late = await asyncio.wait(self._tasks, timeout=self._config.limits.request_timeout_ms / 1000)
             for task in late:
@@ -129,7 +129,7 @@ class RedisServer:
         else:
 
             def on_result(caller: Caller | None, _: str) -> None:
-                session.set_caller(caller or STRANGER)
+                session.set_caller(caller or ANONYMOUS)
                 self._sync_session(connection, session)
 
             loop = asyncio.get_running_loop()
@@ -198,7 +198,7 @@ class RedisServer:
 
     def _sync_session(self, connection: RedisConnection, session: Session) -> None:
         """Pass the session's caller, protocol and modes on to the compiled connection."""
-        stranger = session.caller is STRANGER
+        stranger = session.caller is ANONYMOUS
         connection.configure(
             session.caller, session.protocol, session.address,
             fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=stranger,

@@ -21,9 +21,9 @@ from fastkv.api.redis.txn_buffer import TxnBuffer
 from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
 from fastkv.net.peer_address import from_this_machine, network_of
-from fastkv.service.authentication import Known
+from fastkv.service.authentication import AuthCallback
 from fastkv.service.interface import Service
-from fastkv.service.principal import NOBODY, STRANGER, Caller
+from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
 
 T = TypeVar("T")
 Cleanup = Callable[[], None] | None
@@ -154,7 +154,7 @@ class Session:
         self.skip_next_reply = False
         """Whether it wants none to the next command."""
         self.reset_transaction()
-        self.set_caller(STRANGER if self.service.asks_who else NOBODY)
+        self.set_caller(ANONYMOUS if self.service.auth_required else UNRESTRICTED)
 
     def set_caller(self, caller: Caller) -> None:
         """Do commands for somebody else from now on; STRANGER has not signed in."""
@@ -214,7 +214,7 @@ class Session:
         It has to be asked after every answer.
         """
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
-        return self.caller is not STRANGER and not unusual
+        return self.caller is not ANONYMOUS and not unusual
 
     # -- listening ---------------------------------------------------------------------------------------------------
 
@@ -275,10 +275,10 @@ class Session:
         secured = self.connection.get_extra_info("ssl_object")
         return secured.getpeercert() if secured else None
 
-    def identify(self, credentials: str, on_result: Known) -> None:
+    def identify(self, credentials: str, on_result: AuthCallback) -> None:
         """Tell `on_result` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
         certified = common_name(self.certificate) if self.certificate else ""
-        self.service.who(credentials, certified, on_result, from_here=from_this_machine(self.connection.get_extra_info))
+        self.service.authenticate(credentials, certified, on_result, from_here=from_this_machine(self.connection.get_extra_info))
 
     async def authenticate(self, credentials: str = "") -> str:
         """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""

@@ -15,7 +15,7 @@ from fastkv.cli.local_cluster.plan import Plan, node_environment
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.output import Exit
 from fastkv.nonblocking_stream import NonblockingStream
-from fastkv.server.signals import stopping
+from fastkv.server.signals import stop_signals
 
 STOP_DEADLINE_S = 15.0
 CLEAN = (0, -signal.SIGTERM)
@@ -47,7 +47,7 @@ class Supervisor:
     async def run(self) -> Exit:
         """Start, wait for a leader, follow the logs, stop. Returns the exit status."""
         loop = asyncio.get_running_loop()
-        for number in stopping():
+        for number in stop_signals():
             loop.add_signal_handler(number, self._signalled)
         status = Exit.DONE
         try:

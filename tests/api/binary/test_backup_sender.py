@@ -55,7 +55,7 @@ class Client:
 
     async def ask(self, ask: BackupRequest) -> tuple[int, bytes]:
         answer: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-        self.server.asked(self, encode_backup_request(ask), lambda status, body: answer.set_result((status, body)))
+        self.server.handle_request(self, encode_backup_request(ask), lambda status, body: answer.set_result((status, body)))
         return await asyncio.wait_for(answer, 60)
 
     async def begin(self) -> BackupOffer:
@@ -76,7 +76,7 @@ class Client:
         return b"".join(parts)
 
     def close(self) -> None:
-        self.server.forget(self)
+        self.server.on_disconnect(self)
         self.ours.close()
         self.theirs.close()
 
@@ -261,7 +261,7 @@ def test_a_client_that_asks_anew_has_the_new_one(run: Callable[..., Any]) -> Non
     async def work(served: Served) -> None:
         client = served.client()
         answered: list[int] = []
-        served.server.asked(client, encode_backup_request(BackupRequest(0, 0)), lambda status, body: answered.append(status))
+        served.server.handle_request(client, encode_backup_request(BackupRequest(0, 0)), lambda status, body: answered.append(status))
         offer = await client.begin()
         await client.have_sent(offer)
         assert len(await client.take()) == offer.nbytes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.api.binary.handshake import agree
+from fastkv.api.binary.handshake import negotiate_version
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, Hello
 
 
@@ -27,7 +27,7 @@ def hello(oldest: int, newest: int, role: int = PEER_ROLE) -> Hello:
     ],
 )
 def test_the_newest_version_that_both_know(who: Hello, newest: int, cluster: int, version: int) -> None:
-    assert agree(who, newest, cluster) == (version, "")
+    assert negotiate_version(who, newest, cluster) == (version, "")
 
 
 @pytest.mark.parametrize(
@@ -42,6 +42,6 @@ def test_the_newest_version_that_both_know(who: Hello, newest: int, cluster: int
     ],
 )
 def test_none_that_both_know(who: Hello, newest: int, cluster: int, says: str) -> None:
-    version, text = agree(who, newest, cluster)
+    version, text = negotiate_version(who, newest, cluster)
     assert version == 0
     assert text.startswith(says)

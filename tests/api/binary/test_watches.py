@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from fastkv._core.codes import Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
-from fastkv.api.binary.watches import RawWatches
+from fastkv.api.binary.watches import BinaryWatches
 from fastkv.node.watches import Tell
 from fastkv.service.interface import Service
 from fastkv.wire.watches import WatchRequest, encode_watch
@@ -45,17 +45,17 @@ class Changes:
         return lambda: cast("None", self.under_way.pop(number, None))
 
 
-def begun() -> tuple[RawWatches, Changes, Client, BinaryConnection]:
+def begun() -> tuple[BinaryWatches, Changes, Client, BinaryConnection]:
     changes, client = Changes(), Client()
-    return RawWatches(cast("Service", changes), lambda: None), changes, client, cast("BinaryConnection", client)
+    return BinaryWatches(cast("Service", changes), lambda: None), changes, client, cast("BinaryConnection", client)
 
 
 def test_a_number_that_is_used_again_ends_the_watch_that_had_it() -> None:
     watches, changes, client, connection = begun()
-    watches.asked(connection, 7, EVERYTHING)
-    watches.asked(connection, 7, EVERYTHING)
+    watches.handle_request(connection, 7, EVERYTHING)
+    watches.handle_request(connection, 7, EVERYTHING)
     assert list(changes.under_way) == [2]
-    watches.forget(connection)
+    watches.on_disconnect(connection)
     assert not changes.under_way, "or it would go on for as long as the node runs"
     assert client.answers == [(7, Status.OK)] * 2
 
@@ -64,6 +64,6 @@ def test_nothing_is_kept_of_a_watch_that_was_refused() -> None:
     watches, changes, client, connection = begun()
     changes.status = Status.NO_LEADER
     for number in range(3):
-        watches.asked(connection, number, EVERYTHING)
+        watches.handle_request(connection, number, EVERYTHING)
     assert client.answers == [(number, Status.NO_LEADER) for number in range(3)]
     assert not watches._ends[connection]

@@ -19,8 +19,8 @@ from fastkv._core.operations import OPERATIONS
 from fastkv.api.http import HttpServer
 from fastkv.config import Limits, NodeConfig
 from fastkv.service.interface import Deliver
-from fastkv.service.principal import NOBODY, Caller
-from fastkv.service.rate_limits import Allowances
+from fastkv.service.principal import UNRESTRICTED, Caller
+from fastkv.service.rate_limits import RateLimiterRegistry
 from tests.reference.operations import DECIDE, completed
 
 T = TypeVar("T")
@@ -69,8 +69,8 @@ class FakeService:
     """The idempotency key of each write."""
     fault: Exception | None = None
     time_ms: int = 0
-    asks_who: bool = False
-    addresses: Allowances = field(default_factory=lambda: Allowances(RequestStats()))
+    auth_required: bool = False
+    addresses: RateLimiterRegistry = field(default_factory=lambda: RateLimiterRegistry(RequestStats()))
     protocol_version: int = 1
     """With 3 it knows of DELETE_RANGE, and says of every range that it has too many keys."""
 
@@ -99,7 +99,7 @@ class FakeService:
         lease: int | None = None,
         once: tuple[int, int] | None = None,
     ) -> None:
-        assert caller == NOBODY
+        assert caller == UNRESTRICTED
         assert lease is None, "what ends some time is tested over a node"
         self.once.append(once)
         self.asked.append((NAMES[operation], (key, argument, compare)))

@@ -8,7 +8,7 @@ from typing import Any
 import uvloop
 
 from fastkv.config import NodeConfig
-from fastkv.service.node_service import LocalService
+from fastkv.service.node_service import NodeService
 from tests.api.http.harness import Face
 from tests.node.conftest import Bench
 
@@ -53,7 +53,7 @@ class NodeFace(Face):
         self.bench = Driven(loop, protocol_version=protocol_version)
         self.bench.begin()
         config = NodeConfig()
-        service = LocalService(config, self.bench.node, lambda: b"", dict, dict)
+        service = NodeService(config, self.bench.node, lambda: b"", dict, dict)
         super().__init__(loop, config.limits, service=service)
 
     def pass_time(self, seconds: float) -> None:

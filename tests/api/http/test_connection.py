@@ -15,7 +15,7 @@ from fastkv._core.frontend.request_metrics import RequestStats
 from fastkv.api.http import protocol, server
 from fastkv.api.http.protocol import State
 from fastkv.config import Limits
-from fastkv.service.rate_limits import Allowances
+from fastkv.service.rate_limits import RateLimiterRegistry
 from tests.api.http.harness import MakeFace, get, put, read_response, receive_all, release, split_responses
 from tests.e2e.cluster import eventually
 
@@ -329,7 +329,7 @@ def test_bodies_on_their_way_in_are_bounded_together(make_face: MakeFace, monkey
 
 def test_an_address_has_so_many_requests_in_flight(make_face: MakeFace) -> None:
     face = make_face()
-    face.service.addresses = Allowances(RequestStats(), in_flight=2)
+    face.service.addresses = RateLimiterRegistry(RequestStats(), in_flight=2)
     face.service.hold = True
     with face.connect() as connection:
         connection.sendall(get("/kv/a") * 2)

@@ -33,7 +33,7 @@ def test_keys_end_with_their_lease(node: NodeFace) -> None:
 def test_many_are_told_in_pieces(node: NodeFace, monkeypatch: pytest.MonkeyPatch) -> None:
     granted = [node.request("POST", "/lease", '{"ttl": 99}').json["lease"] for _ in range(5)]
     at_once = node.request("GET", "/lease").json
-    monkeypatch.setattr(chunked, "PIECE", 2)
+    monkeypatch.setattr(chunked, "CHUNK_ITEMS", 2)
     assert node.request("GET", "/lease").json == at_once
     assert {one["lease"] for one in at_once["leases"]} >= set(granted)
 

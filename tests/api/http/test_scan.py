@@ -16,7 +16,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.log.command import prefix_end
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.config import Limits
-from fastkv.service.principal import NOBODY, Caller
+from fastkv.service.principal import UNRESTRICTED, Caller
 from tests.api.http.harness import Face, receive_all
 
 NDJSON = {"Accept": "application/x-ndjson"}
@@ -27,7 +27,7 @@ def fill(face: Face, count: int, value: bytes = b"v") -> list[str]:
 
     def put_all() -> None:
         for name in names:
-            face.service.write(NOBODY, Opcode.PUT, name.encode(), value, lambda *_: None)
+            face.service.write(UNRESTRICTED, Opcode.PUT, name.encode(), value, lambda *_: None)
         face.service.asked.clear()
 
     face.call(put_all)

@@ -10,7 +10,7 @@ import pytest
 from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.session import ClientRegistry
 from fastkv.config import NodeConfig
-from fastkv.service.node_service import LocalService
+from fastkv.service.node_service import NodeService
 from fastkv.version import PROTOCOL_VERSION
 from tests.api.http.over_node import Driven
 
@@ -70,6 +70,6 @@ def say():
     loop = asyncio.new_event_loop()
     bench = Driven(loop, protocol_version=PROTOCOL_VERSION)
     bench.begin()
-    service = LocalService(NodeConfig(), bench.node, lambda: b"", dict, dict)
+    service = NodeService(NodeConfig(), bench.node, lambda: b"", dict, dict)
     yield Client(loop, bench, ClientRegistry(service))
     loop.close()

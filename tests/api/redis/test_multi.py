@@ -6,7 +6,7 @@ from itertools import count
 
 from fastkv._core.codes import Opcode
 from fastkv.api.redis.replies import NULL_ARRAY, OK, CommandError
-from fastkv.service.principal import NOBODY
+from fastkv.service.principal import UNRESTRICTED
 from tests.reference.delete_revisions import group_of
 from tests.reference.txn_codec import decode
 
@@ -57,8 +57,8 @@ def overtaken_by(key, say, monkeypatch):
     def overtaken(caller, opcode, no_key, steps, deliver):
         if decode(steps).compares:
             monkeypatch.undo()
-            write(NOBODY, Opcode.PUT, key, b"1", lambda *answer: None)
-            write(NOBODY, Opcode.DELETE, key, b"", lambda *answer: None)
+            write(UNRESTRICTED, Opcode.PUT, key, b"1", lambda *answer: None)
+            write(UNRESTRICTED, Opcode.DELETE, key, b"", lambda *answer: None)
         write(caller, opcode, no_key, steps, deliver)
 
     monkeypatch.setattr(say.service, "write", overtaken)

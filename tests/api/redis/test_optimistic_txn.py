@@ -8,7 +8,7 @@ import pytest
 
 from fastkv.api.redis.optimistic_txn import OptimisticTxnRunner
 from fastkv.api.redis.txn_buffer import TxnBuffer, WatchedKeyChanged, encode_deadline
-from fastkv.service.principal import NOBODY
+from fastkv.service.principal import UNRESTRICTED
 from tests.api.redis.conftest import Client
 
 
@@ -27,13 +27,13 @@ def run(say: Client, *attempts):
 
 
 def test_many_at_once_lose_nothing(say):
-    attempts = [OptimisticTxnRunner(say.service, NOBODY) for _ in range(20)]
+    attempts = [OptimisticTxnRunner(say.service, UNRESTRICTED) for _ in range(20)]
     assert sorted(run(say, *(each.execute(add_one) for each in attempts))) == list(range(1, 21))
     assert say("GET n") == b"20"
 
 
 def test_what_is_required_of_a_key_must_still_be_so(say):
-    attempts = OptimisticTxnRunner(say.service, NOBODY)
+    attempts = OptimisticTxnRunner(say.service, UNRESTRICTED)
     run(say, attempts.execute(add_one))
 
     def add_to_none(keys: TxnBuffer) -> int:
@@ -54,7 +54,7 @@ def test_a_rewritten_value_keeps_its_deadline_to_the_millisecond(say):
         keys.put(b"k", b"new", was.lease)
         return keys.deadline_ms(was)
 
-    attempts = OptimisticTxnRunner(say.service, NOBODY)
+    attempts = OptimisticTxnRunner(say.service, UNRESTRICTED)
     run(say, attempts.execute(store))
     first = run(say, attempts.execute(rewrite))
     say.pass_time(3)

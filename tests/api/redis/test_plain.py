@@ -217,7 +217,7 @@ def test_who_may_not_do_it_is_told_so(monkeypatch):
 
     async def scenario():
         async with serving() as served:
-            monkeypatch.setattr(served.service, "who", lambda _, __, known, **___: known(alice, ""))
+            monkeypatch.setattr(served.service, "authenticate", lambda _, __, known, **___: known(alice, ""))
             client = await served.connect()
             client.send("SET a1 v", "GET a1", "GET b1", "SET b1 v EX 10", "INCR b1", "DEL b1", "MGET b1")
             answers = await client.answers(7)

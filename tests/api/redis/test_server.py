@@ -15,8 +15,8 @@ from fastkv.api.redis import server as module
 from fastkv.api.redis.dispatch import dispatch
 from fastkv.api.redis.server import RedisServer
 from fastkv.config import Limits, NodeConfig
-from fastkv.service.node_service import LocalService
-from fastkv.service.request_metrics import RawRequests
+from fastkv.service.node_service import NodeService
+from fastkv.service.request_metrics import BinaryRequestMetrics
 from tests.api.http.over_node import Driven
 
 PATIENCE_S = 60
@@ -64,7 +64,7 @@ class Served:
         self.bench = Driven(loop, protocol_version=4)
         self.bench.begin()
         self.config = replace(NodeConfig(), limits=limits)
-        self.service = LocalService(self.config, self.bench.node, lambda: b"", dict, dict)
+        self.service = NodeService(self.config, self.bench.node, lambda: b"", dict, dict)
         self.server = RedisServer(self.config, self.bench.node, self.service, others=lambda: 0)
 
     @property
@@ -162,7 +162,7 @@ def test_a_stop_replies_to_the_whole_pipeline_and_closes(monkeypatch):
         async with serving() as served:
 
             def stop_then_answer(*asked):
-                served.server.stop_taking()
+                served.server.stop_reading()
                 return dispatch(*asked)
 
             monkeypatch.setattr(module, "dispatch", stop_then_answer)
@@ -213,7 +213,7 @@ def test_strangers_are_dropped(monkeypatch):
 
     async def scenario():
         async with serving() as served:
-            monkeypatch.setattr(served.service, "who", lambda _, __, known, **___: known(None, "say who you are"))
+            monkeypatch.setattr(served.service, "authenticate", lambda _, __, known, **___: known(None, "say who you are"))
             silent = await served.connect()
             assert await silent.ended()
 
@@ -232,6 +232,6 @@ def test_commands_are_counted_by_their_names():
                 ("other", "INVALID_REQUEST"): 1,
                 ("redis_client", "OK"): 1,
             }
-            assert RawRequests(served.bench.node.outbox.stats).totals["get", "KEY_NOT_FOUND"] == 1
+            assert BinaryRequestMetrics(served.bench.node.outbox.stats).totals["get", "KEY_NOT_FOUND"] == 1
 
     run(scenario)

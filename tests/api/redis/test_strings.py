@@ -8,7 +8,7 @@ import pytest
 
 from fastkv._core.codes import LeaseDeed, Opcode, Status
 from fastkv.api.redis.replies import OK, CommandError
-from fastkv.service.principal import NOBODY
+from fastkv.service.principal import UNRESTRICTED
 from fastkv.wire.transactions import encode_lease_argument
 
 YEAR_10000_S = 253_402_300_800
@@ -61,7 +61,7 @@ def test_times_pass(say):
 def ask(say, *arguments, **options) -> bytes:
     """Have an operation done as other faces, and the quick commands, do it."""
     told: asyncio.Queue[tuple[int, int, int, bytes]] = asyncio.Queue()
-    say.service.write(NOBODY, *arguments, lambda *answer: told.put_nowait(answer), **options)
+    say.service.write(UNRESTRICTED, *arguments, lambda *answer: told.put_nowait(answer), **options)
     status, _, _, payload = say._loop.run_until_complete(asyncio.wait_for(told.get(), 30))
     assert status == Status.OK
     return payload
@@ -109,7 +109,7 @@ def test_whoever_reads_waits_until_a_key_that_is_due_is_gone(say):
                 ended.set()
 
         for place, key in enumerate((b"a", b"b", b"c", b"b")):
-            say.service.read(NOBODY, key, 0, lambda status, *_, place=place: deliver(place, status))
+            say.service.read(UNRESTRICTED, key, 0, lambda status, *_, place=place: deliver(place, status))
         await asyncio.wait_for(ended.wait(), 30)
 
     say._loop.run_until_complete(read())

@@ -21,8 +21,8 @@ TOKEN = {"set": "token", "name": "t1", "user": "bob", "sha256": hashlib.sha256(b
 @pytest.fixture
 def stranger(say: Client, monkeypatch: pytest.MonkeyPatch) -> Client:
     """A client of a node whose users are alice, who may do everything, and bob, who has a few keys and a token."""
-    monkeypatch.setattr(authentication, "WRONG_COSTS_S", 0)
-    say.service.callers = made(known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"]}, TOKEN))
+    monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
+    say.service.authenticator = made(known_users(ROLE, {"set": "user", "name": "bob", "roles": ["web"]}, TOKEN))
     return say.another()
 
 
@@ -82,7 +82,7 @@ def test_stale_reads_need_the_same_rights(stranger: Client) -> None:
 def test_a_long_command_may_follow_auth_at_once() -> None:
     async def scenario() -> None:
         async with serving() as served:
-            served.service.callers = made(known_users())
+            served.service.authenticator = made(known_users())
             client = await served.connect()
             client.send(encode([b"AUTH", b"alice", PASSWORD.encode()]), f"SET k {'x' * 200_000}")
             assert await client.answers(2) == [b"OK", b"OK"]
