@@ -61,7 +61,7 @@ class Batch:
 
     def assign_ids(self, first_id: int) -> None:
         """Assign consecutive request ids from `first_id`. Call once, before sending."""
-        assert not self._first_id, "a batch is sent once"
+        assert not self._first_id, "a batch can be sent only once"
         self._first_id = first_id
 
     def covers(self, request_id: int) -> bool:
@@ -132,7 +132,7 @@ def encode_reads(
     """Build a batch of GETs. Each future in `futures` receives its item. Raises ValueError for an invalid key."""
     for key in keys:
         if not 0 < len(key) <= MAX_KEY_BYTES:
-            raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
+            raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {len(key)}")
     return Batch(Opcode.GET, [_GET.pack(consistency, len(key)) + key for key in keys], futures, keys, factory)
 
 

@@ -55,9 +55,9 @@ def encode_command(
     """
     operation = _BY_KIND.get(kind)
     if operation is None or not operation.shortest_argument <= len(value) <= operation.longest_argument:
-        raise ValueError(f"no operation takes an argument of {len(value)} bytes in this place")
+        raise ValueError(f"unknown operation, or invalid argument length for it: {len(value)} bytes")
     if operation.has_key != bool(key) or len(key) > MAX_KEY_BYTES:
-        raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
+        raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {len(key)}")
     flags, numbers = 0, b""
     if compare is not None:
         flags |= CommandFlag.COMPARE
@@ -70,7 +70,7 @@ def encode_command(
         flags |= CommandFlag.WITH_SESSION
         numbers += _u64(client_id) + _u64(sequence)
         if not client_id & _IDEMPOTENCY_KEY and not 0 < sequence <= LAST_SEQUENCE:
-            raise ValueError(f"a session's sequences go from 1 to {LAST_SEQUENCE}")
+            raise ValueError(f"session sequence number must be 1 to {LAST_SEQUENCE}")
     return b"".join((_HEADER.pack(len(key), flags), numbers, key, value))
 
 

@@ -33,7 +33,7 @@ def format_page(page: bytes, count: int, keys_only: bool) -> bytes:
     for number in range(1, count + 1):
         offsets = row_offsets(page, start)
         if offsets is None:
-            raise ValueError(f"the page ends in its item {number}")
+            raise ValueError(f"scan page is truncated in item {number}")
         key_at, value_at, start = offsets
         key = escape_bytes(page[key_at:value_at])
         found.append(f"{key}\n" if keys_only else f"{key}\t{escape_bytes(page[value_at:start])}\n")

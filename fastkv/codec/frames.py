@@ -33,7 +33,7 @@ class FrameReader:
     def received(self, nbytes: int) -> None:
         """Accept the first `nbytes` of that memory. Raises ValueError if the memory is smaller."""
         if not 0 <= nbytes <= READ_BYTES:
-            raise ValueError(f"{nbytes} bytes cannot have been received into {READ_BYTES}")
+            raise ValueError(f"invalid receive count {nbytes}: the buffer has {READ_BYTES} bytes free")
         self._pending += self._buffer[:nbytes]
 
     def feed(self, data: bytes | bytearray | memoryview) -> list[Frame]:
@@ -51,7 +51,7 @@ class FrameReader:
         while len(pending) >= HEADER.size:
             nbytes, opcode, flags, code, request_id = HEADER.unpack_from(pending)
             if nbytes > self.limit_bytes:
-                raise FrameTooLarge(f"a frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
+                raise FrameTooLarge(f"frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
             end = HEADER.size + nbytes
             if end > len(pending):
                 return
@@ -63,7 +63,7 @@ class FrameReader:
 def encode_frame(opcode: int, flags: int, code: int, request_id: int, body: bytes = b"") -> bytes:
     """Encode one frame. Raises ValueError for a body of 4 GiB or more, OverflowError for a number out of range."""
     if len(body) > MAX_BODY_BYTES:
-        raise ValueError(f"a frame's body has less than 4 GiB, not {len(body)} bytes")
+        raise ValueError(f"frame body must be smaller than 4 GiB, got {len(body)} bytes")
     try:
         return HEADER.pack(len(body), opcode, flags, code, request_id) + body
     except struct.error as error:

@@ -22,7 +22,7 @@ def page_header(page: bytes) -> tuple[int, int, int]:
         revision, count, cursor_bytes = PAGE.unpack_from(page)
         if PAGE.size + cursor_bytes <= len(page):
             return revision, count, PAGE.size + cursor_bytes
-    raise ValueError(f"the page of {len(page)} bytes ends too soon")
+    raise ValueError(f"scan page of {len(page)} bytes is truncated")
 
 
 def row_offsets(page: bytes, start: int) -> tuple[int, int, int] | None:
@@ -60,11 +60,11 @@ class ItemFactory(Generic[_Item]):
             offsets = row_offsets(body, start)
             if offsets is None:
                 place = "before" if start + ROW.size > len(body) else "in"
-                raise ValueError(f"the page ends {place} its item {number} of {count}")
+                raise ValueError(f"scan page is truncated {place} item {number} of {count}")
             key_at, value_at, start = offsets
             value = None if keys_only else body[value_at:start]
             numbers = RECORD_HEADER.unpack_from(body, key_at - RECORD_HEADER.size)
             items.append(self.make(body[key_at:value_at], value, *numbers))
         if start < len(body):
-            raise ValueError(f"{len(body) - start} bytes too many")
+            raise ValueError(f"scan page has {len(body) - start} trailing bytes")
         return revision, cursor, items

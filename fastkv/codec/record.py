@@ -30,6 +30,6 @@ def encode_record(record: Record) -> bytes:
 def decode_record(body: bytes) -> Record:
     """Decode a record. Raises ValueError if the body is shorter than the header."""
     if len(body) < RECORD_HEADER.size:
-        raise ValueError(f"a record has at least {RECORD_HEADER.size} bytes, not {len(body)}")
+        raise ValueError(f"record must be at least {RECORD_HEADER.size} bytes, got {len(body)}")
     mod_revision, create_revision, version, lease = RECORD_HEADER.unpack_from(body)
     return Record(mod_revision, create_revision, version, lease, body[RECORD_HEADER.size :])

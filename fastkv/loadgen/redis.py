@@ -24,5 +24,5 @@ def _call(client: socket.socket | TlsSocket, *words: bytes) -> None:
     while not line.endswith(b"\n") and len(line) < LINE_LIMIT_BYTES and (more := client.recv(LINE_LIMIT_BYTES)):
         line += more
     if line != b"+OK\r\n":
-        reason = line[1:].decode(errors="replace").strip() or "it closed the connection"
+        reason = line[1:].decode(errors="replace").strip() or "connection closed"
         raise ConnectionError(f"the server refused {words[0].decode()}: {reason}")

@@ -106,7 +106,7 @@ def run(
     OSError if a connection cannot be opened; ValueError for bad parameters.
     """
     if connections < 1:
-        raise ValueError("connections is above 0")
+        raise ValueError(f"connections must be greater than 0, got {connections}")
     with ExitStack() as opened:
         sockets: list[socket.socket | TlsSocket] = []
         for address in islice(cycle(parse_endpoints(endpoints)), connections):

@@ -60,7 +60,7 @@ class TlsSocket:
         lib.SSL_set_fd(self._handle, connected.fileno())
         if min(files) != 1 or lib.SSL_connect(self._handle) != 1:
             self.close()
-            raise ssl.SSLError("no encrypted connection: is that the cluster's authority?")
+            raise ssl.SSLError("TLS handshake failed: check the CA bundle and the client certificate")
 
     @property
     def ssl_handle(self) -> int:
@@ -70,7 +70,7 @@ class TlsSocket:
     def sendall(self, data: bytes) -> None:
         """Send all of it; before `setblocking(False)`."""
         if self._lib.SSL_write(self._handle, data, len(data)) != len(data):
-            raise ConnectionError("the connection ended")
+            raise ConnectionError("TLS write failed: connection closed")
 
     def recv(self, max_bytes: int) -> bytes:
         """What has come; before `setblocking(False)`."""

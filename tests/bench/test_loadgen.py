@@ -181,7 +181,7 @@ def test_a_refused_hello_is_told_in_the_servers_words(node: FakeNode) -> None:
     ids=str,
 )
 def test_parameters_that_cannot_work_are_refused(node: FakeNode, wrong: dict[str, Any]) -> None:
-    with pytest.raises(ValueError, match=r"\b(is|are)\b"):
+    with pytest.raises(ValueError, match="must"):
         runner.run(node.address, puts(), **wrong)
     assert not node.asked(Opcode.PUT)
 

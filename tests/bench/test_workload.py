@@ -146,5 +146,5 @@ def test_the_named_mixes_are_workloads(name: str) -> None:
     ids=str,
 )
 def test_what_makes_no_sense_is_refused(wrong: dict[str, Any]) -> None:
-    with pytest.raises(ValueError, match=r"\b(is|are)\b"):
+    with pytest.raises(ValueError, match="must"):
         Workload(**{"mix": {"get": 1}, **wrong})

@@ -187,7 +187,8 @@ def broken_by(data: bytes, *, after_hello: bool, status: int, text: str) -> None
 @pytest.mark.parametrize("opcode", [Opcode.GET, Opcode.PUT, Opcode.SCAN, Opcode.RAFT, Opcode.ERROR, 0, 255])
 def test_the_first_frame_is_a_hello(opcode: int) -> None:
     data = encode_frame(opcode, 0, 0, 9, b"") + HELLO
-    broken_by(data, after_hello=False, status=Status.UNAUTHENTICATED, text="the first frame of a connection is HELLO")
+    text = "the first frame of a connection must be HELLO"
+    broken_by(data, after_hello=False, status=Status.UNAUTHENTICATED, text=text)
 
 
 def test_the_owner_may_refuse() -> None:
@@ -235,13 +236,13 @@ def header(nbytes: int, opcode: int = Opcode.PUT) -> bytes:
 
 @pytest.mark.parametrize("nbytes", [HELLO_LIMIT + 1, 2**32 - 1])
 def test_a_frame_too_large_before_hello(nbytes: int) -> None:
-    text = f"a frame of {nbytes} bytes is over the limit of {HELLO_LIMIT}"
+    text = f"frame of {nbytes} bytes is over the limit of {HELLO_LIMIT}"
     broken_by(header(nbytes), after_hello=False, status=Status.FRAME_TOO_LARGE, text=text)
 
 
 @pytest.mark.parametrize("nbytes", [FRAME_LIMIT + 1, 2**32 - 1])
 def test_a_frame_too_large_after_hello(nbytes: int) -> None:
-    text = f"a frame of {nbytes} bytes is over the limit of {FRAME_LIMIT}"
+    text = f"frame of {nbytes} bytes is over the limit of {FRAME_LIMIT}"
     broken_by(header(nbytes) + bytes(1000), after_hello=True, status=Status.FRAME_TOO_LARGE, text=text)
 
 

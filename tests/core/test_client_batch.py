@@ -83,7 +83,7 @@ def test_what_was_read_is_an_item() -> None:
 
 def test_what_is_no_key_is_refused() -> None:
     for key in (b"", b"k" * 512):
-        with pytest.raises(ValueError, match="a key has 1 to 511 bytes"):
+        with pytest.raises(ValueError, match="key length must be 1 to 511 bytes"):
             encode_writes(Opcode.PUT, [(key, b"v")])
-        with pytest.raises(ValueError, match="a key has 1 to 511 bytes"):
+        with pytest.raises(ValueError, match="key length must be 1 to 511 bytes"):
             encode_reads([key], 0, FACTORY)

@@ -42,7 +42,7 @@ def test_a_page_is_read_as_its_twin_reads_it(body: bytes, keys_only: bool) -> No
     try:
         page = decode_scan_page(body)
     except ValueError:
-        with pytest.raises(ValueError, match=r"page|record|too many"):
+        with pytest.raises(ValueError, match=r"page|record|trailing"):
             FACTORY.from_page(body, keys_only)
         return
     items = [item_of(key, record, with_value=not keys_only) for key, record in page.items]
@@ -94,5 +94,5 @@ def test_an_item_is_a_line(found: list[tuple[bytes, Record]], count: int, keys_o
         for key, record in found[:count]
     ]
     assert format_page(page, len(wanted), keys_only).decode() == "".join(wanted)
-    with pytest.raises(ValueError, match="ends"):
+    with pytest.raises(ValueError, match="truncated"):
         format_page(page[:-1], len(found), keys_only)

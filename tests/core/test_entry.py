@@ -106,7 +106,7 @@ def test_a_delete_has_no_value() -> None:
     ],
 )
 def test_encoder_refuses_what_no_server_takes(kind: Kind, key: bytes, value: bytes) -> None:
-    with pytest.raises(ValueError, match=r"key has 1 to 511|no operation takes"):
+    with pytest.raises(ValueError, match=r"key length must be 1 to 511|invalid argument length"):
         encode_command(kind, key, value)
 
 
@@ -118,7 +118,7 @@ def test_encoder_refuses_a_revision_outside_64_bits(number: int) -> None:
 
 @pytest.mark.parametrize("sequence", [0, 2**63, 2**64 - 1])
 def test_a_session_has_no_such_sequence(sequence: int) -> None:
-    with pytest.raises(ValueError, match="sequences go from 1"):
+    with pytest.raises(ValueError, match="sequence number must be 1 to"):
         encode_command(Kind.ENTRY_PUT, b"k", session=(7, sequence))
     encode_command(Kind.ENTRY_PUT, b"k", session=(2**63 + 7, sequence))
 
@@ -129,7 +129,7 @@ def test_opening_a_session() -> None:
     for limit in (0, 65_537):
         with pytest.raises(ValueError, match="1 to 65536 sessions"):
             encode_session(limit)
-    with pytest.raises(ValueError, match="has 63 bits"):
+    with pytest.raises(ValueError, match="does not fit in 63 bits"):
         encode_session(4096, 2**63)
 
 
@@ -256,7 +256,7 @@ def test_a_batch_of_commands_is_told_from_any_other(entries: list[tuple[int, byt
     if all(twin.may_be_asked_for(kind, body, value_limit_bytes) for kind, body in entries):
         build(entries).check_commands(value_limit_bytes)
     else:
-        with pytest.raises(ValueError, match=r"neither a command nor SESSION|not a command"):
+        with pytest.raises(ValueError, match=r"neither a command nor SESSION|invalid command"):
             build(entries).check_commands(value_limit_bytes)
 
 

@@ -117,10 +117,10 @@ def test_limit_may_be_raised_on_the_way() -> None:
 def test_what_cannot_have_been_received_is_refused() -> None:
     reader = FrameReader(100)
     for nbytes in (-1, 1):
-        with pytest.raises(ValueError, match="cannot have been received"):
+        with pytest.raises(ValueError, match="invalid receive count"):
             reader.received(nbytes)
     room = len(reader.get_buffer())
-    with pytest.raises(ValueError, match="cannot have been received"):
+    with pytest.raises(ValueError, match="invalid receive count"):
         reader.received(room + 1)
     reader.received(room)
 
@@ -176,7 +176,7 @@ def test_frames_that_nobody_takes_do_not_pile_up() -> None:
     sent = [(1, 0, 0, 0, bytes(100))]
     room[:] = encode_all(sent)
     reader.received(len(room))
-    with pytest.raises(BufferError, match="have not been taken"):
+    with pytest.raises(BufferError, match="were not consumed"):
         reader.get_buffer()
     assert reader.frames() == sent
 

@@ -256,7 +256,7 @@ def test_an_answer_on_the_spot_wakes_the_node_to_send_it(door: Door, opcode: int
 
 @pytest.mark.parametrize("opcode", [Opcode.SCAN, Opcode.PING, 0])
 def test_other_requests_do_not_come_this_way(door: Door, opcode: int) -> None:
-    with pytest.raises(ValueError, match="neither GET, SESSION nor an operation's"):
+    with pytest.raises(ValueError, match="expected GET, SESSION or a write operation"):
         door.ingress.submit_frame(door.sink, 1, opcode, b"")
 
 

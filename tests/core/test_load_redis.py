@@ -57,5 +57,5 @@ def test_it_signs_in_and_tells_of_a_refusal(who: tuple[str, str, str], words: li
 def test_what_redis_cannot_say_is_refused() -> None:
     with pytest.raises(ValueError, match="without scans"):
         RedisWorkload({"scan": 1})
-    with pytest.raises(ValueError, match="by lease"):
+    with pytest.raises(ValueError, match="lease reads"):
         RedisWorkload({"get": 1}, consistency=1)

@@ -88,7 +88,7 @@ def test_a_result_that_says_no_is_answered_with_a_text(callers: Callers) -> None
     (_, expired), (_, reused), (_, done) = callers.answers
     assert expired == (Status.SESSION_EXPIRED, 0, 0, status_message(Status.SESSION_EXPIRED))
     assert reused[:3] == (Status.INVALID_REQUEST, 0, 0)
-    assert b"came with another command" in reused[3]
+    assert b"already used for another command" in reused[3]
     assert done == (Status.OK, FrameFlag.FORWARDED, 4, b"")
 
 
@@ -109,9 +109,9 @@ def test_results_that_are_not_the_waiters(callers: Callers, results: bytes, star
 
 @pytest.mark.parametrize("results", [bytes(17), bytes(15), result(Status.OK, 0, 1, b"long")[:-1]])
 def test_results_that_end_within_one(callers: Callers, results: bytes) -> None:
-    with pytest.raises(ValueError, match="end within one"):
+    with pytest.raises(ValueError, match="truncated result"):
         count_results(results)
-    with pytest.raises(ValueError, match="end within one"):
+    with pytest.raises(ValueError, match="truncated result"):
         callers.waiters("a").deliver(results, 0)
 
 

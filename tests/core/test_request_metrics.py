@@ -45,7 +45,7 @@ def test_answers_and_durations_are_counted(answers: list[tuple[int, int, int]]) 
 def test_every_opcode_and_status_of_the_protocol_is_counted_by_itself() -> None:
     assert max(opcode for opcode in Opcode if opcode < Opcode.RAFT) < OPCODES
     assert max(Status) < STATUSES - 1
-    with pytest.raises(ValueError, match="not counted by itself"):
+    with pytest.raises(ValueError, match="it has no histogram"):
         RequestStats().latencies(OPCODES)
 
 

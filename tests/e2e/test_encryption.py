@@ -119,7 +119,7 @@ def test_the_load_generator_speaks_it_too(closed: Cluster, certs: Path) -> None:
     assert runner.run(closed.endpoints, runner.RedisWorkload({"get": 1}, keys=5000), count=100, tls=tls)["ok"] == 100
     (certs / "other").mkdir()
     Authority.create(certs / "other", "another", days=1)
-    with pytest.raises(ssl.SSLError, match="is that the cluster's authority"):
+    with pytest.raises(ssl.SSLError, match="check the CA bundle"):
         runner.fill(closed.endpoints, keys=1, tls=LoadTls(f"{certs}/other/ca.crt"))
 
 

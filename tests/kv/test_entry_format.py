@@ -36,5 +36,5 @@ def test_every_kind_is_named() -> None:
 
 @pytest.mark.parametrize("kind", [Kind.ENTRY_PUT, Kind.ENTRY_DELETE])
 def test_bytes_that_are_no_command(kind: Kind) -> None:
-    with pytest.raises(ValueError, match="not a command"):
+    with pytest.raises(ValueError, match="invalid command"):
         describe(Entry(kind, b"\5\0\0\0k"))

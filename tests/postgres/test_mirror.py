@@ -67,7 +67,7 @@ def test_changes_and_progress_are_one_transaction(server: Server, copy: Postgres
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
     assert server.ask(f"SELECT applied_index FROM {schema_name}.about") == [(9,)]
     assert server.ask(f"SELECT (value::jsonb->'n')::int, revision FROM {schema_name}.kv WHERE key = 'b'") == [(1, 7)]
-    with pytest.raises(ValueError, match="a record has at least"):
+    with pytest.raises(ValueError, match="record must be at least"):
         write(copy, 9, 12, {b"c": None, b"half": b"no record"})
     assert rows(server, schema_name) == {"b": '{"n": 1}', "c": "\\xff"}
 

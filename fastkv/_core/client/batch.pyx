@@ -47,7 +47,7 @@ cdef class Batch:
         """Room for a body, behind its header. The request's id is yet to come."""
         cdef uint8_t* at
         if body_bytes > 0xFFFF_FFFF:
-            raise ValueError(f"a frame's body has less than 4 GiB, not {body_bytes} bytes")
+            raise ValueError(f"frame body must be smaller than 4 GiB, got {body_bytes} bytes")
         at = out.extend(FRAME_HEADER_BYTES + body_bytes)
         store_u32(at, <uint32_t>body_bytes)
         at[4] = <uint8_t>self.opcode
@@ -66,7 +66,7 @@ cdef class Batch:
         """Give the requests their ids, which follow each other from `first_id` on. Once, before sending."""
         cdef uint8_t* at = <uint8_t*>PyBytes_AS_STRING(self.frames)     # nobody else has seen these bytes yet
         cdef Py_ssize_t number
-        assert not self.first_id, "a batch is sent once"
+        assert not self.first_id, "a batch can be sent only once"
         self.first_id = first_id
         for number in range(len(self.results)):
             store_u64(at + 8, first_id + <uint64_t>number)
@@ -157,7 +157,7 @@ def encode_reads(list keys not None, uint8_t consistency, ItemFactory factory no
     batch.futures = futures
     for key in keys:
         if not 0 < PyBytes_GET_SIZE(key) <= MAX_KEY_BYTES:
-            raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {PyBytes_GET_SIZE(key)}")
+            raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {PyBytes_GET_SIZE(key)}")
         at = batch.add_frame(out, GET_HEADER_BYTES + PyBytes_GET_SIZE(key))
         at[0] = consistency
         at[1] = 0

@@ -102,12 +102,12 @@ def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
     cursor_init(&cursor, page, len(page))
     if read_u64(&cursor, &revision) < 0 or read_u32(&cursor, &items) < 0 or read_u16(&cursor, &cursor_len) < 0 \
             or read_u16(&cursor, &reserved) < 0 or read_span(&cursor, cursor_len, &at) < 0:
-        raise ValueError(f"the page of {len(page)} bytes ends too soon")
+        raise ValueError(f"scan page of {len(page)} bytes is truncated")
     for number in range(count):
         if read_u16(&cursor, &key_len) < 0 or read_u16(&cursor, &reserved) < 0 or read_u32(&cursor, &value_len) < 0 \
                 or read_span(&cursor, RECORD_HEADER_BYTES, &at) < 0 or read_span(&cursor, key_len, &at) < 0 \
                 or cursor_left(&cursor) < value_len:
-            raise ValueError(f"the page ends in its item {number + 1}")
+            raise ValueError(f"scan page is truncated in item {number + 1}")
         put_escaped(out, at, key_len)
         read_span(&cursor, value_len, &at)
         if not keys_only:

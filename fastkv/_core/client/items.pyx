@@ -82,7 +82,7 @@ cdef class ItemFactory:
         """The item of a key with this record. ValueError if the record is too short."""
         item = self.read(key, <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record))
         if item is None:
-            raise ValueError(f"a record has at least {RECORD_BYTES} bytes, not {PyBytes_GET_SIZE(record)}")
+            raise ValueError(f"record must be at least {RECORD_BYTES} bytes, got {PyBytes_GET_SIZE(record)}")
         return item
 
     def from_page(self, bytes body not None, bint keys_only=False):
@@ -97,19 +97,19 @@ cdef class ItemFactory:
         cursor_init(&cursor, <const uint8_t*>PyBytes_AS_STRING(body), PyBytes_GET_SIZE(body))
         if read_u64(&cursor, &revision) < 0 or read_u32(&cursor, &count) < 0 or read_u16(&cursor, &cursor_len) < 0 \
                 or read_u16(&cursor, &reserved) < 0 or read_span(&cursor, cursor_len, &at) < 0:
-            raise ValueError(f"the page of {PyBytes_GET_SIZE(body)} bytes ends too soon")
+            raise ValueError(f"scan page of {PyBytes_GET_SIZE(body)} bytes is truncated")
         next_cursor = PyBytes_FromStringAndSize(<const char*>at, cursor_len)
         for _ in range(count):
             if read_u16(&cursor, &key_len) < 0 or read_u16(&cursor, &reserved) < 0 or read_u32(&cursor, &value_len) < 0:
-                raise ValueError(f"the page ends before its item {len(items) + 1} of {count}")
+                raise ValueError(f"scan page is truncated before item {len(items) + 1} of {count}")
             if read_record(&cursor, &mod, &create, &version, &lease) < 0 or read_span(&cursor, key_len, &at) < 0 \
                     or cursor_left(&cursor) < value_len:
-                raise ValueError(f"the page ends in its item {len(items) + 1} of {count}")
+                raise ValueError(f"scan page is truncated in item {len(items) + 1} of {count}")
             key = PyBytes_FromStringAndSize(<const char*>at, key_len)
             read_span(&cursor, value_len, &at)
             if not keys_only:
                 value = PyBytes_FromStringAndSize(<const char*>at, value_len)
             items.append(self.make(key, value, mod, version, create, lease))
         if cursor_left(&cursor):
-            raise ValueError(f"{cursor_left(&cursor)} bytes too many")
+            raise ValueError(f"scan page has {cursor_left(&cursor)} trailing bytes")
         return revision, next_cursor, items

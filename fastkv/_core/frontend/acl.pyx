@@ -21,7 +21,8 @@ from fastkv._core.log.as_user import encode_user, user_id_of
 
 
 cdef bint contains_range(
-    const KeyRange* spans, int count, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+    const KeyRange* spans, int count, const uint8_t* start, Py_ssize_t start_len,
+    const uint8_t* end, Py_ssize_t end_len,
 ) noexcept nogil:
     """Whether one of the spans has all of [start, end)."""
     cdef const KeyRange* span
@@ -51,7 +52,7 @@ cdef int store_ranges(KeyRange* spans, list ranges) except -1:
     cdef bytes start, end
     cdef int count = 0
     if len(ranges) > MAX_RANGES:
-        raise ValueError(f"at most {MAX_RANGES} ranges of keys, not {len(ranges)}")
+        raise ValueError(f"too many key ranges: {len(ranges)}, at most {MAX_RANGES} are supported")
     for start, end in ranges:
         spans[count] = KeyRange(
             <const uint8_t*>PyBytes_AS_STRING(start), <const uint8_t*>PyBytes_AS_STRING(end),
@@ -87,7 +88,7 @@ cdef class Grants:
         """Allow other (start, end) ranges; an empty end is no bound. ValueError for more than there is room for."""
         cdef tuple merged_ranges = (merge_ranges(reads), merge_ranges(writes))
         if max(map(len, merged_ranges)) > MAX_RANGES:
-            raise ValueError(f"at most {MAX_RANGES} separate ranges of keys can be granted to one user")
+            raise ValueError(f"at most {MAX_RANGES} separate key ranges can be granted to one user")
         self.read_count = store_ranges(self.reads, merged_ranges[0])
         self.write_count = store_ranges(self.writes, merged_ranges[1])
         self.merged_ranges = merged_ranges
@@ -112,7 +113,8 @@ cdef class Grants:
     ) noexcept nogil:
         if touches & Touch.READS and not contains_range(self.reads, self.read_count, start, start_len, end, end_len):
             return False
-        return not touches & Touch.WRITES or contains_range(self.writes, self.write_count, start, start_len, end, end_len)
+        return not touches & Touch.WRITES or contains_range(
+            self.writes, self.write_count, start, start_len, end, end_len)
 
     cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil:
         if operation.argument == Argument.STEPS:

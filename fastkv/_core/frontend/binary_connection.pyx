@@ -155,7 +155,7 @@ cdef class BinaryConnection(BaseConnection):
         elif frame.opcode == Opcode.HELLO:
             self.owner.hello(self, frame.request_id, body)
         else:
-            self.close_with_error(Status.UNAUTHENTICATED, "the first frame of a connection is HELLO")
+            self.close_with_error(Status.UNAUTHENTICATED, "the first frame of a connection must be HELLO")
         return 0
 
     cdef bint admit(self, Frame* frame) except -1:

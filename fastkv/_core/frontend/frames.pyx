@@ -31,14 +31,14 @@ cdef class FrameReader(RecvBuffer):
             needed = max(needed, min(FRAME_HEADER_BYTES + self.body_bytes(), GROWTH * self.end))
         self.ensure_capacity(needed)
         if self.end == self.capacity:
-            raise BufferError(f"{self.end} bytes of complete frames have not been taken yet")
+            raise BufferError(f"receive buffer is full: {self.end} bytes of complete frames were not consumed")
         return 0
 
     cdef Py_ssize_t body_bytes(self) except -1:
         """The length that the header at `start` announces, within the limit."""
         cdef Py_ssize_t nbytes = load_u32(self.data + self.start)
         if nbytes > self.limit_bytes:
-            raise FrameTooLarge(f"a frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
+            raise FrameTooLarge(f"frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
         return nbytes
 
     cdef int next(self, Frame* out) except -1:
@@ -81,7 +81,7 @@ def encode_frame(uint8_t opcode, uint8_t flags, uint16_t code, uint64_t request_
     cdef bytes frame
     cdef uint8_t* at
     if nbytes > 0xFFFF_FFFF:
-        raise ValueError(f"a frame's body has less than 4 GiB, not {nbytes} bytes")
+        raise ValueError(f"frame body must be smaller than 4 GiB, got {nbytes} bytes")
     frame = PyBytes_FromStringAndSize(NULL, FRAME_HEADER_BYTES + nbytes)
     at = <uint8_t*>PyBytes_AS_STRING(frame)
     store_u32(at, <uint32_t>nbytes)

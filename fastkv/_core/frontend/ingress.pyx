@@ -123,7 +123,8 @@ cdef class Ingress:
         if status != Status.OK:
             return self.reject(sink, request_id, operation.opcode, status)
         if not needs.log:
-            return self.read_unbatched(sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
+            return self.read_unbatched(
+                sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
         if needs.lease and sink.grants is not None and self.protocol_version < AS_USER_SINCE:
             # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
             parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
@@ -330,7 +331,7 @@ cdef class Ingress:
     def submit_frame(self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None):
         """Take one request from the body of its frame, as a connection does. ValueError for those it cannot take."""
         if not self.try_submit(sink, request_id, opcode, &body[0] if body.shape[0] else NULL, body.shape[0]):
-            raise ValueError(f"opcode {opcode:#x} is neither GET, SESSION nor an operation's")
+            raise ValueError(f"unsupported opcode {opcode:#x}: expected GET, SESSION or a write operation")
 
     def add_read_task(self, serve, fail):
         """Have `serve()` called once the state is confirmed, or `fail(status)`: reads other than point reads."""

@@ -11,8 +11,7 @@ from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 cdef uint64_t TOKEN = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
 
 RATE_LIMITED_MESSAGE = (
-    b"this user or address asks for more than limits.user_* or limits.address_* allow; nothing was done, try again"
-    b" a little later")
+    b"rate limit exceeded for this user or address (limits.user_*, limits.address_*); nothing was done, retry later")
 
 
 cdef class RateLimiter:

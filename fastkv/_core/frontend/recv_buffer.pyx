@@ -39,7 +39,7 @@ cdef class RecvBuffer:
     cpdef object received(self, Py_ssize_t nbytes):
         """`nbytes` of the memory handed out last have been filled. ValueError where there was less of it."""
         if not 0 <= nbytes <= self.capacity - self.end:
-            raise ValueError(f"{nbytes} bytes cannot have been received into {self.capacity - self.end}")
+            raise ValueError(f"invalid receive count {nbytes}: the buffer has {self.capacity - self.end} bytes free")
         self.end += nbytes
         return None
 

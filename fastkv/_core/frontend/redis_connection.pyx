@@ -427,7 +427,9 @@ cdef class RedisConnection(BaseConnection):
 
     # -- the owner's side --------------------------------------------------------------------------------------------
 
-    def configure(self, caller, uint8_t protocol, RateLimiter address=None, *, bint fast_path, bint stale, bint unauthenticated):
+    def configure(
+        self, caller, uint8_t protocol, RateLimiter address=None, *, bint fast_path, bint stale, bint unauthenticated,
+    ):
         """Whose commands they are, and how they are answered; whether plain ones are done without the owner."""
         self.set_principal(caller)
         self.set_limiters(caller, address)

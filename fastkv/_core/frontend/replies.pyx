@@ -165,7 +165,7 @@ cdef class Waiters:
             capacity = self.capacity * 2 if self.capacity else 16
             grown = <Waiter*>realloc(self.items, capacity * sizeof(Waiter))
             if grown == NULL:
-                raise MemoryError(f"no memory for {capacity} waiters")
+                raise MemoryError(f"out of memory allocating {capacity} waiters")
             self.items = grown
             self.capacity = capacity
         Py_INCREF(sink)
@@ -194,7 +194,7 @@ cdef class Waiters:
         cdef uint16_t status
         cdef bytes text
         if start < 0 or start + count > self.count:
-            raise AssertionError(f"{count} results from {start} on do not fit {self.count} waiters")
+            raise AssertionError(f"{count} results starting at {start} do not fit {self.count} waiters")
         self.update_clock()
         for i in range(count):
             result = at
@@ -232,58 +232,58 @@ cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
         at += RESULT_BYTES + <Py_ssize_t>load_u32(&results[at + 4])
         count += 1
     if at != results.shape[0]:
-        raise ValueError(f"{results.shape[0]} bytes of results end within one")
+        raise ValueError(f"truncated result in {results.shape[0]} bytes of results")
     return count
 
 
 cdef bytes TOO_MANY_KEYS_MESSAGE = (
-    b"a range or a lease would have more than %d keys, or a range to delete more than %d MiB; nothing was changed,"
-    b" take it in parts" % (KEYS_AT_ONCE, BYTES_AT_ONCE >> 20))
+    b"too many keys: a range or lease is limited to %d keys, and a deleted range to %d MiB; nothing was changed,"
+    b" split it into parts" % (KEYS_AT_ONCE, BYTES_AT_ONCE >> 20))
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
-    b"a transaction has at most %d comparisons and steps, %d levels and %d MiB of answers; nothing was changed"
-    % (MAX_STEPS, MAX_DEPTH, LONGEST_ANSWER >> 20))
+    b"transaction too large: the limits are %d comparisons and steps, %d nesting levels and %d MiB of results;"
+    b" nothing was changed" % (MAX_STEPS, MAX_DEPTH, LONGEST_ANSWER >> 20))
 
 
 # What a person reads beside the code. The texts of requests that are wrong in themselves stand here as well, so that
 # every face of the node says the same.
 cdef dict MESSAGES = {
-    Status.INVALID_KEY: b"a key has 1 to %d bytes" % MAX_KEY_BYTES,
-    Status.KEY_TOO_LARGE: b"a key has at most %d bytes" % MAX_KEY_BYTES,
-    Status.VALUE_TOO_LARGE: b"the value is over limits.value_bytes",
-    Status.INVALID_REQUEST: b"the request's body is not of the protocol",
-    Status.UNKNOWN_OPCODE: b"this server does not know that opcode",
-    Status.UNSUPPORTED: b"the cluster can do that once all of its nodes are upgraded; nothing was changed",
-    Status.PERMISSION_DENIED: b"whoever asks may not do that; nothing was done",
+    Status.INVALID_KEY: b"invalid key: length must be 1 to %d bytes" % MAX_KEY_BYTES,
+    Status.KEY_TOO_LARGE: b"key too large: the limit is %d bytes" % MAX_KEY_BYTES,
+    Status.VALUE_TOO_LARGE: b"value too large: it exceeds limits.value_bytes",
+    Status.INVALID_REQUEST: b"invalid request: malformed body",
+    Status.UNKNOWN_OPCODE: b"unknown opcode",
+    Status.UNSUPPORTED: b"not supported until all nodes of the cluster are upgraded; nothing was changed",
+    Status.PERMISSION_DENIED: b"permission denied; nothing was done",
     Status.REMOVED: b"this node was removed from the cluster",
-    Status.WRONG_DISK: b"the cluster knows this node with another disk",
-    Status.WRONG_ADDRESS: b"the cluster knows this node at another address",
-    Status.NOT_A_NUMBER: b"the key holds something else than a whole number of 64 bits, or the sum is none; no change",
-    Status.LEASE_NOT_FOUND: b"there is no such lease, or it has ended; nothing was changed",
-    Status.WRITTEN_TWICE: b"the transaction would write a key twice; nothing was changed",
-    Status.CHANGE_REFUSED: b"the change is not possible now; nothing has changed",
-    Status.NO_LEADER: b"no leader in time; nothing was done, try again",
-    Status.NOT_LEADER: b"not the leader; nothing was done",
-    Status.OVERLOADED: b"more work than may be queued; nothing was done, try again a little later",
-    Status.NO_SPACE: b"the disk is full; nothing was written, reads go on",
+    Status.WRONG_DISK: b"this node's disk ID differs from the one in the cluster membership",
+    Status.WRONG_ADDRESS: b"this node's address differs from the one in the cluster membership",
+    Status.NOT_A_NUMBER: b"the value is not a 64-bit integer, or the sum would overflow; nothing was changed",
+    Status.LEASE_NOT_FOUND: b"lease not found or expired; nothing was changed",
+    Status.WRITTEN_TWICE: b"the transaction would write the same key twice; nothing was changed",
+    Status.CHANGE_REFUSED: b"the change is not possible in the cluster's current state; nothing was changed",
+    Status.NO_LEADER: b"no leader available before the timeout; nothing was done, safe to retry",
+    Status.NOT_LEADER: b"this node is not the leader; nothing was done",
+    Status.OVERLOADED: b"overloaded: too much work is queued; nothing was done, retry later",
+    Status.NO_SPACE: b"the disk is full; nothing was written, reads are still served",
     Status.SHUTTING_DOWN: b"the node is shutting down; nothing was done, try another node",
-    Status.SESSION_EXPIRED: b"that session is gone; this attempt was not done, an earlier one may have been",
-    Status.CORRUPT_STATE: b"this node's state differs from the others'; nothing was done, try another node",
-    Status.TIMEOUT: b"no answer in time; nothing was read",
-    Status.CURSOR_EXPIRED: b"the scan's snapshot is gone; start the scan again",
-    Status.COMPACTED: b"the changes since that revision are not kept any more",
-    Status.FUTURE_REVISION: b"the cluster has not come to that revision yet",
-    Status.WATCH_ENDED: b"this node cannot go on with the watch; begin it again behind the last revision that came",
+    Status.SESSION_EXPIRED: b"session expired; this attempt was not applied, but an earlier one may have been",
+    Status.CORRUPT_STATE: b"this node's state is corrupt or has diverged; nothing was done, try another node",
+    Status.TIMEOUT: b"request timed out; nothing was read",
+    Status.CURSOR_EXPIRED: b"scan cursor expired; restart the scan",
+    Status.COMPACTED: b"the requested revision has been compacted",
+    Status.FUTURE_REVISION: b"the requested revision is a future revision",
+    Status.WATCH_ENDED: b"this node cannot continue the watch; resume it after the last revision received",
     Status.TRANSACTION_TOO_LARGE: TXN_TOO_LARGE_MESSAGE,
     Status.TOO_MANY_KEYS: TOO_MANY_KEYS_MESSAGE,
-    Status.INVALID_TTL: b"a time to live is more than 0 and at most a hundred years",
-    Status.TOO_MANY_LEASES: b"the cluster has as many leases as it may; nothing was changed",
-    Status.TOO_MANY_WATCHES: b"this node has as many watches as it may",
-    Status.OUTCOME_UNKNOWN: b"the write may or may not have been applied; read before trying again",
+    Status.INVALID_TTL: b"invalid TTL: must be greater than 0 and at most 100 years",
+    Status.TOO_MANY_LEASES: b"too many leases in the cluster; nothing was changed",
+    Status.TOO_MANY_WATCHES: b"too many watches on this node",
+    Status.OUTCOME_UNKNOWN: b"the write may or may not have been applied; read the key before retrying",
 }
 
 
 # What a request can only be told once it has been applied.
-cdef bytes KEY_REUSED_MESSAGE = b"that idempotency key came with another command before; nothing was changed"
+cdef bytes KEY_REUSED_MESSAGE = b"the idempotency key was already used for another command; nothing was changed"
 
 
 def status_message(uint16_t status):

@@ -44,5 +44,6 @@ cdef class RequestStats:
         ValueError for an opcode that is not counted by itself.
         """
         if not 0 <= opcode < OPCODES:
-            raise ValueError(f"opcode {opcode:#x} is not counted by itself")
-        return [self.counts.latency_buckets[opcode][i] for i in range(BUCKETS)], self.counts.latency_sum_us[opcode] / 1e6
+            raise ValueError(f"opcode {opcode:#x} is out of range: it has no histogram")
+        buckets = [self.counts.latency_buckets[opcode][i] for i in range(BUCKETS)]
+        return buckets, self.counts.latency_sum_us[opcode] / 1e6

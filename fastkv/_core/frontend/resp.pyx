@@ -81,7 +81,7 @@ cdef class RequestReader(RecvBuffer):
             slots = 2 * self.slots if self.slots else INITIAL_ARGUMENTS
             grown = <Argument*>realloc(self.arguments, slots * sizeof(Argument))
             if grown == NULL:
-                raise MemoryError(f"no memory for {slots} arguments")
+                raise MemoryError(f"out of memory allocating {slots} arguments")
             self.arguments = grown
             self.slots = slots
         self.arguments[self.count] = Argument(at, nbytes)
@@ -146,7 +146,8 @@ cdef class RequestReader(RecvBuffer):
         if not line:
             return False
         if not self.oversized and (
-                self.parsed_bytes + line + nbytes > self.limit_bytes or self.count and self.expected_count > MAX_ARGUMENTS):
+                self.parsed_bytes + line + nbytes > self.limit_bytes
+                or self.count and self.expected_count > MAX_ARGUMENTS):
             self.oversized = True
             self.oversized_name = self.argument(0) if self.count else b""
         if nbytes < 0 or self.oversized and (not self.skips or nbytes > MAX_SKIPPED_BYTES):

@@ -80,7 +80,7 @@ cdef class _Generator:
         cdef epoll_event event
         cdef size_t frame_bytes = self.workload.frame_limit_bytes()
         if frame_bytes * self.depth * len(sockets) > OUTPUT_LIMIT_BYTES:
-            raise ValueError("connections x depth x value_bytes is over 1 GiB")
+            raise ValueError("connections x depth x value_bytes must not exceed 1 GiB")
         self.epoll = epoll_create1(0)
         self.links = <Link*>calloc(len(sockets), sizeof(Link))
         if self.links == NULL:
@@ -428,7 +428,7 @@ def drive(
     """Carry out a workload on greeted, non-blocking sockets; see `generator.pyi`."""
     generator = generator or _Generator()
     if not sockets or depth < 1 or max_seconds <= 0:
-        raise ValueError("the number of sockets, depth and max_seconds are above 0")
+        raise ValueError("the number of sockets, depth and max_seconds must be greater than 0")
     generator.workload = workload
     generator.on_progress = on_progress
     generator.count = count

@@ -60,7 +60,7 @@ cdef class Histogram:
         cdef uint64_t seen = 0
         cdef Py_ssize_t bucket
         if not 0 <= percent <= 100:
-            raise ValueError(f"percent is between 0 and 100, not {percent}")
+            raise ValueError(f"percent must be between 0 and 100, got {percent}")
         wanted = <uint64_t>(percent / 100 * self.count + 0.5)
         if wanted < 1:
             wanted = 1

@@ -30,10 +30,10 @@ cdef class RedisWorkload(Workload):
 
     def __init__(self, mix, **options):
         if mix.get("scan"):
-            raise ValueError("Redis has no command that lists values from a key on: choose a workload without scans")
+            raise ValueError("Redis has no range scan command: choose a workload without scans")
         Workload.__init__(self, mix, **options)
         if self.consistency == Consistency.LEASE_READ:
-            raise ValueError("a Redis client cannot ask for reads by lease: set raft.reads on the nodes")
+            raise ValueError("a Redis client cannot request lease reads: set raft.reads on the nodes")
 
     @property
     def stale(self):

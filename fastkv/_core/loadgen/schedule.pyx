@@ -27,7 +27,7 @@ cdef class Schedule:
         cdef SlotRef place
         self.timer = -1
         if not rate > 0:
-            raise ValueError("a rate is above 0")
+            raise ValueError(f"rate must be greater than 0, got {rate}")
         self.interval_ns = 1e9 / rate
         self.random_state = seed
         self.due_ns = start_ns

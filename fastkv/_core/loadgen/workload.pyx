@@ -46,19 +46,19 @@ cdef class Workload:
         cdef double total = sum(mix.values())
         cdef double reached = 0
         if not set(mix) <= set(KINDS) or total <= 0 or min(mix.values()) < 0:
-            raise ValueError(f"mix is shares of {', '.join(KINDS)}, not {mix!r}")
+            raise ValueError(f"mix must give non-negative shares of {', '.join(KINDS)}, got {mix!r}")
         if distribution not in DISTRIBUTIONS:
-            raise ValueError(f"distribution is one of {', '.join(DISTRIBUTIONS)}, not {distribution!r}")
+            raise ValueError(f"distribution must be one of {', '.join(DISTRIBUTIONS)}, got {distribution!r}")
         if not 5 <= key_bytes <= MAX_KEY_BYTES or len(str(max(<object>keys, 1) - 1)) > key_bytes - 4:
-            raise ValueError(f"key_bytes is from 5 to {MAX_KEY_BYTES}, with room for 'key-' and every key's number")
+            raise ValueError(f"key_bytes must be 5 to {MAX_KEY_BYTES} and fit 'key-' plus the highest key number")
         if value_bytes < 0:
-            raise ValueError("value_bytes is not below 0")
+            raise ValueError(f"value_bytes must not be negative, got {value_bytes}")
         if not 0 <= consistency <= 2:
-            raise ValueError(f"consistency is 0 (linearizable), 1 (lease) or 2 (stale), not {consistency}")
+            raise ValueError(f"consistency must be 0 (linearizable), 1 (lease) or 2 (stale), got {consistency}")
         if keys < 1 and mix.get("insert", 0) != total:
-            raise ValueError("keys is above 0 where not all operations are inserts")
+            raise ValueError("keys must be greater than 0 unless all operations are inserts")
         if mix.get("transact", 0) and keys < TRANSACTION_KEYS:
-            raise ValueError(f"keys is at least {TRANSACTION_KEYS} where there are transactions")
+            raise ValueError(f"keys must be at least {TRANSACTION_KEYS} for a workload with transactions")
         for kind in range(<int>OP_KINDS):
             reached += mix.get(KINDS[kind], 0.0) / total
             self.cumulative_share[kind] = reached

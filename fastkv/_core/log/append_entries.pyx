@@ -70,23 +70,23 @@ def parse_append(bytes body not None):
         or read_u64(&cursor, &commit) < 0 or read_u64(&cursor, &low_water) < 0 or read_u64(&cursor, &context) < 0
         or read_u32(&cursor, &count) < 0 or read_u32(&cursor, &reserved) < 0
     ):
-        raise ValueError(f"an APPEND body of {len(body)} bytes ends within its header")
+        raise ValueError(f"APPEND body of {len(body)} bytes has a truncated header")
     if reserved:
-        raise ValueError("an APPEND body has reserved bits set")
+        raise ValueError("APPEND body has reserved bits set")
     last_index, last_term = prev_index, prev_term
     for i in range(count):
         batch_term, batch = parse_batch(&cursor, i)
         if batch_term < last_term:
-            raise ValueError(f"batch {i} goes back from term {last_term} to {batch_term}")
+            raise ValueError(f"batch {i} has term {batch_term}, lower than the previous term {last_term}")
         if <uint64_t>batch.count > 0xFFFF_FFFF_FFFF_FFFF - last_index:
-            raise ValueError(f"batch {i} has no indexes left behind {last_index}")
+            raise ValueError(f"batch {i} overflows the log index after {last_index}")
         last_term = batch_term
         last_index += <uint64_t>batch.count
         batches.append((batch_term, batch))
     if last_term > term:
-        raise ValueError(f"an append of term {term} has an entry of term {last_term}")
+        raise ValueError(f"APPEND of term {term} contains an entry of the higher term {last_term}")
     if cursor_left(&cursor):
-        raise ValueError(f"{cursor_left(&cursor)} bytes follow the last of {count} batches")
+        raise ValueError(f"APPEND body has {cursor_left(&cursor)} trailing bytes after {count} batches")
     return term, prev_index, prev_term, commit, low_water, context, batches
 
 
@@ -98,7 +98,7 @@ cdef tuple parse_batch(Cursor* cursor, uint32_t number):
         read_u64(cursor, &term) < 0 or read_u32(cursor, &count) < 0 or read_u32(cursor, &nbytes) < 0
         or read_u64(cursor, &checksum) < 0 or read_span(cursor, nbytes, &payload) < 0
     ):
-        raise ValueError(f"the body ends within batch {number}")
+        raise ValueError(f"APPEND body is truncated in batch {number}")
     # The one copy on this side: from the frame into the bytes that the log and the memory keep.
     return term, EntryBatch(PyBytes_FromStringAndSize(<const char*>payload, nbytes), count, checksum)
 

@@ -45,7 +45,7 @@ class InvalidCommand(ValueError):
     """The bytes are no command; `status` says why."""
 
     def __init__(self, status):
-        super().__init__(f"not a command: {codes.Status(status).name}")
+        super().__init__(f"invalid command: {codes.Status(status).name}")
         self.status = status
 
 
@@ -126,9 +126,9 @@ def encode_session(uint32_t limit, uint64_t number=0):
     """The body of the entry that opens a session: `u8 1 | u8 0 | u16 0 | u32 how many may be open | [u64 number]`."""
     cdef uint8_t[NUMBERED_SESSION_BYTES] body
     if not 0 < limit <= MAX_SESSIONS:
-        raise ValueError(f"1 to {MAX_SESSIONS} sessions may be open, not {limit}")
+        raise ValueError(f"session limit must be 1 to {MAX_SESSIONS} sessions, got {limit}")
     if is_idempotency_key(number):
-        raise ValueError(f"a session's number has 63 bits, and {number} has more")
+        raise ValueError(f"session number {number} does not fit in 63 bits")
     store_u32(body, OPEN_SESSION)
     store_u32(body + 4, limit)
     store_u64(body + SESSION_ENTRY_BYTES, number)
@@ -139,9 +139,9 @@ cdef int init_command(
         Command* out, const Operation* operation, bytes key, bytes value, compare, lease, session) except -1:
     cdef Py_ssize_t key_len = PyBytes_GET_SIZE(key), value_len = PyBytes_GET_SIZE(value)
     if operation == NULL or not is_valid_argument_length(operation, value_len):
-        raise ValueError(f"no operation takes an argument of {value_len} bytes in this place")
+        raise ValueError(f"unknown operation, or invalid argument length for it: {value_len} bytes")
     if has_key(operation) != bool(key_len) or key_len > MAX_KEY_BYTES:
-        raise ValueError(f"a key has 1 to {MAX_KEY_BYTES} bytes, not {key_len}")
+        raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {key_len}")
     out.kind = operation.kind
     out.flags = 0
     out.compare = out.lease = out.client_id = out.sequence = 0
@@ -159,7 +159,7 @@ cdef int init_command(
         out.flags |= <uint8_t>CommandFlag.WITH_SESSION
         out.client_id, out.sequence = session
         if not is_idempotency_key(out.client_id) and not 0 < out.sequence <= LAST_SEQUENCE:
-            raise ValueError(f"a session's sequences go from 1 to {LAST_SEQUENCE}")
+            raise ValueError(f"session sequence number must be 1 to {LAST_SEQUENCE}")
     return 0
 
 

@@ -50,12 +50,12 @@ cdef class EntryBatch:
 
     def __init__(self, bytes data not None, Py_ssize_t count, checksum=None):
         if self.count:
-            raise TypeError("a batch does not change")      # and so its index stays true
+            raise TypeError("EntryBatch is immutable")      # and so its index stays true
         check_entries(data, count)
         self.data = data
         self.count = count
         if checksum is not None and self.checksum != checksum:
-            raise ValueError(f"the batch's checksum is {self.checksum:#x}, {checksum:#x} was announced")
+            raise ValueError(f"batch checksum mismatch: computed {self.checksum:#x}, expected {checksum:#x}")
 
     def __dealloc__(self):
         free(self.offsets)
@@ -68,7 +68,7 @@ cdef class EntryBatch:
             return 0
         self.offsets = <uint32_t*>malloc((self.count + 1) * sizeof(uint32_t))
         if self.offsets == NULL:
-            raise MemoryError(f"no memory to index {self.count} entries")
+            raise MemoryError(f"out of memory indexing {self.count} entries")
         for i in range(self.count):
             self.offsets[i] = at
             at += ENTRY_HEADER_BYTES + load_u32(data + at)
@@ -197,12 +197,12 @@ cdef int check_entries(bytes data, Py_ssize_t count) except -1:
     cdef Py_ssize_t left = PyBytes_GET_SIZE(data)
     cdef Py_ssize_t i, nbytes
     if count < 1:
-        raise ValueError(f"a batch has at least one entry, not {count}")
+        raise ValueError(f"a batch must have at least one entry, got {count}")
     if left > MAX_BATCH_BYTES:
-        raise ValueError(f"a batch has less than 4 GiB, not {left} bytes")
+        raise ValueError(f"a batch must be smaller than 4 GiB, got {left} bytes")
     for i in range(count):
         if left < ENTRY_HEADER_BYTES:
-            raise ValueError(f"the batch ends within entry {i} of {count}")
+            raise ValueError(f"batch is truncated in entry {i} of {count}")
         nbytes = ENTRY_HEADER_BYTES + <Py_ssize_t>load_u32(at)
         if nbytes > left:
             raise ValueError(f"entry {i} of {count} is longer than the batch")
@@ -211,7 +211,7 @@ cdef int check_entries(bytes data, Py_ssize_t count) except -1:
         at += nbytes
         left -= nbytes
     if left:
-        raise ValueError(f"a batch of {count} entries is followed by {left} bytes")
+        raise ValueError(f"batch of {count} entries has {left} trailing bytes")
     return 0
 
 
@@ -240,7 +240,7 @@ cdef class BatchBuilder:
     cdef uint8_t* reserve_entry(self, uint8_t kind, Py_ssize_t nbytes) except NULL:
         cdef uint8_t* at
         if nbytes > MAX_BATCH_BYTES - ENTRY_HEADER_BYTES - self.buffer.length:
-            raise OverflowError("a batch has less than 4 GiB")
+            raise OverflowError("a batch must be smaller than 4 GiB")
         at = self.buffer.extend(ENTRY_HEADER_BYTES + nbytes)
         store_u32(at, <uint32_t>nbytes)
         at[4] = kind
@@ -266,7 +266,7 @@ cdef class BatchBuilder:
         cdef Py_ssize_t count = self.count
         cdef EntryBatch batch
         if not count:
-            raise ValueError("a batch has at least one entry")
+            raise ValueError("a batch must have at least one entry")
         batch = unchecked(self.buffer.take(), count)
         batch.needs_time = self.needs_time
         self.count = 0

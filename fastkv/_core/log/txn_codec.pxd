@@ -62,7 +62,8 @@ cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil
 # Reads a command, as `parse_command` does, and says whether it can succeed at all. Answers a Status. Needs the GIL, as
 # it uses memory of the module's.
 cdef int check_command(
-    const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out, Requirements* needs,
+    const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out,
+    Requirements* needs,
 ) noexcept
 # Fills in what stands in an entry and is not the client's to say, so that all nodes apply it alike.
 cdef void complete_command(

@@ -147,8 +147,8 @@ cdef int add_write(const Write* write) noexcept:
         place = bucket[0]
         while place:
             other = &STATE.writes[place - 1]
-            if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and not are_exclusive(
-                    write, other):
+            if other.key_len == write.key_len and memcmp(other.key, write.key, write.key_len) == 0 and (
+                    not are_exclusive(write, other)):
                 return Status.WRITTEN_TWICE
             place = other.next_in_bucket
     STATE.writes[STATE.count] = write[0]
@@ -267,7 +267,8 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
 
 
 cdef int check_command(
-        const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out, Requirements* needs,
+        const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out,
+        Requirements* needs,
 ) noexcept:
     cdef Write outermost
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)

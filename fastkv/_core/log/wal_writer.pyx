@@ -76,7 +76,7 @@ cdef class WalWriter:
         if error:
             close(self.shared.event_fd)
             self.shared.event_fd = -1
-            raise OSError(error, f"no thread for the write-ahead log: {os.strerror(error)}")
+            raise OSError(error, f"cannot start the write-ahead log thread: {os.strerror(error)}")
         self.running = True
 
     def __dealloc__(self):
@@ -114,7 +114,7 @@ cdef class WalWriter:
 
     cdef int stage(self, Job* job) except -1:
         if reserve(&self.staged, self.staged.count + 1):
-            raise MemoryError("no memory to queue a log record")
+            raise MemoryError("out of memory queueing a log record")
         self.staged.items[self.staged.count] = job[0]
         self.staged.count += 1
         return 0
@@ -131,7 +131,7 @@ cdef class WalWriter:
         cdef Job job
         self.check()
         if padding > MAX_PADDING:
-            raise ValueError(f"at most {MAX_PADDING} bytes of padding, not {padding}")
+            raise ValueError(f"padding must be at most {MAX_PADDING} bytes, got {padding}")
         if ticket <= self.last_ticket:
             raise ValueError(f"ticket {ticket} does not follow {self.last_ticket}")
         job.fd = fd
@@ -162,7 +162,7 @@ cdef class WalWriter:
             shared.queued.count += self.staged.count
         pthread_mutex_unlock(&shared.lock)
         if error:
-            raise MemoryError("no memory to queue log records")
+            raise MemoryError("out of memory queueing log records")
         pthread_cond_signal(&shared.work)       # behind the lock, or the thread wakes up to wait for it
         self.staged.count = 0
         self.release_durable(durable)

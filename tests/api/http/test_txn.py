@@ -105,7 +105,7 @@ def test_what_is_required(node: NodeFace, required: dict[str, Any], holds: bool)
             "WRITTEN_TWICE",
             "then[0].delete and then[1].txn.else[0].delete write the same key",
         ),
-        ({"then": [{"put": {"key": "a", "value": "", "lease": 9999}}]}, "LEASE_NOT_FOUND", "no such lease"),
+        ({"then": [{"put": {"key": "a", "value": "", "lease": 9999}}]}, "LEASE_NOT_FOUND", "lease not found"),
     ],
 )
 def test_a_mistake_has_its_place(node: NodeFace, document: Any, code: str, said: str) -> None:
