@@ -16,7 +16,7 @@ import fastkv
 from fastkv.client.settings import Settings
 from fastkv.config import load_config
 from fastkv.errors import ConfigError
-from fastkv.kv.auth import Access, NotPossibleError, changed
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.logging_setup import ConsoleFormatter, JsonFormatter, NodeContext
 from fastkv.redaction import redact
 from fastkv.service.audit_log import audited
@@ -128,8 +128,8 @@ def test_an_admin_file_that_is_not_utf_8(tmp_path: Path) -> None:
 
 def test_removing_a_token_by_its_whole_text(caplog: pytest.LogCaptureFixture) -> None:
     request = {"remove": "token", "name": "t1.QZQ"}
-    with pytest.raises(NotPossibleError, match="before the dot, t1") as raised:
-        changed(Access(), request)
+    with pytest.raises(AuthChangeRefusedError, match="before the dot, t1") as raised:
+        apply_change(AuthDocument(), request)
     with caplog.at_level(logging.INFO):
         audited(UNRESTRICTED, request, lambda *_: None)(0, {})
     assert "name='t1'" in caplog.text

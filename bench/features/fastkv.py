@@ -9,7 +9,7 @@ from functools import cached_property
 import fastkv
 from bench.compare.fastkv import FastKV
 from bench.compare.rival import RivalError
-from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
+from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end
 from fastkv.client.addresses import parse_endpoints
@@ -59,14 +59,14 @@ class FeaturedFastKV(FastKV):
     def grant(self, count: int, ttl_s: int) -> Sequence[int]:
         leases: list[int] = []
         while len(leases) < count:
-            granted = self._lease(LeaseDeed.GRANT, [0] * min(1000, count - len(leases)), 1000 * ttl_s)
+            granted = self._lease(LeaseOp.GRANT, [0] * min(1000, count - len(leases)), 1000 * ttl_s)
             leases += [int.from_bytes(answer[8:16], "little") for answer in granted]
         return leases
 
     def keep_alive(self, leases: Sequence[int]) -> None:
-        self._lease(LeaseDeed.KEEP_ALIVE, leases)
+        self._lease(LeaseOp.KEEP_ALIVE, leases)
 
-    def _lease(self, deed: LeaseDeed, leases: Sequence[int], ttl_ms: int = 0) -> list[bytes]:
+    def _lease(self, deed: LeaseOp, leases: Sequence[int], ttl_ms: int = 0) -> list[bytes]:
         terms = (encode_lease_argument(deed, lease, ttl_ms) for lease in leases)
         return _ask(self._connection, [(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", term)) for term in terms])
 

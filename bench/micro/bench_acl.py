@@ -7,7 +7,7 @@ import pytest
 from bench.micro.data import key
 from bench.micro.measure import Measure
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.operations import Touch
+from fastkv._core.operations import KeyAccess
 
 ASKED = 1000
 
@@ -20,6 +20,6 @@ def bench_covers(measure: Measure, ranges: int) -> None:
     start, end = key(2 * ranges - 2), key(2 * ranges - 2) + b"\0"
 
     def ask() -> int:
-        return sum(grants.covers(Touch.READS, start, end) for _ in range(ASKED))
+        return sum(grants.covers(KeyAccess.READS, start, end) for _ in range(ASKED))
 
     assert measure.repeat(ask, operations=ASKED) == ASKED

@@ -22,7 +22,7 @@ from bench.micro.data import (
     statuses,
 )
 from bench.micro.measure import ROUND_OPERATIONS, Measure
-from fastkv._core.codes import Compared, Kind, Opcode, Relation, Status
+from fastkv._core.codes import CompareTarget, Kind, Opcode, Relation, Status
 from fastkv._core.frontend.replies import count_results
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
@@ -144,7 +144,7 @@ def bench_transaction(measure: Measure, state: Applied) -> None:
     chosen = cycle(distinct_numbers(KEYS - 1))
 
     def transaction(number: int) -> bytes:
-        compare = Compare(key(number), Compared.VERSION_OF, Relation.GREATER, 0)
+        compare = Compare(key(number), CompareTarget.VERSION_OF, Relation.GREATER, 0)
         steps = [write_step(Opcode.PUT, key(number + more), b"a" * VALUE_BYTES) for more in (0, 1)]
         return encode_command(
             Kind.ENTRY_TXN, b"", encode_transaction([compare], [*steps, get_step(key(number))])

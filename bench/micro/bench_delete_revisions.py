@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro.data import Applied, batches_of, distinct_numbers, key, put, statuses
 from bench.micro.measure import ROUND_OPERATIONS, Measure
-from fastkv._core.codes import Compared, Kind, Relation, Status
+from fastkv._core.codes import CompareTarget, Kind, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
 from fastkv._core.state.delete_revisions import KEY
@@ -18,7 +18,7 @@ def bench_delete(measure: Measure, begun: bool) -> None:
     """DELETEs of keys that are there."""
     state, numbers = Applied(), distinct_numbers(ROUND_OPERATIONS)
     if begun:
-        steps = encode_transaction([Compare(key(0), Compared.DELETION_OF, Relation.LESS, 1)], [])
+        steps = encode_transaction([Compare(key(0), CompareTarget.DELETION_OF, Relation.LESS, 1)], [])
         state.apply(batches_of([encode_command(Kind.ENTRY_TXN, b"", steps)], 1, Kind.ENTRY_TXN))
 
     def setup() -> list[EntryBatch]:
@@ -28,4 +28,4 @@ def bench_delete(measure: Measure, begun: bool) -> None:
 
     results = measure.fresh(state.apply, setup, operations=ROUND_OPERATIONS, rounds=20)
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
-    assert (KEY in dict(state.table.session_records())) == begun
+    assert (KEY in dict(state.table.system_records())) == begun

@@ -48,7 +48,7 @@ def bench_write(measure: Measure, clients: Clients) -> None:
         clients.state.apply, lambda: clients.writes(ROUND_OPERATIONS), operations=ROUND_OPERATIONS, rounds=20
     )
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
-    assert len(clients.state.table.session_records()) == KEPT
+    assert len(clients.state.table.system_records()) == KEPT
 
 
 def bench_write_that_comes_again(measure: Measure, clients: Clients) -> None:
@@ -61,20 +61,20 @@ def bench_write_that_comes_again(measure: Measure, clients: Clients) -> None:
 
 def bench_checkpoint(measure: Measure, clients: Clients) -> None:
     """What a checkpoint keeps of the keys since the last one, and drops of the oldest; for each new key."""
-    clients.state.table.take_session_changes()
+    clients.state.table.take_system_changes()
 
     def setup() -> None:
         clients.state.apply(clients.writes(ROUND_OPERATIONS))
 
     changes = measure.fresh(
-        lambda _: clients.state.table.take_session_changes(), setup, operations=ROUND_OPERATIONS, rounds=20
+        lambda _: clients.state.table.take_system_changes(), setup, operations=ROUND_OPERATIONS, rounds=20
     )
     assert len(changes) == 2 * ROUND_OPERATIONS
 
 
 def bench_load(measure: Measure, clients: Clients) -> None:
     """All keys from what checkpoints kept, at a start; for each."""
-    records = clients.state.table.session_records()
+    records = clients.state.table.system_records()
 
     def load(keys: IdempotencyKeys) -> IdempotencyKeys:
         keys.load(records)

@@ -7,15 +7,15 @@ from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import EntryBatch
-from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 
-OWN_TIME = 1 << 63
+TTL_FLAG = 1 << 63
 
 
 def puts_with_ttl(ttl_ms: int) -> list[EntryBatch]:
     """PUTs of different keys, all of which end after so long."""
     bodies = (
-        encode_command(Kind.ENTRY_PUT, key(number), value(number), lease=OWN_TIME | ttl_ms)
+        encode_command(Kind.ENTRY_PUT, key(number), value(number), lease=TTL_FLAG | ttl_ms)
         for number in distinct_numbers(ROUND_OPERATIONS)
     )
     return batches_of(bodies, 1024)
@@ -32,13 +32,13 @@ def bench_put_with_ttl(measure: Measure) -> None:
     state.apply(times(1, 1_000_000))
     ttl_ms = iter(range(1_000, 1_000_000))
     measure.fresh(state.apply, lambda: puts_with_ttl(next(ttl_ms)), operations=ROUND_OPERATIONS, rounds=20)
-    assert state.table.leases.held_count == ROUND_OPERATIONS
+    assert state.table.leases.expiring_key_count == ROUND_OPERATIONS
 
 
 def bench_end(measure: Measure) -> None:
     """Keys that are due, as many in an entry as there may be; for each key."""
     state = Applied()
-    entries = -(-ROUND_OPERATIONS // EXPIRED_AT_ONCE)
+    entries = -(-ROUND_OPERATIONS // MAX_EXPIRED_PER_ENTRY)
     now_ms = iter(range(1_000_000, 1 << 40, 1_000))
 
     def setup() -> list[EntryBatch]:
@@ -47,4 +47,4 @@ def bench_end(measure: Measure) -> None:
         return times(entries, now + 10)
 
     measure.fresh(state.apply, setup, operations=ROUND_OPERATIONS, rounds=20)
-    assert state.table.leases.held_count == 0
+    assert state.table.leases.expiring_key_count == 0

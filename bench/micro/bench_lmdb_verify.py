@@ -44,6 +44,6 @@ def bench_walk(measure: Measure, file: int, content: bool, window_bytes: int) ->
     def walk() -> int:
         walked = PageWalk(file, PAGE_BYTES, -(-nbytes // PAGE_BYTES), window_bytes=window_bytes)
         walked.walk(newest.main.root, newest.main.depth, content=content)
-        return walked.damage_count
+        return walked.corruption_count
 
     assert measure.repeat(walk, operations=KEYS) == 0

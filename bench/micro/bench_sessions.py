@@ -84,14 +84,14 @@ def bench_checkpoint(measure: Measure, clients: Clients) -> None:
         clients.state.apply(batches_of(clients._in_turn(1), 1024))
 
     changes = measure.fresh(
-        lambda _: clients.state.table.take_session_changes(), setup, operations=OPEN, rounds=50
+        lambda _: clients.state.table.take_system_changes(), setup, operations=OPEN, rounds=50
     )
     assert len(changes) == OPEN
 
 
 def bench_load(measure: Measure, clients: Clients) -> None:
     """Sessions from what a checkpoint kept, at a start; for each."""
-    records = clients.state.table.session_records()
+    records = clients.state.table.system_records()
 
     def load(sessions: Sessions) -> Sessions:
         sessions.load(records)

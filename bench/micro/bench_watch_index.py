@@ -6,7 +6,7 @@ import pytest
 
 from bench.micro.data import KEYS, Applied, key
 from bench.micro.measure import Measure
-from fastkv._core.state.watch_index import Interest, Interests
+from fastkv._core.state.watch_index import WatchGroup, WatchIndex
 
 CHANGES = 1000
 
@@ -15,9 +15,9 @@ CHANGES = 1000
 def bench_collect(measure: Measure, watched: int) -> None:
     """A thousand changes, of which hardly any concerns somebody; for each change."""
     table = Applied().table
-    interests = Interests()
+    interests = WatchIndex()
     for number in range(watched):
-        interests.add(Interest(key(KEYS + number), None))
+        interests.add(WatchGroup(key(KEYS + number), None))
     touched = measure.repeat(lambda: interests.collect(table.history, KEYS - CHANGES), operations=CHANGES)
     assert touched == []
 
@@ -25,7 +25,7 @@ def bench_collect(measure: Measure, watched: int) -> None:
 def bench_collect_for_a_prefix(measure: Measure) -> None:
     """A thousand changes, all of which somebody wants; for each change."""
     table = Applied().table
-    interests, everything = Interests(), Interest(b"key-", b"key.")
+    interests, everything = WatchIndex(), WatchGroup(b"key-", b"key.")
     interests.add(everything)
 
     def collect() -> int:

@@ -8,7 +8,7 @@ from fastkv._core.cursor cimport store_u16, store_u32, store_u64
 
 cdef Py_ssize_t FIRST_CAPACITY = 512
 # A buffer that once held a burst gives the memory back, so that ten thousand quiet connections stay small.
-cdef Py_ssize_t KEPT_CAPACITY = 1 << 20
+cdef Py_ssize_t MAX_IDLE_CAPACITY = 1 << 20
 
 
 cdef class WriteBuffer:
@@ -73,7 +73,7 @@ cdef class WriteBuffer:
     cpdef object clear(self):
         """Forget the bytes; give memory back when there was much."""
         self.length = 0
-        if self.capacity > KEPT_CAPACITY:
+        if self.capacity > MAX_IDLE_CAPACITY:
             free(self.data)
             self.data = NULL
             self.capacity = 0

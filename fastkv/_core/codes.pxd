@@ -104,7 +104,7 @@ cpdef enum FrameFlag:
     CREATED = 0x01
     FORWARDED = 0x02
     STALE = 0x04
-    UNTOLD = 0x08          # a write that was done before: what it answered then was too long to be remembered
+    RESULT_DROPPED = 0x08          # a write that was done before: what it answered then was too long to be remembered
 
 cpdef enum CommandFlag:
     COMPARE = 0x01
@@ -112,12 +112,12 @@ cpdef enum CommandFlag:
     WITH_SESSION = 0x04
     STRICT = 0x08          # of INCR: numbers are as Redis has them
 
-cpdef enum LeaseDeed:
+cpdef enum LeaseOp:
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
 
-cpdef enum Compared:       # what a transaction looks at
+cpdef enum CompareTarget:       # what a transaction looks at
     VALUE_OF = 1
     MOD_REVISION_OF = 2
     CREATE_REVISION_OF = 3
@@ -149,14 +149,14 @@ cpdef enum:
     RESULT_BYTES = 16
     MAX_KEY_BYTES = 511    # LMDB's bound
     SESSION_ENTRY_BYTES = 8
-    NUMBERED_SESSION_BYTES = 16     # the same, and the session's number
-    LEASE_TERM_BYTES = 24
+    SESSION_WITH_ID_BYTES = 16     # the same, and the session's number
+    LEASE_REQUEST_BYTES = 24
     MAX_STEPS = 25_000     # of a transaction, comparisons and nested ones included
-    STEPS_BESIDE_RANGES = 1024     # the most that it may write if ranges are among it: each is compared with all
+    MAX_WRITES_WITH_RANGES = 1024     # the most that it may write if ranges are among it: each is compared with all
     MAX_DEPTH = 4          # of transactions within each other
-    LONGEST_ANSWER = 4 << 20   # of a transaction
-    KEYS_AT_ONCE = 25_000   # a lease has, one entry deletes, and one comparison looks at no more keys than that
-    BYTES_AT_ONCE = 64 << 20   # of the records that one entry deletes by ranges: the history keeps them
+    MAX_TXN_RESULT_BYTES = 4 << 20   # of a transaction
+    MAX_KEYS_PER_ENTRY = 25_000   # a lease has, one entry deletes, and one comparison looks at no more keys than that
+    MAX_BYTES_PER_ENTRY = 64 << 20   # of the records that one entry deletes by ranges: the history keeps them
     MAX_LEASES = 1_000_000
     OPEN_SESSION = 1       # the first byte of a SESSION request, and of its entry
     MAX_SESSIONS = 65536

@@ -7,14 +7,14 @@ RECORD_HEADER_BYTES: int
 RESULT_BYTES: int
 MAX_KEY_BYTES: int
 SESSION_ENTRY_BYTES: int
-NUMBERED_SESSION_BYTES: int
-LEASE_TERM_BYTES: int
+SESSION_WITH_ID_BYTES: int
+LEASE_REQUEST_BYTES: int
 MAX_STEPS: int
-STEPS_BESIDE_RANGES: int
+MAX_WRITES_WITH_RANGES: int
 MAX_DEPTH: int
-LONGEST_ANSWER: int
-KEYS_AT_ONCE: int
-BYTES_AT_ONCE: int
+MAX_TXN_RESULT_BYTES: int
+MAX_KEYS_PER_ENTRY: int
+MAX_BYTES_PER_ENTRY: int
 MAX_LEASES: int
 OPEN_SESSION: int
 MAX_SESSIONS: int
@@ -117,7 +117,7 @@ class FrameFlag(IntEnum):
     CREATED = 0x01
     FORWARDED = 0x02
     STALE = 0x04
-    UNTOLD = 0x08
+    RESULT_DROPPED = 0x08
 
 class CommandFlag(IntEnum):
     COMPARE = 0x01
@@ -125,12 +125,12 @@ class CommandFlag(IntEnum):
     WITH_SESSION = 0x04
     STRICT = 0x08
 
-class LeaseDeed(IntEnum):
+class LeaseOp(IntEnum):
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
 
-class Compared(IntEnum):
+class CompareTarget(IntEnum):
     VALUE_OF = 1
     MOD_REVISION_OF = 2
     CREATE_REVISION_OF = 3

@@ -3,7 +3,7 @@
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 
 cdef enum:
-    MOST_DIGITS = 19                # more may not fit into 64 bits
+    MAX_DIGITS = 19                # more may not fit into 64 bits
     ZERO = 0x30                     # the digit
 
 
@@ -12,7 +12,7 @@ cdef inline bint read_decimal(const uint8_t* text, size_t nbytes, int64_t* out) 
     cdef bint negative = nbytes > 0 and text[0] == b"-"
     cdef size_t at = 1 if nbytes > 0 and (text[0] == b"-" or text[0] == b"+") else 0
     cdef uint64_t size = 0
-    if not 0 < nbytes - at <= MOST_DIGITS:
+    if not 0 < nbytes - at <= MAX_DIGITS:
         return False
     for at in range(at, nbytes):
         if not ZERO <= text[at] <= ZERO + 9:

@@ -5,12 +5,12 @@ class Argument(IntEnum):
     NOTHING = 0
     VALUE = 1
     NUMBER = 2
-    ADDITION = 3
-    BOUND = 4
+    SUFFIX = 3
+    RANGE_END = 4
     STEPS = 5
-    TERM = 6
+    LEASE_REQUEST = 6
 
-class Touch(IntEnum):
+class KeyAccess(IntEnum):
     READS = 1
     WRITES = 2
     KEEPS_LEASE = 4
@@ -22,7 +22,7 @@ class NamedOperation(NamedTuple):
     opcode: int
     kind: int
     argument: int
-    touches: int
+    access: int
     since: int
 
 OPERATIONS: tuple[NamedOperation, ...]

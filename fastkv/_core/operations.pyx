@@ -25,12 +25,12 @@ class NamedOperation(NamedTuple):
     opcode: int
     kind: int
     argument: int
-    touches: int
+    access: int
     since: int
 
 
 cdef void put(const Command* command, const Found* found, Change* change) noexcept nogil:
-    change.deed = STORE
+    change.mutation = STORE
     change.value = command.value
     change.value_len = command.value_len
 
@@ -39,7 +39,7 @@ cdef void delete(const Command* command, const Found* found, Change* change) noe
     if found.record == NULL:
         change.status = Status.KEY_NOT_FOUND
     else:
-        change.deed = REMOVE
+        change.mutation = REMOVE
 
 
 cdef bint read_stored(const Found* found, bint strict, int64_t* number) noexcept nogil:
@@ -48,7 +48,7 @@ cdef bint read_stored(const Found* found, bint strict, int64_t* number) noexcept
     return read_strict_decimal(text, nbytes, number) if strict else read_decimal(text, nbytes, number)
 
 
-cdef void increase(const Command* command, const Found* found, Change* change) noexcept nogil:
+cdef void incr(const Command* command, const Found* found, Change* change) noexcept nogil:
     """Numbers are stored as decimal text; a key that is not there counts as 0."""
     cdef int64_t by = <int64_t>load_u64(command.value), stored = 0
     cdef bint strict = command.flags & CommandFlag.STRICT
@@ -57,12 +57,12 @@ cdef void increase(const Command* command, const Found* found, Change* change) n
     elif by > 0 and stored > INT64_MAX - by or by < 0 and stored < INT64_MIN - by:
         change.status = Status.VALUE_TOO_LARGE if strict else Status.NOT_A_NUMBER
     else:
-        change.deed = STORE
-        store_u64(change.room, <uint64_t>(stored + by))
-        change.answer = change.room
-        change.answer_len = 8
-        change.value = change.room + 8
-        change.value_len = write_decimal(stored + by, change.room + 8)
+        change.mutation = STORE
+        store_u64(change.scratch, <uint64_t>(stored + by))
+        change.payload = change.scratch
+        change.payload_len = 8
+        change.value = change.scratch + 8
+        change.value_len = write_decimal(stored + by, change.scratch + 8)
 
 
 cdef void append(const Command* command, const Found* found, Change* change) noexcept nogil:
@@ -72,28 +72,28 @@ cdef void append(const Command* command, const Found* found, Change* change) noe
     if before + more > load_u32(command.value):
         change.status = Status.VALUE_TOO_LARGE
         return
-    change.deed = STORE
+    change.mutation = STORE
     if before:
         change.value = found.record + RECORD_HEADER_BYTES
         change.value_len = before
     change.more = command.value + 4
     change.more_len = more
-    store_u64(change.room, before + more)
-    change.answer = change.room
-    change.answer_len = 8
+    store_u64(change.scratch, before + more)
+    change.payload = change.scratch
+    change.payload_len = 8
 
 
 cdef void get_and_set(const Command* command, const Found* found, Change* change) noexcept nogil:
     """The answer is the record that there was; nothing for a new key."""
     put(command, found, change)
-    change.answer = found.record
-    change.answer_len = found.nbytes
+    change.payload = found.record
+    change.payload_len = found.nbytes
 
 
 cdef void get_and_delete(const Command* command, const Found* found, Change* change) noexcept nogil:
     delete(command, found, change)
-    change.answer = found.record
-    change.answer_len = found.nbytes
+    change.payload = found.record
+    change.payload_len = found.nbytes
 
 
 cdef enum:
@@ -102,16 +102,16 @@ cdef enum:
 cdef Operation[ROWS] TABLE
 TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, 1, put)
 TABLE[1] = Operation(b"delete", Opcode.DELETE, Kind.ENTRY_DELETE, NOTHING, WRITES, 1, delete)
-TABLE[2] = Operation(b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, 3, increase)
+TABLE[2] = Operation(b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, 3, incr)
 TABLE[3] = Operation(
-    b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, ADDITION, READS | WRITES | KEEPS_LEASE, 3, append)
+    b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, 3, append)
 TABLE[4] = Operation(
     b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, 3, get_and_set)
 TABLE[5] = Operation(
     b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES, 3, get_and_delete)
-TABLE[6] = Operation(b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, BOUND, WRITES, 3, NULL)
+TABLE[6] = Operation(b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, 3, NULL)
 TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, 3, NULL)
-TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, TERM, WRITES, 3, NULL)
+TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, 3, NULL)
 
 # The row of each opcode and kind; NULL where there is none.
 cdef Operation* BY_OPCODE[256]
@@ -121,24 +121,24 @@ cdef Operation* BY_KIND[256]
 cdef tuple index_table():
     """Fill the two arrays; the rows as Python values."""
     cdef Operation* row
-    cdef int place
+    cdef int i
     cdef list named = []
     memset(BY_OPCODE, 0, sizeof(BY_OPCODE))
     memset(BY_KIND, 0, sizeof(BY_KIND))
-    for place in range(ROWS):
-        row = &TABLE[place]
+    for i in range(ROWS):
+        row = &TABLE[i]
         BY_OPCODE[row.opcode] = BY_KIND[row.kind] = row
         named.append(
-            NamedOperation(row.name.decode(), row.opcode, row.kind, row.argument, row.touches, row.since))
+            NamedOperation(row.name.decode(), row.opcode, row.kind, row.argument, row.access, row.since))
     return tuple(named)
 
 
 OPERATIONS = index_table()
 
 
-cdef const Operation* asked_by(uint8_t opcode) noexcept nogil:
+cdef const Operation* operation_by_opcode(uint8_t opcode) noexcept nogil:
     return BY_OPCODE[opcode]
 
 
-cdef const Operation* logged_as(uint8_t kind) noexcept nogil:
+cdef const Operation* operation_by_kind(uint8_t kind) noexcept nogil:
     return BY_KIND[kind]

@@ -414,7 +414,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             reply = await self._write(Opcode.TXN, Kind.ENTRY_TXN, b"", encoded, None, timeout)
         if reply.status != Status.OK:
             raise error_from_reply(reply)
-        if reply.flags & FrameFlag.UNTOLD:
+        if reply.flags & FrameFlag.RESULT_DROPPED:
             transaction.done(revision_of(reply))
             raise AnswerLost(f"the transaction was done at revision {transaction.revision}, and its answer is lost")
         transaction.committed(*decode_write_result(reply.body))

@@ -15,7 +15,7 @@ from fastkv.client.recipes.client_protocol import RecipeClient
 from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.retry import RetryState
 from fastkv.client.transaction import lease_id, ttl_to_ms
-from fastkv.codec import Kind, LeaseDeed, Opcode, Status, encode_command
+from fastkv.codec import Kind, LeaseOp, Opcode, Status, encode_command
 from fastkv.errors import LeaseNotFound
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import encode_lease_argument
@@ -109,21 +109,21 @@ class LeaseMixin:
 
     async def grant(self: Writer, ttl: float, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
         """Grant a lease of `ttl` seconds, and return its id. It ends, with its keys, unless it is kept alive."""
-        return int.from_bytes(await _write_lease_op(self, LeaseDeed.GRANT, 0, ttl_to_ms(ttl), timeout), "little")
+        return int.from_bytes(await _write_lease_op(self, LeaseOp.GRANT, 0, ttl_to_ms(ttl), timeout), "little")
 
     async def keep_alive(
         self: Writer, lease: SupportsIndex, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> float:
         """Let a lease begin anew, and return for how many seconds. LeaseNotFound if it has ended."""
         # Twice is the same as once, so it needs no session. And it takes no turn: the lease could end while it waits.
-        command = encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(LeaseDeed.KEEP_ALIVE, lease_id(lease)))
+        command = encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id(lease)))
         retry = RetryState(writes=True, idempotent=True)
         reply = await self._cluster.request_with_retries(self._cluster.deadline(timeout), Opcode.LEASE, command, retry)
         return int.from_bytes(_payload(reply), "little") / 1000
 
     async def revoke(self: Writer, lease: SupportsIndex, *, timeout: float | None = None) -> None:  # noqa: ASYNC109
         """End a lease, and its keys. LeaseNotFound if it has ended already."""
-        await _write_lease_op(self, LeaseDeed.REVOKE, lease_id(lease), 0, timeout)
+        await _write_lease_op(self, LeaseOp.REVOKE, lease_id(lease), 0, timeout)
 
     async def leases(
         self: Writer, lease: SupportsIndex = 0, *, timeout: float | None = None  # noqa: ASYNC109

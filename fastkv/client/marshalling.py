@@ -27,7 +27,7 @@ from fastkv.wire.client import (
     decode_write_result,
 )
 from fastkv.wire.counter import decode_number
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 
 _CONSISTENCY: dict[str, Consistency] = {
     "linearizable": Consistency.LINEARIZABLE,
@@ -107,14 +107,14 @@ def item_of(key: bytes, record: Record, *, with_value: bool = True) -> Item:
         revision=record.mod_revision,
         version=record.version,
         create_revision=record.create_revision,
-        lease=0 if record.lease & OWN_TIME else record.lease,
-        deadline_ms=record.lease ^ OWN_TIME if record.lease & OWN_TIME else 0,
+        lease=0 if record.lease & TTL_FLAG else record.lease,
+        deadline_ms=record.lease ^ TTL_FLAG if record.lease & TTL_FLAG else 0,
     )
 
 
 def previous_item(key: bytes, reply: Reply) -> Item:
     """The former item, from the answer to a write that tells it. AnswerLost if the node has not kept it."""
-    if reply.flags & FrameFlag.UNTOLD:
+    if reply.flags & FrameFlag.RESULT_DROPPED:
         raise AnswerLost(f"the write was done at revision {revision_of(reply)}, and what was there before is not known")
     try:
         revision, record = decode_write_result(reply.body)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from fastkv.client.cluster import Cluster
 from fastkv.client.marshalling import ITEMS, error_from_reply, number_of
 from fastkv.client.results import Item, Number
-from fastkv.codec import KEYS_AT_ONCE, Kind, Opcode, Status, encode_command
+from fastkv.codec import MAX_KEYS_PER_ENTRY, Kind, Opcode, Status, encode_command
 from fastkv.errors import FastKVError, PartlyDone, ProtocolError, TooLarge, Unsupported
 from fastkv.wire.client import decode_write_result
 from fastkv.wire.transactions import decode_outcome, encode_reads
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 MAX_ATOMIC_READ_KEYS = 1024
 """A transaction has so many steps at most."""
-DELETE_CHUNK_KEYS = KEYS_AT_ONCE // 2
+DELETE_CHUNK_KEYS = MAX_KEYS_PER_ENTRY // 2
 """In each part of a range that has too many keys for one command: half as many as it takes, as others may add some."""
 
 RemainingTimeout = Callable[[], float | None]

@@ -10,12 +10,12 @@ from typing import Any, Generic, Literal, NoReturn, Self, SupportsIndex, TypeVar
 
 from fastkv.client.marshalling import item_of, key_bytes, text_bytes
 from fastkv.client.results import Item, Text
-from fastkv.codec import Compared, Opcode, Relation, Status, prefix_end
+from fastkv.codec import CompareTarget, Opcode, Relation, Status, prefix_end
 from fastkv.errors import ProtocolError, WrittenTwice
 from fastkv.wire.client import ScanRequest, decode_record, decode_scan_page, encode_append_argument
 from fastkv.wire.counter import HIGH, LOW, decode_number, encode_number
 from fastkv.wire.transactions import (
-    OWN_TIME,
+    TTL_FLAG,
     Compare,
     Step,
     StepResult,
@@ -40,14 +40,14 @@ def lease_field(ttl: float | None, lease: SupportsIndex | None) -> int | None:
     if ttl is not None and lease is not None:
         raise ValueError("a key has a ttl of its own or a lease, not both")
     if ttl is not None:
-        return OWN_TIME | ttl_to_ms(ttl)
+        return TTL_FLAG | ttl_to_ms(ttl)
     return None if lease is None else lease_id(lease) or None
 
 
 def lease_id(lease: SupportsIndex) -> int:
     """The number of a lease. ValueError if it cannot be one."""
     number = index(lease)
-    if not 0 <= number < OWN_TIME:
+    if not 0 <= number < TTL_FLAG:
         raise ValueError(f"a lease is a number that `grant` has returned, not {number}")
     return number
 
@@ -245,16 +245,16 @@ class Transaction(Steps):
         if op not in _RELATIONS:
             raise ValueError(f"op is one of {', '.join(_RELATIONS)}, not {op!r}")
         relation = _RELATIONS[op]
-        wanted: list[tuple[Compared, Relation, bytes | int]] = []
+        wanted: list[tuple[CompareTarget, Relation, bytes | int]] = []
         if value is not None:
-            wanted.append((Compared.VALUE_OF, relation, text_bytes(value, "a value")))
+            wanted.append((CompareTarget.VALUE_OF, relation, text_bytes(value, "a value")))
         if exists is not None:
             if relation != Relation.EQUAL:
                 raise ValueError("a key exists or not: exists=False is the opposite of exists=True")
-            wanted.append((Compared.VERSION_OF, Relation.GREATER if exists else Relation.EQUAL, 0))
+            wanted.append((CompareTarget.VERSION_OF, Relation.GREATER if exists else Relation.EQUAL, 0))
         numbers = {
-            Compared.MOD_REVISION_OF: revision, Compared.VERSION_OF: version,
-            Compared.CREATE_REVISION_OF: create_revision, Compared.LEASE_OF: lease,
+            CompareTarget.MOD_REVISION_OF: revision, CompareTarget.VERSION_OF: version,
+            CompareTarget.CREATE_REVISION_OF: create_revision, CompareTarget.LEASE_OF: lease,
         }  # fmt: skip
         for what, number in numbers.items():
             if number is not None:

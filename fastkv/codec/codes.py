@@ -8,8 +8,8 @@ FRAME_HEADER_BYTES = 16
 RESULT_BYTES = 16
 MAX_KEY_BYTES = 511
 SESSION_ENTRY_BYTES = 8
-LEASE_TERM_BYTES = 24
-KEYS_AT_ONCE = 25_000
+LEASE_REQUEST_BYTES = 24
+MAX_KEYS_PER_ENTRY = 25_000
 MAX_STEPS = 25_000
 MAX_DEPTH = 4
 OPEN_SESSION = 1
@@ -136,7 +136,7 @@ class FrameFlag(_Code):
     CREATED = 0x01
     FORWARDED = 0x02
     STALE = 0x04
-    UNTOLD = 0x08
+    RESULT_DROPPED = 0x08
 
 
 class CommandFlag(_Code):
@@ -148,7 +148,7 @@ class CommandFlag(_Code):
     STRICT = 0x08
 
 
-class LeaseDeed(_Code):
+class LeaseOp(_Code):
     """The operation of a lease command."""
 
     GRANT = 1
@@ -156,7 +156,7 @@ class LeaseDeed(_Code):
     REVOKE = 3
 
 
-class Compared(_Code):
+class CompareTarget(_Code):
     """What a transaction's comparison reads."""
 
     VALUE_OF = 1

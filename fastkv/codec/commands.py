@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from fastkv.codec.codes import LEASE_TERM_BYTES, MAX_KEY_BYTES, CommandFlag, Kind, Opcode
+from fastkv.codec.codes import LEASE_REQUEST_BYTES, MAX_KEY_BYTES, CommandFlag, Kind, Opcode
 
 LAST_SEQUENCE = (1 << 63) - 1
 _IDEMPOTENCY_KEY = 1 << 63
@@ -22,8 +22,8 @@ class Operation(NamedTuple):
     opcode: int
     kind: int
     has_key: bool
-    shortest_argument: int
-    longest_argument: int
+    min_argument_bytes: int
+    max_argument_bytes: int
 
 
 OPERATIONS = (
@@ -35,7 +35,7 @@ OPERATIONS = (
     Operation(Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, True, 0, 0),
     Operation(Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, True, 0, MAX_KEY_BYTES),
     Operation(Opcode.TXN, Kind.ENTRY_TXN, False, 0, _UNLIMITED),
-    Operation(Opcode.LEASE, Kind.ENTRY_LEASE, False, LEASE_TERM_BYTES, LEASE_TERM_BYTES),
+    Operation(Opcode.LEASE, Kind.ENTRY_LEASE, False, LEASE_REQUEST_BYTES, LEASE_REQUEST_BYTES),
 )
 _BY_KIND = {operation.kind: operation for operation in OPERATIONS}
 
@@ -54,7 +54,7 @@ def encode_command(
     Raises ValueError for an invalid kind, key, value or sequence, and OverflowError for a number outside 64 bits.
     """
     operation = _BY_KIND.get(kind)
-    if operation is None or not operation.shortest_argument <= len(value) <= operation.longest_argument:
+    if operation is None or not operation.min_argument_bytes <= len(value) <= operation.max_argument_bytes:
         raise ValueError(f"unknown operation, or invalid argument length for it: {len(value)} bytes")
     if operation.has_key != bool(key) or len(key) > MAX_KEY_BYTES:
         raise ValueError(f"key length must be 1 to {MAX_KEY_BYTES} bytes, got {len(key)}")

@@ -6,7 +6,7 @@ import struct
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from fastkv.codec.record import OWN_TIME, RECORD_HEADER, decode_record
+from fastkv.codec.record import RECORD_HEADER, TTL_FLAG, decode_record
 
 _Item = TypeVar("_Item")
 
@@ -43,7 +43,7 @@ class ItemFactory(Generic[_Item]):
 
     def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> _Item:
         """Create an item from the numbers of a record."""
-        lease_id, deadline_ms = (0, lease ^ OWN_TIME) if lease & OWN_TIME else (lease, 0)
+        lease_id, deadline_ms = (0, lease ^ TTL_FLAG) if lease & TTL_FLAG else (lease, 0)
         return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms)
 
     def from_record(self, key: bytes, record: bytes) -> _Item:

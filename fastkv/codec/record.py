@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 RECORD_HEADER = struct.Struct("<QQQQ")
 """Revision, create revision, version, lease field. The value follows."""
-OWN_TIME = 1 << 63
+TTL_FLAG = 1 << 63
 """Set in a lease field: the rest is a deadline of the key's own, and in a request milliseconds from now."""
 
 

@@ -26,10 +26,10 @@ NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginni
 
 Range = tuple[bytes, bytes]
 """The keys from the first up to the second, which is empty for no bound."""
-EVERYTHING: Range = (b"", b"")
+ALL_KEYS: Range = (b"", b"")
 
 
-class NotPossibleError(Exception):
+class AuthChangeRefusedError(Exception):
     """The change makes sense, but not here and now; the text says why."""
 
 
@@ -42,7 +42,7 @@ class Role:
     rights: frozenset[str] = frozenset()
 
 
-ADMINISTRATOR = Role((EVERYTHING,), (EVERYTHING,), frozenset(RIGHTS))
+ADMINISTRATOR = Role((ALL_KEYS,), (ALL_KEYS,), frozenset(RIGHTS))
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,14 +65,14 @@ class Token:
 
 
 @dataclass(frozen=True, slots=True)
-class Access:
+class AuthDocument:
     """The document."""
 
     users: Mapping[str, User] = field(default_factory=dict)
     roles: Mapping[str, Role] = field(default_factory=dict)
     tokens: Mapping[str, Token] = field(default_factory=dict)
 
-    def role_of(self, name: str) -> Role:
+    def effective_role(self, name: str) -> Role:
         """All that a user may do, by all their roles."""
         user = self.users.get(name, User())
         roles = [ADMINISTRATOR if role == ADMIN else self.roles.get(role, Role()) for role in user.roles]
@@ -85,13 +85,13 @@ class Access:
     def encode(self) -> bytes:
         """For the log. Keys are written as Latin-1, which has a letter for every byte."""
         roles = {
-            name: {"reads": _texts(role.reads), "writes": _texts(role.writes), "rights": sorted(role.rights)}
+            name: {"reads": _encode_ranges(role.reads), "writes": _encode_ranges(role.writes), "rights": sorted(role.rights)}
             for name, role in self.roles.items()
         }
         return orjson.dumps({"users": dict(self.users), "roles": roles, "tokens": dict(self.tokens)})
 
     @classmethod
-    def decode(cls, document: bytes) -> Access:
+    def decode(cls, document: bytes) -> AuthDocument:
         """The document of the log; nobody is known where it is empty."""
         if not document:
             return cls()
@@ -99,20 +99,20 @@ class Access:
         return cls(
             {name: User(user["password"], tuple(user["roles"])) for name, user in found["users"].items()},
             {
-                name: Role(_ranges(role["reads"]), _ranges(role["writes"]), frozenset(role["rights"]))
+                name: Role(_decode_ranges(role["reads"]), _decode_ranges(role["writes"]), frozenset(role["rights"]))
                 for name, role in found["roles"].items()
             },
             {name: Token(**token) for name, token in found["tokens"].items()},
         )
 
-    def described(self) -> dict[str, Any]:
+    def describe(self) -> dict[str, Any]:
         """For people: without hashes, and with ranges as they are asked for."""
         return {
             "users": {
                 name: {"roles": list(user.roles), "password": bool(user.password)} for name, user in self.users.items()
             },
             "roles": {
-                name: {"read": _shown(role.reads), "write": _shown(role.writes), "rights": sorted(role.rights)}
+                name: {"read": _format_ranges(role.reads), "write": _format_ranges(role.writes), "rights": sorted(role.rights)}
                 for name, role in {ADMIN: ADMINISTRATOR, **self.roles}.items()
             },
             "tokens": {
@@ -122,22 +122,22 @@ class Access:
         }
 
 
-def _texts(ranges: tuple[Range, ...]) -> list[list[str]]:
+def _encode_ranges(ranges: tuple[Range, ...]) -> list[list[str]]:
     return [[start.decode("latin-1"), end.decode("latin-1")] for start, end in ranges]
 
 
-def _ranges(texts: list[list[str]]) -> tuple[Range, ...]:
+def _decode_ranges(texts: list[list[str]]) -> tuple[Range, ...]:
     return tuple((start.encode("latin-1"), end.encode("latin-1")) for start, end in texts)
 
 
-def _shown(ranges: tuple[Range, ...]) -> list[str]:
+def _format_ranges(ranges: tuple[Range, ...]) -> list[str]:
     """Prefixes end with a star; a key stands alone. No other ranges are granted."""
     return [
         start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*") for start, end in ranges
     ]
 
 
-def range_of(text: str) -> Range:
+def parse_key_range(text: str) -> Range:
     """The keys that somebody names: `app/*` for all that begin with `app/`, `*` for all, `app` for that one."""
     if text.endswith("*"):
         prefix = text[:-1].encode(errors="surrogateescape")
@@ -149,80 +149,80 @@ def range_of(text: str) -> Range:
 # -- changes -----------------------------------------------------------------------------------------------------------
 
 
-def changed(access: Access, asked: Mapping[str, Any]) -> Access:
-    """What a change makes of it. ValueError where that makes no sense, NotPossibleError where it cannot be."""
-    what, name = _text(asked, "set") or _text(asked, "remove"), _text(asked, "name")
-    if what not in ("user", "role", "token") or ("set" in asked) == ("remove" in asked):
+def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
+    """What a change makes of it. ValueError where that makes no sense, AuthChangeRefusedError where it cannot be."""
+    kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
+    if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
         raise ValueError('"set" or "remove" is user, role or token')
     if not NAME.fullmatch(name):
         raise ValueError(f'"name" is {NAME_ALLOWED}')
-    kept: dict[str, Any] = dict(getattr(access, f"{what}s"))
-    if "remove" in asked:
-        if name not in kept:
-            if what == "token" and "." in name:     # the secret follows the dot
-                raise NotPossibleError(f"invalid token name: pass the part before the dot, {name.partition('.')[0]}")
-            raise NotPossibleError(f"there is no {what} {name}")
-        del kept[name]
+    entries: dict[str, Any] = dict(getattr(document, f"{kind}s"))
+    if "remove" in request:
+        if name not in entries:
+            if kind == "token" and "." in name:     # the secret follows the dot
+                raise AuthChangeRefusedError(f"invalid token name: pass the part before the dot, {name.partition('.')[0]}")
+            raise AuthChangeRefusedError(f"there is no {kind} {name}")
+        del entries[name]
     else:
-        kept[name] = {"user": _user, "role": _role, "token": _token}[what](access, name, asked)
-    after = replace(access, **{f"{what}s": kept})
-    if what == "user" and "remove" in asked:
+        entries[name] = {"user": _build_user, "role": _build_role, "token": _build_token}[kind](document, name, request)
+    after = replace(document, **{f"{kind}s": entries})
+    if kind == "user" and "remove" in request:
         after = replace(after, tokens={key: token for key, token in after.tokens.items() if token.user != name})
-    if access.users and not any(ADMIN in user.roles for user in after.users.values()):
-        raise NotPossibleError(f"nobody would be left who may change users: one has to have the role {ADMIN}")
-    for who, user in after.users.items():
-        if (what == "user" and who == name) or (what == "role" and name in user.roles):
-            _check_ranges(who, after.role_of(who))
+    if document.users and not any(ADMIN in user.roles for user in after.users.values()):
+        raise AuthChangeRefusedError(f"nobody would be left who may change users: one has to have the role {ADMIN}")
+    for user_name, user in after.users.items():
+        if (kind == "user" and user_name == name) or (kind == "role" and name in user.roles):
+            _check_ranges(user_name, after.effective_role(user_name))
     return after
 
 
-def _check_ranges(who: str, role: Role) -> None:
+def _check_ranges(user_name: str, role: Role) -> None:
     """Refuse what the door has no room for: once it is in the log, every node has to follow it."""
     try:
         Grants().replace(role.reads, role.writes)
     except ValueError as error:
-        raise NotPossibleError(f"the roles of {who} would name too much: {error}") from None
+        raise AuthChangeRefusedError(f"the roles of {user_name} would name too much: {error}") from None
 
 
-def _user(access: Access, name: str, asked: Mapping[str, Any]) -> User:
-    before = access.users.get(name, User())
-    roles = _list(asked, "roles") if "roles" in asked else before.roles
-    unknown = [role for role in roles if role != ADMIN and role not in access.roles]
+def _build_user(document: AuthDocument, name: str, request: Mapping[str, Any]) -> User:
+    before = document.users.get(name, User())
+    roles = _list_field(request, "roles") if "roles" in request else before.roles
+    unknown = [role for role in roles if role != ADMIN and role not in document.roles]
     if unknown:
-        raise NotPossibleError(f"there is no role {', '.join(map(str, unknown))}")
-    return User(_text(asked, "password") or before.password, tuple(dict.fromkeys(roles)))
+        raise AuthChangeRefusedError(f"there is no role {', '.join(map(str, unknown))}")
+    return User(_string_field(request, "password") or before.password, tuple(dict.fromkeys(roles)))
 
 
-def _role(access: Access, name: str, asked: Mapping[str, Any]) -> Role:
+def _build_role(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Role:
     if name == ADMIN:
         raise ValueError(f"the role {ADMIN} may do everything, and stays so")
-    rights = frozenset(_list(asked, "rights"))
+    rights = frozenset(_list_field(request, "rights"))
     if not rights <= set(RIGHTS):
         raise ValueError(f'"rights" are some of {", ".join(RIGHTS)}')
-    reads, writes = (tuple(range_of(text) for text in _list(asked, key)) for key in ("read", "write"))
+    reads, writes = (tuple(parse_key_range(text) for text in _list_field(request, key)) for key in ("read", "write"))
     return Role(reads, writes, rights)
 
 
-def _token(access: Access, name: str, asked: Mapping[str, Any]) -> Token:
-    user, sha256, ends_ms = _text(asked, "user"), _text(asked, "sha256"), asked.get("ends_ms", 0)
-    if user not in access.users:
-        raise NotPossibleError(f"there is no user {user}")
-    if name in access.tokens:
-        raise NotPossibleError(f"there is a token {name} already")
+def _build_token(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Token:
+    user, sha256, ends_ms = _string_field(request, "user"), _string_field(request, "sha256"), request.get("ends_ms", 0)
+    if user not in document.users:
+        raise AuthChangeRefusedError(f"there is no user {user}")
+    if name in document.tokens:
+        raise AuthChangeRefusedError(f"there is a token {name} already")
     if not re.fullmatch("[0-9a-f]{64}", sha256) or type(ends_ms) is not int:
         raise ValueError('a token has the SHA-256 of its secret, as "sha256", and an end in milliseconds')
-    return Token(user, sha256, ends_ms, _text(asked, "note"))
+    return Token(user, sha256, ends_ms, _string_field(request, "note"))
 
 
-def _list(asked: Mapping[str, Any], name: str) -> tuple[str, ...]:
-    texts = asked.get(name, [])
+def _list_field(request: Mapping[str, Any], name: str) -> tuple[str, ...]:
+    texts = request.get(name, [])
     if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
         raise ValueError(f'"{name}" is a list of texts')
     return tuple(texts)
 
 
-def _text(asked: Mapping[str, Any], name: str) -> str:
-    text = asked.get(name, "")
+def _string_field(request: Mapping[str, Any], name: str) -> str:
+    text = request.get(name, "")
     if not isinstance(text, str):
         raise ValueError(f'"{name}" is a text')
     return text

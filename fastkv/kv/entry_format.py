@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from fastkv._core.codes import Kind, LeaseDeed
+from fastkv._core.codes import Kind, LeaseOp
 from fastkv._core.log.as_user import command_of
 from fastkv._core.log.command import decode_command
 from fastkv._core.log.entry import Entry
@@ -23,21 +23,21 @@ NAMES: dict[int, str] = {
 }
 
 
-def _deed_in(term: bytes) -> bytes:
+def _format_lease_request(request: bytes) -> bytes:
     """What is done to a lease, and to which."""
-    deed, lease_id = LeaseDeed(term[0]).name.lower().replace("_", " "), int.from_bytes(term[8:16], "little")
-    return f"{deed} {lease_id}".encode() if lease_id else deed.encode()
+    op, lease_id = LeaseOp(request[0]).name.lower().replace("_", " "), int.from_bytes(request[8:16], "little")
+    return f"{op} {lease_id}".encode() if lease_id else op.encode()
 
 
 _ARGUMENTS = {operation.kind: operation.argument for operation in OPERATIONS}
-_SHOWN: dict[int, Callable[[bytes], bytes]] = {
+_FORMATTERS: dict[int, Callable[[bytes], bytes]] = {
     Argument.NOTHING: bytes,
     Argument.VALUE: bytes,
     Argument.NUMBER: lambda encoded: b"%d" % decode_number(encoded),
-    Argument.ADDITION: appended_bytes,
-    Argument.BOUND: bytes,
+    Argument.SUFFIX: appended_bytes,
+    Argument.RANGE_END: bytes,
     Argument.STEPS: lambda steps: b"%d bytes of steps" % len(steps),
-    Argument.TERM: _deed_in,
+    Argument.LEASE_REQUEST: _format_lease_request,
 }
 """How to show the argument of an operation, by its type."""
 
@@ -61,5 +61,5 @@ def describe(entry: Entry) -> Description:
     if entry.kind not in _ARGUMENTS:
         return Description(name, len(entry.body))
     command = decode_command(entry.kind, entry.body)
-    value = _SHOWN[_ARGUMENTS[entry.kind]](command.value)
+    value = _FORMATTERS[_ARGUMENTS[entry.kind]](command.value)
     return Description(name, len(entry.body), command.key, value, command.compare)

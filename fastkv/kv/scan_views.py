@@ -4,7 +4,7 @@ A listing's pages show the state at the revision of its first page. All listings
 written share one view: the memtable keeps what each of their revisions needs, so that another listing costs nothing. So
 it does not matter how many readers take a first page and never ask for a second one.
 
-A cursor is `u64 view id | u64 revision | u32 number of the listing | last key`. Ids begin at a number that the node
+A cursor is `u64 view id | u64 revision | u32 number of the scan_id | last key`. Ids begin at a number that the node
 draws at random, so that it does not accept a cursor from another node, or from before its last start.
 """
 
@@ -19,11 +19,11 @@ from typing import NamedTuple
 from fastkv._core.state.read_view import TableView, decode_items
 from fastkv.errors import CursorExpired
 
-UNREAD = 8
+MAX_UNREAD_VIEWS = 8
 """How many views are kept of which nobody has read a second page: the newest ones."""
-COUNTED = 1000
+MAX_TRACKED_SCANS = 1000
 """How many unfinished listings a view keeps count of. With more, only time ends it."""
-PIECE_ITEMS = 256
+ADAPTER_PAGE_ITEMS = 256
 """How many items of the present are read at a time, for what was before to be laid over them."""
 
 _CURSOR = struct.Struct("<QQI")
@@ -34,7 +34,7 @@ class Cursor(NamedTuple):
 
     view_id: int
     revision: int
-    listing: int
+    scan_id: int
     last_key: bytes
 
     def encode(self) -> bytes:
@@ -46,11 +46,11 @@ class Cursor(NamedTuple):
         """Read a client's cursor. CursorExpired if the bytes are none."""
         if len(cursor) <= _CURSOR.size:
             raise CursorExpired("that is no cursor of this cluster; start the listing again without it")
-        view_id, revision, listing = _CURSOR.unpack_from(cursor)
-        return cls(view_id, revision, listing, cursor[_CURSOR.size :])
+        view_id, revision, scan_id = _CURSOR.unpack_from(cursor)
+        return cls(view_id, revision, scan_id, cursor[_CURSOR.size :])
 
 
-class Underlay:
+class StoreViewAdapter:
     """A view of the present as a store's view, for what was before to be laid over it."""
 
     def __init__(self, present: TableView) -> None:
@@ -60,7 +60,7 @@ class Underlay:
         """(key, record) of [start, end) in order, or backwards; an empty `end` is no bound."""
         more = True
         while more:
-            page, _, last, more = self._present.scan(start, end, PIECE_ITEMS, 0, reverse)
+            page, _, last, more = self._present.scan(start, end, ADAPTER_PAGE_ITEMS, 0, reverse)
             yield from decode_items(page)
             if reverse:
                 end = last
@@ -73,16 +73,16 @@ class Underlay:
 
 
 @dataclass(slots=True)
-class _Held:
+class _OpenView:
     view: TableView
-    until: int
+    expires_at: int
     read: bool = False
     """Whether a listing has read a second page of it."""
-    listings: int = 0
+    last_scan_id: int = 0
     unfinished: set[int] = field(default_factory=set)
 
 
-class HeldViews:
+class ScanViews:
     """At most `limit` views, each for `ttl_ticks` after its last use. A new one replaces the least recently used.
 
     `renew(view)` makes an open view show the present state, too.
@@ -94,17 +94,17 @@ class HeldViews:
         self._next_id = first_id
         self._renew = renew
         self._now = 0
-        self._held: OrderedDict[int, _Held] = OrderedDict()
+        self._views: OrderedDict[int, _OpenView] = OrderedDict()
         self._current: int | None = None        # the view of the memtable that is being written
 
     def __len__(self) -> int:
-        return len(self._held)
+        return len(self._views)
 
-    def now(self) -> TableView | None:
+    def current_view(self) -> TableView | None:
         """An open view that shows the present state, if there is one."""
         if self._current is None:
             return None
-        view = self._held[self._current].view
+        view = self._views[self._current].view
         self._renew(view)
         return view
 
@@ -112,73 +112,73 @@ class HeldViews:
         """Keep a view of the present state, unless one is kept already, for a listing that has more pages."""
         if self._current is None:
             self._current = self._keep(view)
-        return self._go_on(self._current, view, last_key)
+        return self._add_scan(self._current, view, last_key)
 
-    def begin_past(self, view: TableView, last_key: bytes) -> Cursor:
+    def begin_historical(self, view: TableView, last_key: bytes) -> Cursor:
         """Keep a view of an earlier state for a listing. Nobody shares it."""
         view_id = self._keep(view)
-        return self._go_on(view_id, view, last_key)
+        return self._add_scan(view_id, view, last_key)
 
     def _keep(self, view: TableView) -> int:
-        while len(self._held) >= self._limit:
-            self._close(next(iter(self._held)))
+        while len(self._views) >= self._limit:
+            self._close(next(iter(self._views)))
         view_id, self._next_id = self._next_id, (self._next_id + 1) & 0xFFFF_FFFF_FFFF_FFFF
-        self._held[view_id] = _Held(view, 0)
+        self._views[view_id] = _OpenView(view, 0)
         return view_id
 
-    def _go_on(self, view_id: int, view: TableView, last_key: bytes) -> Cursor:
-        held = self._use(view_id)
-        held.listings = (held.listings + 1) & 0xFFFF_FFFF
-        if len(held.unfinished) <= COUNTED:
-            held.unfinished.add(held.listings)
-        return Cursor(view_id, view.revision, held.listings, last_key)
+    def _add_scan(self, view_id: int, view: TableView, last_key: bytes) -> Cursor:
+        entry = self._use(view_id)
+        entry.last_scan_id = (entry.last_scan_id + 1) & 0xFFFF_FFFF
+        if len(entry.unfinished) <= MAX_TRACKED_SCANS:
+            entry.unfinished.add(entry.last_scan_id)
+        return Cursor(view_id, view.revision, entry.last_scan_id, last_key)
 
     def get(self, cursor: Cursor) -> TableView:
         """The view of a cursor, which stays open for another `ttl_ticks`. CursorExpired if it is closed."""
-        if cursor.view_id not in self._held:
+        if cursor.view_id not in self._views:
             raise CursorExpired("the listing's snapshot is no longer kept on this node; start the listing again")
-        held = self._use(cursor.view_id)
-        if cursor.revision > held.view.revision:
+        entry = self._use(cursor.view_id)
+        if cursor.revision > entry.view.revision:
             raise CursorExpired("that is no cursor of this cluster; start the listing again without it")
-        held.read = True
-        return held.view
+        entry.read = True
+        return entry.view
 
     def finish(self, cursor: Cursor) -> None:
         """Note that a listing has had its last page."""
-        held = self._held[cursor.view_id]
-        if len(held.unfinished) <= COUNTED:
-            held.unfinished.discard(cursor.listing)
-            if not held.unfinished:
+        entry = self._views[cursor.view_id]
+        if len(entry.unfinished) <= MAX_TRACKED_SCANS:
+            entry.unfinished.discard(cursor.scan_id)
+            if not entry.unfinished:
                 self._close(cursor.view_id)
 
-    def part(self) -> None:
+    def on_memtable_rotated(self) -> None:
         """Note that another memtable is being written: listings that begin after this use another view."""
         self._current = None
-        unread = [view_id for view_id, held in self._held.items() if not held.read]
-        for view_id in unread[:-UNREAD]:
+        unread = [view_id for view_id, entry in self._views.items() if not entry.read]
+        for view_id in unread[:-MAX_UNREAD_VIEWS]:
             self._close(view_id)
 
     def tick(self, passed: int = 1) -> None:
         """Count ticks, and close the views that were not used for too long."""
         self._now += passed
-        while self._held:
-            view_id, held = next(iter(self._held.items()))
-            if held.until > self._now:
+        while self._views:
+            view_id, entry = next(iter(self._views.items()))
+            if entry.expires_at > self._now:
                 return
             self._close(view_id)
 
     def close(self) -> None:
         """Close all views."""
-        for view_id in list(self._held):
+        for view_id in list(self._views):
             self._close(view_id)
 
-    def _use(self, view_id: int) -> _Held:
-        held = self._held[view_id]
-        held.until = self._now + self._ttl_ticks
-        self._held.move_to_end(view_id)
-        return held
+    def _use(self, view_id: int) -> _OpenView:
+        entry = self._views[view_id]
+        entry.expires_at = self._now + self._ttl_ticks
+        self._views.move_to_end(view_id)
+        return entry
 
     def _close(self, view_id: int) -> None:
         if view_id == self._current:
             self._current = None
-        self._held.pop(view_id).view.close()
+        self._views.pop(view_id).view.close()

@@ -32,7 +32,7 @@ class Changes:
 
     data: Callable[[], Items]
     """Keys and their records, in order."""
-    sessions: Callable[[], Items] = tuple
+    system_records: Callable[[], Items] = tuple
     """Clients' sessions, and idempotency keys; their keys have eight bytes."""
     urgent: Callable[[], bool] = lambda: True
     """Whether to write without rests for the sake of others. Another thread asks this now and then."""
@@ -46,7 +46,7 @@ class StorePinned(StoreFull):
     """There is no room for a checkpoint until the open views are closed."""
 
 
-class StoreAway(StoreFull):
+class StoreUnavailable(StoreFull):
     """The place where checkpoints have to go cannot be reached now, or refuses them."""
 
 
@@ -80,7 +80,7 @@ class Snapshot(Protocol):
         """Close it."""
 
 
-class Incoming(Protocol):
+class IncomingSnapshot(Protocol):
     """A snapshot that is being received. A broken connection or a restart loses nothing."""
 
     @property
@@ -104,13 +104,13 @@ class Incoming(Protocol):
         """Delete the bytes that are here."""
 
 
-class CheckpointCopy(Protocol):
+class CheckpointMirror(Protocol):
     """Another place that has each checkpoint before the store has it. The store's thread calls it."""
 
     def write(self, before: StoreMeta, whole: Changes, changes: Changes, meta: StoreMeta) -> None:
         """Take what has changed between `before` and `meta`; `whole` is all that the store had before.
 
-        StoreAway where that is not possible now: then the store takes nothing either.
+        StoreUnavailable where that is not possible now: then the store takes nothing either.
         """
 
     def interrupt(self) -> None:
@@ -145,7 +145,7 @@ class Store(Protocol):
         """A key's record as of the last completed checkpoint."""
 
     def peek(self, key: bytes) -> bytes | None:
-        """As `get`. WouldWait where the disk would have to be asked."""
+        """As `get`. WouldBlock where the disk would have to be asked."""
 
     def is_warm(self, span: Span) -> bool:
         """Whether a view can read these records without the disk."""
@@ -156,7 +156,7 @@ class Store(Protocol):
         The loop then calls `done`. One fetch at a time.
         """
 
-    def sessions(self) -> Iterable[tuple[bytes, bytes]]:
+    def system_records(self) -> Iterable[tuple[bytes, bytes]]:
         """Every session, idempotency key and lease, as (key, record)."""
 
     def leased(self) -> Iterable[tuple[bytes, int]]:
@@ -184,7 +184,7 @@ class Store(Protocol):
         room for one. Several callers may ask at a time; each closes the snapshot that it gets.
         """
 
-    def receive(self, info: SnapshotInfo) -> Incoming:
+    def receive(self, info: SnapshotInfo) -> IncomingSnapshot:
         """Begin to receive a snapshot, or go on where the last try stopped. SnapshotRefused if it is of no use."""
 
     def install(self) -> StoreMeta:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
-from fastkv.kv.store import StoreAway, StoreFull
+from fastkv.kv.store import StoreFull, StoreUnavailable
 from fastkv.node.hash_check import Audit
 from fastkv.node.write_path import WritePath
 from fastkv.storage.interfaces import LogStore
@@ -40,7 +40,7 @@ class Refusals:
         if ingress.refuse_writes == Status.SHUTTING_DOWN:
             return
         error = machine.checkpoint_error
-        if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreAway):
+        if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreUnavailable):
             self._log.shrink()
         full = (machine.over_limit and store_full) or not self._log.has_space(ingress.open_limit_bytes)
         self._followed = self._audit.alarm

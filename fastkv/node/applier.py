@@ -34,7 +34,7 @@ class Applying:
         self._time = time
         self._on_membership = on_membership
         self._on_rules = on_rules
-        self._rules = machine.table.rules.version
+        self._rules = machine.table.auth.version
         self.committed: deque[Segment] = deque()
         """Runs of entries that are not applied, or not all of them."""
 
@@ -46,14 +46,14 @@ class Applying:
     def go_on(self) -> None:
         """Apply what can be."""
         committed, machine = self.committed, self._machine
-        while committed and not (machine.ticket and machine.waits):
+        while committed and not (machine.ticket and machine.waiting_for_fetch):
             segment = committed[0]
             if self._writes.apply(segment):
                 committed.popleft()
                 self._time.applied(segment.term)
                 if segment.batch.config is not None:
                     self._on_membership()
-            if machine.table.rules.version != self._rules:
-                self._rules = machine.table.rules.version
+            if machine.table.auth.version != self._rules:
+                self._rules = machine.table.auth.version
                 self._on_rules()
             self._raft.applied(machine.applied_index)

@@ -8,7 +8,7 @@ from typing import Any
 
 from fastkv._core.codes import Kind, Status
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.kv.auth import Access, NotPossibleError, changed
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.auth_guard import Guard
 from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
@@ -57,13 +57,13 @@ class RuleChanges:
             self._carry_out(asked, deliver, now)
 
     def _carry_out(self, asked: Mapping[str, Any], deliver: Deliver, now: int) -> None:
-        rules = self._machine.table.rules
+        rules = self._machine.table.auth
         if not self._guard.is_settled:
             deliver(Status.CHANGE_REFUSED, {"error": OTHER})
             return
         try:
-            document = changed(Access.decode(rules.document), asked).encode()
-        except NotPossibleError as reason:
+            document = apply_change(AuthDocument.decode(rules.document), asked).encode()
+        except AuthChangeRefusedError as reason:
             deliver(Status.CHANGE_REFUSED, {"error": str(reason)})
             return
         except ValueError as error:
@@ -87,7 +87,7 @@ class RuleChanges:
             if self._raft.term != waiting.term:
                 self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "leadership was lost before it was committed"})
             elif waiting.index <= self._machine.applied_index:
-                done = self._machine.table.rules.document == waiting.document
+                done = self._machine.table.auth.document == waiting.document
                 self._end(waiting, Status.OK if done else Status.CHANGE_REFUSED, {} if done else {"error": OTHER})
 
     def expire(self, now: int) -> None:

@@ -70,7 +70,7 @@ class Guard:
     @property
     def document(self) -> bytes:
         """What says who may do what; see `kv.access`."""
-        return self._machine.table.rules.document
+        return self._machine.table.auth.document
 
     @property
     def leads(self) -> bool:
@@ -80,7 +80,7 @@ class Guard:
     @property
     def stamp(self) -> int:
         """Of what this node allows now; 0 where everybody may do everything."""
-        return self._machine.table.rules.version % STAMPS + 1 if self.asks else 0
+        return self._machine.table.auth.version % STAMPS + 1 if self.asks else 0
 
     def begins_to_lead(self) -> None:
         """There may be new rules among the entries of earlier leaders."""
@@ -102,4 +102,4 @@ class Guard:
 
     def accepts(self, stamp: int) -> bool:
         """Whether what carries this stamp was allowed by the rules that hold now. They have to be settled."""
-        return not stamp or stamp == self._machine.table.rules.version % STAMPS + 1
+        return not stamp or stamp == self._machine.table.auth.version % STAMPS + 1

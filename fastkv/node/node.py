@@ -119,7 +119,7 @@ class Node:
         self._applying = Applying(raft, machine, self._writes, self.time, self._membership_committed, guard.changed)
         guard.protect(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
-        machine.fetches.on_done = wake
+        machine.disk_reader.on_done = wake
         self._members = Members(
             parameters, raft, self._gossip, Membership.decode(machine.membership),
             on_members=on_members, on_removed=self._removed, on_disowned=on_disowned,

@@ -116,7 +116,7 @@ class Reads:
         """Serve every confirmed batch that the applied state is new enough for."""
         if not self._confirmed:
             return
-        fetches, applied_index = self._machine.fetches, self._raft.applied_index
+        fetches, applied_index = self._machine.disk_reader, self._raft.applied_index
         waiting = []
         for confirmed in self._confirmed:
             index, batch, deadline, ticket = confirmed
@@ -132,8 +132,8 @@ class Reads:
         ends = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
         if batch.serve(machine.table, self._time.now_ms if ends else 0):
             return None
-        if machine.table.awaited:
-            return self._raft.applied_index, batch, deadline, machine.fetches.ask()
+        if machine.table.fetch_queue:
+            return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
         return self._raft.applied_index + 1, batch, deadline, 0
 
     def serve_by_lease(self, now: int) -> None:
@@ -175,7 +175,7 @@ class Reads:
         for _, batch, _, _ in self._confirmed:
             batch.fail(status)
         self._confirmed = []
-        self._machine.fetches.refuse_all(status)
+        self._machine.disk_reader.fail_deferred(status)
         unasked = self._ingress.take_reads()
         if unasked is not None:
             unasked.fail(status)

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 
 from fastkv._core.codes import Status
 from fastkv.errors import DamagedStore
-from fastkv.kv.store import Incoming, Snapshot, SnapshotInfo, SnapshotRefused, Store, StoreFull
+from fastkv.kv.store import IncomingSnapshot, Snapshot, SnapshotInfo, SnapshotRefused, Store, StoreFull
 from fastkv.node.interfaces import NodeParameters
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.peer import (
@@ -125,7 +125,7 @@ class SnapshotFetch:
         self._sources: deque[str] = deque()
         self._min_index = 0
         self._info: SnapshotInfo | None = None
-        self._incoming: Incoming | None = None
+        self._incoming: IncomingSnapshot | None = None
         self._asked_to = 0
         self._early: dict[int, bytes | memoryview] = {}
         """Chunks that arrived before an earlier part of the snapshot, by offset; at most a window of them."""

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.state.history import Cause
-from fastkv._core.state.watch_index import Interest, Interests
+from fastkv._core.state.watch_index import WatchGroup, WatchIndex
 from fastkv.kv.state_machine import StateMachine
 
 PIECE_BYTES = 256 << 10
@@ -30,7 +30,7 @@ class Wanted(NamedTuple):
 
     start: bytes
     end: bytes | None = None
-    with_former: bool = False
+    with_prev: bool = False
     """Whether each change comes with the record that there was before."""
     causes: int = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
 
@@ -63,8 +63,8 @@ class Watches:
         self._unread_limit = unread_limit
         self._mark_ticks = mark_ticks
         self._leader_wait_ticks = leader_wait_ticks
-        self._interests = Interests()
-        self._shared: dict[Wanted, Interest] = {}
+        self._interests = WatchIndex()
+        self._shared: dict[Wanted, WatchGroup] = {}
         self._catching_up: dict[Watch, None] = {}
         self._all: set[Watch] = set()
         self._seen = machine.revision
@@ -169,7 +169,7 @@ class Watches:
             del self._catching_up[watch]
             self._join(watch)
             return False
-        past = Interest(wanted.start, wanted.end, with_former=wanted.with_former, causes=wanted.causes)
+        past = WatchGroup(wanted.start, wanted.end, with_prev=wanted.with_prev, causes=wanted.causes)
         watch.told = past.catch_up(history, watch.told, PIECE_BYTES)
         if events := past.take():
             self._tell(watch, watch.told, events)
@@ -178,8 +178,8 @@ class Watches:
     def _join(self, watch: Watch) -> None:
         interest = self._shared.get(watch.wanted)
         if interest is None:
-            start, end, with_former, causes = watch.wanted
-            interest = self._shared[watch.wanted] = Interest(start, end, with_former=with_former, causes=causes)
+            start, end, with_prev, causes = watch.wanted
+            interest = self._shared[watch.wanted] = WatchGroup(start, end, with_prev=with_prev, causes=causes)
             interest.watches = {}
             self._interests.add(interest)
         interest.watches[watch] = None

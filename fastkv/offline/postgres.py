@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from fastkv.config import NodeConfig
 from fastkv.errors import ConfigError, DataElsewhere, StorageError
-from fastkv.kv.store import StoreAway, StoreMeta
+from fastkv.kv.store import StoreMeta, StoreUnavailable
 from fastkv.storage.directory import DataDirectory
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
 from fastkv.storage.lmdb.store import LmdbStore
@@ -93,7 +93,7 @@ def discard(config: NodeConfig) -> bool:
     mirror = create_mirror(config, int(str(read_identity(identity).get("disk", 0))))
     try:
         return mirror.discard()
-    except StoreAway as error:
+    except StoreUnavailable as error:
         raise StorageError(f"cannot delete the rows of {config.node_id}: {error}") from None
     finally:
         mirror.close()
@@ -106,7 +106,7 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     try:
         meta, corruption = create_mirror(config, disk).verify()
         problem = corruption and f"{corruption}. After `DELETE FROM {schema}.about`, the node writes them anew from its store"
-    except StoreAway as error:
+    except StoreUnavailable as error:
         meta, problem = None, str(error)
     return {
         "place": settings.place,
@@ -130,5 +130,5 @@ def rebuild_store_if_lost(store: LmdbStore, mirror: PostgresMirror, directory: D
         if meta is not None:
             log.info("making the store in %s anew from PostgreSQL, %d keys", directory.store_path, meta.key_count)
             mirror.read(store.fill)
-    except StoreAway as error:
+    except StoreUnavailable as error:
         raise StorageError(f"{gone} now: {error}") from None

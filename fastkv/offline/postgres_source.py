@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from fastkv.config import NodeConfig
 from fastkv.errors import RestoreRefused, StorageError
-from fastkv.kv.store import StoreAway
+from fastkv.kv.store import StoreUnavailable
 from fastkv.offline.postgres import importing_psycopg
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.restore_origin import member_disks
@@ -74,7 +74,7 @@ def open_source(config: NodeConfig, schema: str) -> Iterator[PostgresSource]:
                     f"{name} is corrupt or incomplete: its rows do not match their hash. Use another node's schema"
                 )
             yield PostgresSource(tables, about, config)
-    except StoreAway as error:
+    except StoreUnavailable as error:
         raise StorageError(f"cannot restore from schema {schema}: {error}") from None
 
 

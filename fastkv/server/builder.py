@@ -105,7 +105,7 @@ class NodeBuilder:
         self.machine = StateMachine(
             self.store,
             memtable_bytes=storage.memtable_bytes,
-            most_memtable_bytes=memory_bytes // MEMTABLE_SHARE,
+            max_memtable_bytes=memory_bytes // MEMTABLE_SHARE,
             cache_bytes=storage.cache_bytes or memory_bytes // CACHE_SHARE,
             checkpoint_log_bytes=storage.checkpoint_wal_bytes,
             checkpoint_age_ticks=self._ticks(storage.checkpoint_age_s * 1000),
@@ -115,7 +115,7 @@ class NodeBuilder:
             first_view_id=int.from_bytes(os.urandom(8), "little"),
             history_bytes=config.history.bytes,
             history_age_ticks=self._ticks(config.history.age_s * 1000),
-            has_copy=copy is not None,
+            has_mirror=copy is not None,
         )
         self.log = self._open_log(self.machine.applied_index, lambda: self.machine.log_limit_bytes)
         if copy is not None:

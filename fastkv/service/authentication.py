@@ -22,7 +22,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.frontend.replies import status_message
 from fastkv.config import OFF, NodeConfig
-from fastkv.kv.auth import ADMIN, Access, Role, Token
+from fastkv.kv.auth import ADMIN, AuthDocument, Role, Token
 from fastkv.node import Node
 from fastkv.service.principal import UNRESTRICTED, Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
@@ -53,7 +53,7 @@ class Authenticator:
     def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, *, enabled: bool) -> None:
         self.enabled = enabled
         """Whether clients have to say who they are."""
-        self.access = Access()
+        self.access = AuthDocument()
         self._node = node
         self._rate_limiters = rate_limiters
         self._bootstrap_caller = Caller("", Grants())
@@ -76,14 +76,14 @@ class Authenticator:
 
     def reload(self) -> None:
         """Other rules are applied: from now on everybody may do what these say."""
-        self.access = Access.decode(self._node.guard.document)
+        self.access = AuthDocument.decode(self._node.guard.document)
         self._bootstrap_caller.rights = frozenset() if self.access.users else frozenset({"users"})
         for name in self._callers.keys() - self.access.users.keys():
             self._revoke(self._callers.pop(name))
         for token in self._token_callers.keys() - self.access.tokens.values():
             self._revoke(self._token_callers.pop(token))
         for caller in (*self._callers.values(), *self._token_callers.values()):
-            _apply_role(caller, self.access.role_of(caller.name))
+            _apply_role(caller, self.access.effective_role(caller.name))
 
     def _revoke(self, caller: Caller) -> None:
         """Let the open connections of a caller do nothing any more, also if somebody gets that name later."""
@@ -111,7 +111,7 @@ class Authenticator:
         caller = self._callers.get(name)
         if caller is None:
             caller = self._callers[name] = Caller(name, Grants(name), frozenset(), self._rate_limiters.of(name))
-            _apply_role(caller, self.access.role_of(name))
+            _apply_role(caller, self.access.effective_role(name))
         return caller
 
     def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, from_here: bool = False) -> None:
@@ -147,7 +147,7 @@ class Authenticator:
         caller = self._token_callers.get(token)
         if caller is None and (user := self.caller_for(token.user)) is not None:
             caller = self._token_callers[token] = Caller(user.name, Grants(user.name), frozenset(), user.rate_limiter)
-            _apply_role(caller, self.access.role_of(user.name))
+            _apply_role(caller, self.access.effective_role(user.name))
             self._expire_tokens()
         return caller
 

@@ -78,7 +78,7 @@ class Service(Protocol):
 
         `operation` is its opcode, and `argument` what the operation takes (see `_core/operations.pyx`). A transaction,
         and what is done to a lease, have an empty key. With `compare` it is done only if the key has that revision (0:
-        if there is no such key). `lease` is what the key ends with: the id of a lease, or OWN_TIME and milliseconds.
+        if there is no such key). `lease` is what the key ends with: the id of a lease, or TTL_FLAG and milliseconds.
         `once` is an idempotency key. Delivered are:
 
         * OK with the write's revision, the flag CREATED where it made a new key, and as payload what the operation

@@ -10,8 +10,8 @@ from typing import Any
 
 from fastkv._core.codes import Consistency, Status
 from fastkv._core.frontend.replies import CallbackSink, status_message
-from fastkv._core.operations import Touch
-from fastkv._core.state.store_lookup import WouldWait
+from fastkv._core.operations import KeyAccess
+from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
 from fastkv.net.tls import Encryption
@@ -164,14 +164,14 @@ class NodeService:
         def serve() -> None:
             leases, now_ms = self._node.leases, self._node.time.now_ms
             if not lease_id:
-                listed = leases.listed()
+                listed = leases.list_leases()
 
                 def encoded(some: Sequence[tuple[int, int, int, int]]) -> bytes:
                     return encode_lease_list([Lease(one, ttl, max(0, due - now_ms), count) for one, ttl, due, count in some])
 
                 head = encode_leases_header(now_ms, len(listed), 0)
                 map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))
-            elif (shown := leases.shown(lease_id)) is None:
+            elif (shown := leases.describe_lease(lease_id)) is None:
                 deliver(Status.LEASE_NOT_FOUND, 0, 0, status_message(Status.LEASE_NOT_FOUND))
             elif _may_read(caller, b"", b"") or caller.owns(leases.owner_of(lease_id)):
                 ttl_ms, deadline, keys = shown
@@ -223,13 +223,13 @@ class NodeService:
         if not all(_may_read(caller, key, key + b"\0") for key in keys):
             status = Status.PERMISSION_DENIED
         if status == Status.OK:
-            self._node.machine.read_steps(encode_reads(keys), lambda status, answer: deliver(status, 0, 0, answer))
+            self._node.machine.read_txn(encode_reads(keys), lambda status, answer: deliver(status, 0, 0, answer))
         else:
             deliver(status, 0, 0, b"")
 
     def unchanged_until(self, since: dict[bytes, int]) -> int | None:
         """Ask the history; see `service.Service.unchanged_until`."""
-        return self._node.machine.unchanged_until(since)
+        return self._node.machine.revision_if_unchanged(since)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
         """Read one key; see `service.Service.read`."""
@@ -271,19 +271,19 @@ class NodeService:
             return
         self.scan_forwarder.fetch(owner, member.raft, body, deliver)
 
-    def _serve_scan(self, request: ScanRequest, deliver: Deliver, *, patient: bool = False) -> None:
+    def _serve_scan(self, request: ScanRequest, deliver: Deliver, *, blocking: bool = False) -> None:
         limits = self.config.limits
         try:
             page = self._node.machine.scan(
                 request,
                 max_items=limits.scan_page_items,
                 max_bytes=min(limits.scan_page_bytes, limits.client_frame_bytes),
-                patient=patient,
+                blocking=blocking,
             )
-        except WouldWait as error:
-            self._node.machine.fetches.put_off(
+        except WouldBlock as error:
+            self._node.machine.disk_reader.defer(
                 error.args[0],
-                lambda: self._serve_scan(request, deliver, patient=True),
+                lambda: self._serve_scan(request, deliver, blocking=True),
                 lambda status: deliver(status, 0, 0, status_message(status)),
             )
         except CursorExpired as error:
@@ -317,7 +317,7 @@ class NodeService:
             elif action == "rules":
                 self.authenticator.admin(caller, request, deliver)
             elif action == "access":
-                deliver(Status.OK, self.authenticator.access.described())
+                deliver(Status.OK, self.authenticator.access.describe())
             else:
                 self._node.admin(request, deliver)
 
@@ -461,7 +461,7 @@ class NodeService:
 
 
 def _may_read(caller: Caller, start: bytes, end: bytes) -> bool:
-    return caller.grants is None or caller.grants.covers(Touch.READS, start, end)
+    return caller.grants is None or caller.grants.covers(KeyAccess.READS, start, end)
 
 
 def _checks(node: NodeStatus) -> dict[str, bool]:

@@ -9,13 +9,13 @@ import binascii
 from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
-from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Compared, Opcode, Relation, prefix_end
+from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Opcode, Relation, prefix_end
 from fastkv.config.parsers import measured
 from fastkv.wire.client import ScanRequest, encode_append_argument
 from fastkv.wire.counter import HIGH, LOW, encode_number
 from fastkv.wire.transactions import (
     LONGEST_TTL_MS,
-    OWN_TIME,
+    TTL_FLAG,
     Compare,
     Step,
     encode_transaction,
@@ -25,11 +25,11 @@ from fastkv.wire.transactions import (
 )
 
 COMPARED = {
-    "value": Compared.VALUE_OF,
-    "revision": Compared.MOD_REVISION_OF,
-    "create_revision": Compared.CREATE_REVISION_OF,
-    "version": Compared.VERSION_OF,
-    "lease": Compared.LEASE_OF,
+    "value": CompareTarget.VALUE_OF,
+    "revision": CompareTarget.MOD_REVISION_OF,
+    "create_revision": CompareTarget.CREATE_REVISION_OF,
+    "version": CompareTarget.VERSION_OF,
+    "lease": CompareTarget.LEASE_OF,
 }
 RELATIONS = {"=": Relation.EQUAL, "!=": Relation.NOT_EQUAL, "<": Relation.LESS, ">": Relation.GREATER}
 FIELDS = {
@@ -162,7 +162,7 @@ class _Object:
         if "lease" in self.fields:
             if "ttl" in self.fields:
                 self.fail("a key has a ttl of its own or a lease, not both")
-            lease = self.integer("lease", 1, OWN_TIME - 1)
+            lease = self.integer("lease", 1, TTL_FLAG - 1)
             return {"lease": lease}, lease
         if "ttl" not in self.fields:
             return {}, None
@@ -173,7 +173,7 @@ class _Object:
             self.fail('ttl has to be a number of seconds or a duration, such as 0.5 or "30s"')
         if not 0 < ttl <= LONGEST_TTL_MS // 1000:
             self.fail(f"a ttl is above 0 and at most {LONGEST_TTL_MS // 1000} seconds, a hundred years", "INVALID_TTL")
-        return {"ttl": ttl}, OWN_TIME | max(1, round(ttl * 1000))
+        return {"ttl": ttl}, TTL_FLAG | max(1, round(ttl * 1000))
 
 
 class _Parser:
@@ -251,7 +251,7 @@ def _compare(place: str, value: object) -> Compare:
     if name == "exists":
         if op not in (None, "="):
             obj.fail("exists is true or false, and takes no op other than =")
-        return Compare(start, Compared.VERSION_OF, RELATIONS[">" if obj.flag(name) else "="], 0, end)
+        return Compare(start, CompareTarget.VERSION_OF, RELATIONS[">" if obj.flag(name) else "="], 0, end)
     if op is not None and (not isinstance(op, str) or op not in RELATIONS):
         obj.fail(f"op has to be one of {' '.join(RELATIONS)}")
     operand = obj.data(name) if name == "value" else obj.integer(name, 0, 2**64 - 1)

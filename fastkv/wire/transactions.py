@@ -9,12 +9,12 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fastkv.codec import OPERATIONS, RESULT_BYTES, Compared, Opcode, Relation, Status, encode_command
-from fastkv.codec.record import OWN_TIME as OWN_TIME
+from fastkv.codec import OPERATIONS, RESULT_BYTES, CompareTarget, Opcode, Relation, Status, encode_command
+from fastkv.codec.record import TTL_FLAG as TTL_FLAG
 from fastkv.wire.client import ScanRequest, encode_get, encode_scan_request
 
-UNTIL = 1 << 62
-"""Beside OWN_TIME in a request: the rest is the deadline itself, in milliseconds since 1970 by the cluster's time."""
+ABSOLUTE_FLAG = 1 << 62
+"""Beside TTL_FLAG in a request: the rest is the deadline itself, in milliseconds since 1970 by the cluster's time."""
 LAST_DEADLINE_MS = 253_402_300_799_999
 """The end of the year 9999."""
 LONGEST_TTL_MS = 3_162_240_000_000
@@ -34,7 +34,7 @@ class Compare(NamedTuple):
     """What has to be true of a key; with an `end`, of every key from there up to it (empty: no bound)."""
 
     key: bytes
-    what: Compared
+    what: CompareTarget
     relation: Relation
     operand: bytes | int
     end: bytes | None = None

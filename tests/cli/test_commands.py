@@ -28,7 +28,7 @@ from fastkv.client import Item
 from fastkv.client.marshalling import item_of
 from fastkv.errors import FastKVError, InvalidKey, OutcomeUnknown, PreconditionFailed, Timeout, Unavailable
 from fastkv.wire.client import Record
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 from fastkv.wire.watches import Lease, Leases
 from tests.cli.fake_scan import FakeScan
 
@@ -203,7 +203,7 @@ def test_a_key_has_one_end_at_most(store: FakeStore) -> None:
     ("lease", "fields", "left_s"),
     [
         (9, {"lease": 9}, 2.5),
-        (OWN_TIME | 107_000, {}, 7.0),
+        (TTL_FLAG | 107_000, {}, 7.0),
         (8, {"lease": 8}, 0.0),     # it has ended since
     ],
 )

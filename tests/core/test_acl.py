@@ -7,7 +7,7 @@ import random
 import pytest
 
 from fastkv._core.frontend.acl import Grants
-from fastkv._core.operations import Touch
+from fastkv._core.operations import KeyAccess
 
 KEYS = [b"", b"a", b"a/", b"a/b", b"a/c", b"b", b"b\xff", b"c"]
 
@@ -35,15 +35,15 @@ def test_a_range_is_covered_if_each_of_its_keys_is(seed: int) -> None:
     grants.replace(reads, writes)
     for start, end in some(rng):
         allowed = covers(reads, start, end), covers(writes, start, end)
-        assert (grants.covers(Touch.READS, start, end), grants.covers(Touch.WRITES, start, end)) == allowed
-        assert grants.covers(Touch.READS | Touch.WRITES, start, end) is all(allowed)
+        assert (grants.covers(KeyAccess.READS, start, end), grants.covers(KeyAccess.WRITES, start, end)) == allowed
+        assert grants.covers(KeyAccess.READS | KeyAccess.WRITES, start, end) is all(allowed)
 
 
 def test_nothing_is_granted_at_first_and_there_is_a_limit() -> None:
     grants = Grants()
-    assert not grants.covers(Touch.READS, b"k", b"k\0")
+    assert not grants.covers(KeyAccess.READS, b"k", b"k\0")
     apart = [(bytes([number]), bytes([number, 1])) for number in range(0, 130, 2)]
     with pytest.raises(ValueError, match="at most 64"):
         grants.replace(apart, [])
     grants.replace(apart[:64], [])
-    assert grants.covers(Touch.READS, b"\x02", b"\x02\x01")
+    assert grants.covers(KeyAccess.READS, b"\x02", b"\x02\x01")

@@ -13,7 +13,7 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
-from fastkv._core.operations import OPERATIONS, Argument, NamedOperation, Touch
+from fastkv._core.operations import OPERATIONS, Argument, KeyAccess, NamedOperation
 from fastkv._core.state.apply import CorruptEntry, Table
 from fastkv._core.state.read_view import TableView
 from tests.core.strategies import idempotency_keys, sessions, u64
@@ -25,13 +25,13 @@ numbers = st.integers(-9, 9) | st.integers(-(2**63), 2**63 - 1)
 arguments = {
     Argument.NOTHING: st.just(b""),
     Argument.VALUE: st.binary(max_size=12) | numbers.map(lambda number: b"%d" % number) | st.just(b"long " * 60),
-    Argument.ADDITION: st.binary(max_size=12).map(lambda more: (300).to_bytes(4, "little") + more),
+    Argument.SUFFIX: st.binary(max_size=12).map(lambda more: (300).to_bytes(4, "little") + more),
     Argument.NUMBER: numbers.map(lambda number: number.to_bytes(8, "little", signed=True)),
 }
 keys = st.sampled_from([b"a", b"ab", b"ab\0", b"ab\0\0\0\0\0\0", b"ab\0\0\0\0\0\0\0", b"b", b"\0", b"\xff" * 511])
 
 
-ON_A_KEY = [operation for operation in OPERATIONS if operation.argument < Argument.BOUND]
+ON_A_KEY = [operation for operation in OPERATIONS if operation.argument < Argument.RANGE_END]
 
 
 # Milliseconds from now, and deadlines.
@@ -164,20 +164,20 @@ def test_nobody_has_to_ask_for_results(entries: Entries) -> None:
 def test_what_sessions_remember_outlives_a_restart(entries: Entries) -> None:
     stored = Stored()
     stored.apply(entries)
-    remembered = stored.table.session_records()
-    assert dict(remembered) == stored.twin.stored_beside_keys()
+    remembered = stored.table.system_records()
+    assert dict(remembered) == stored.twin.stored_system_records()
     again = Table({}.get, stored.table.revision, stored.table.key_count, stored.table.state_hash, remembered)
-    assert again.session_records() == remembered
+    assert again.system_records() == remembered
     assert again.state_hash == stored.table.state_hash
 
 
 @pytest.mark.parametrize("operation", ON_A_KEY, ids=lambda operation: operation.name)
 def test_only_what_reads_a_key_answers_by_what_it_held(operation: NamedOperation) -> None:
     """Who may not read a key must not learn its value from a write."""
-    argument = {Argument.NUMBER: bytes(8), Argument.ADDITION: (300).to_bytes(4, "little")}.get(operation.argument, b"")
+    argument = {Argument.NUMBER: bytes(8), Argument.SUFFIX: (300).to_bytes(4, "little")}.get(operation.argument, b"")
     command = operation.kind, encode_command(operation.kind, b"k", argument)
     answers = {apply(Table({}.get), [put(b"k", value), command]) for value in (b"1", b"22")}
-    assert (len(answers) > 1) == bool(operation.touches & Touch.READS)
+    assert (len(answers) > 1) == bool(operation.access & KeyAccess.READS)
 
 
 def test_conditional_writes() -> None:
@@ -275,7 +275,7 @@ def test_what_was_flushed_is_served_from_memory() -> None:
     assert not asked
     while table.is_flushing:        # the cache takes over some at a time, and nothing is missing meanwhile
         assert all(table.get(b"%d" % number) for number in range(40))
-        table.settle(1)
+        table.warm_cache(1)
     assert all(table.get(b"%d" % number) for number in range(40))
     assert not asked
     assert table.get(b"k") is None
@@ -381,7 +381,7 @@ def test_views_are_copies(seed: int) -> None:
             reverse, keys_only = rng.random() < 0.5, rng.random() < 0.2
             view, twin = rng.choice(held)
             assert pages(view, bounds, sizes, reverse, keys_only) == pages(twin, bounds, sizes, reverse, keys_only)
-        stored.table.settle(rng.randint(0, 2))
+        stored.table.warm_cache(rng.randint(0, 2))
         key = random_key(rng)
         assert stored.table.get(key) == stored.twin.get(key)
     for view, twin in held:

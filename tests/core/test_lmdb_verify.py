@@ -12,7 +12,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from fastkv._core.state.lmdb_verify import TEXTS, PageWalk
+from fastkv._core.state.lmdb_verify import PROBLEM_MESSAGES, PageWalk
 from fastkv._core.state.state_hash import hash_of
 from fastkv.storage.lmdb.verify import NO_PAGE, MetaPage, Tree, read_metas
 from tests.reference import lmdb_pages as reference
@@ -76,7 +76,7 @@ def test_a_walk_is_the_twins(tmp_path: Path, seed: int, window_bytes: int) -> No
             lists: list[tuple[bytes, int, bytes]] = []
             walk.walk(meta.free.root, meta.free.depth, numbers=True, items=lists)
             assert lists == reference.walk(content, PAGE, meta.free.root, meta.free.depth, numbers=True).entries
-        assert walk.damages() == []
+        assert walk.corruptions() == []
 
 
 def damaged(content: bytes, pages: list[int], rng: random.Random) -> bytes:
@@ -119,8 +119,8 @@ def test_a_damaged_tree_is_judged_as_the_twin_judges_it(tmp_path: Path, seed: in
             twin = None
         with walked(file, window_bytes) as (walk, _):
             found = walk.walk(tree.root, tree.depth, content=True)
-            assert bool(walk.damages()) == (twin is None), (number, walk.damages())
-            assert walk.damage_count >= len(walk.damages())
+            assert bool(walk.corruptions()) == (twin is None), (number, walk.corruptions())
+            assert walk.corruption_count >= len(walk.corruptions())
         if twin is not None:
             assert found[4] == hash_of((key, value) for key, _, value in twin.entries)
         outcomes.add(twin is None)
@@ -137,7 +137,7 @@ def test_a_page_that_is_used_twice(tmp_path: Path) -> None:
         walk.walk(tree.root, tree.depth)
         used = walk.used_count
         walk.walk(tree.root, tree.depth)
-        assert walk.damages() == [(tree.root, "is used twice")]
+        assert walk.corruptions() == [(tree.root, "is used twice")]
         assert walk.used_count == used
 
 
@@ -145,15 +145,15 @@ def test_a_page_that_is_used_twice(tmp_path: Path) -> None:
 def test_a_depth_that_no_tree_has(tmp_path: Path, depth: int) -> None:
     with walked(written(tmp_path, 1)) as (walk, _):
         assert walk.walk(2, depth) == (0, 0, 0, 0, 0)
-        assert walk.damages() == [(2, "is at another depth than the tree has")]
+        assert walk.corruptions() == [(2, "is at another depth than the tree has")]
 
 
 def test_more_damages_than_are_kept_are_counted(tmp_path: Path) -> None:
     with walked(written(tmp_path, 1)) as (walk, _):
         for _ in range(100):
             walk.walk(1 << 50, 1)
-        assert (walk.damage_count, len(walk.damages())) == (100, 64)
-        assert walk.damages()[0] == (1 << 50, TEXTS[0])
+        assert (walk.corruption_count, len(walk.corruptions())) == (100, 64)
+        assert walk.corruptions()[0] == (1 << 50, PROBLEM_MESSAGES[0])
 
 
 def test_a_window_has_whole_pages() -> None:

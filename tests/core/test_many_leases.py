@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv._core.codes import MAX_LEASES, LeaseDeed, Status
+from fastkv._core.codes import MAX_LEASES, LeaseOp, Status
 from fastkv._core.state.apply import Table
 from tests.core.test_apply import apply, batch_of
 from tests.core.test_transactions import lease
@@ -12,7 +12,7 @@ from tests.core.test_transactions import lease
 
 @pytest.mark.long
 def test_one_lease_too_many_is_refused() -> None:
-    table, grant = Table({}.get), lease(LeaseDeed.GRANT, ttl_ms=1000)
+    table, grant = Table({}.get), lease(LeaseOp.GRANT, ttl_ms=1000)
     batch = batch_of([grant] * 1000)
     done = 0
     while done < MAX_LEASES - 1:

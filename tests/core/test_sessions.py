@@ -15,7 +15,7 @@ from fastkv._core.state.apply import CorruptEntry, Table
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.sessions import Sessions
 from fastkv._core.state.state_hash import hash_of
-from tests.reference.sessions import KEYS_KEPT
+from tests.reference.sessions import MAX_IDEMPOTENCY_KEYS
 from tests.reference.state_machine import State
 
 Entry = tuple[int, bytes]
@@ -69,7 +69,7 @@ class Life:
         assert self.table.state_hash == self.twin.state_hash
 
     def checkpoint(self) -> None:
-        for key, record in self.table.take_session_changes():
+        for key, record in self.table.take_system_changes():
             if record is None:
                 del self.sessions[key]  # what was never saved is not deleted
             else:
@@ -230,19 +230,19 @@ def test_a_key_that_comes_with_another_command_is_a_mistake(other: Entry) -> Non
 def test_the_oldest_keys_are_forgotten_in_their_order() -> None:
     life = Life()
     builder = BatchBuilder()
-    for number in range(KEYS_KEPT + 10):
+    for number in range(MAX_IDEMPOTENCY_KEYS + 10):
         builder.append(*put(KEY, number, value=b"%d" % number))
-    life.table.apply(builder.take(), 0, KEYS_KEPT + 10, 1)
-    assert len(life.table.session_records()) == KEYS_KEPT
+    life.table.apply(builder.take(), 0, MAX_IDEMPOTENCY_KEYS + 10, 1)
+    assert len(life.table.system_records()) == MAX_IDEMPOTENCY_KEYS
     revision = life.table.revision
-    life.log = [(Kind.NOOP, b"")] * (KEYS_KEPT + 20)
+    life.log = [(Kind.NOOP, b"")] * (MAX_IDEMPOTENCY_KEYS + 20)
     kept = life.apply_only([put(KEY, number, value=b"%d" % number) for number in range(10, 20)])
     assert life.table.revision == revision
     assert [struct.unpack_from("<HBBIQ", kept, at)[4] for at in range(0, 160, 16)] == list(range(11, 21))
     life.apply_only([put(KEY, number, value=b"%d" % number) for number in range(10)])
     assert life.table.revision == revision + 10
-    records = life.table.session_records()
-    assert len(records) == KEYS_KEPT
+    records = life.table.system_records()
+    assert len(records) == MAX_IDEMPOTENCY_KEYS
     assert records[0][0] == (2**63 + 21).to_bytes(8, "big")  # the key of entry 20 has just made room
     assert life.table.state_hash == hash_of(state_of(life.table, b"k"), records)
 
@@ -257,22 +257,22 @@ def state_of(table: Table, *keys: bytes) -> list[tuple[bytes, bytes]]:
 def test_what_is_kept_is_what_the_twin_keeps() -> None:
     life = Life()
     life.apply(open_session(), open_session(), put(2, 3), put(2, 1), put(KEY, 5), put(1, 2000))
-    assert dict(life.table.session_records()) == life.twin.sessions.records()
+    assert dict(life.table.system_records()) == life.twin.sessions.records()
 
 
 def test_only_what_has_changed_is_written_again() -> None:
     life = Life()
     life.apply(open_session(3), open_session(3), open_session(3), put(KEY, 1), put(1, 1))
-    assert len(life.table.take_session_changes()) == 4
-    assert life.table.take_session_changes() == []
+    assert len(life.table.take_system_changes()) == 4
+    assert life.table.take_system_changes() == []
     life.apply(put(1, 1), put(KEY, 2), put(KEY, 1))
     records = life.twin.sessions.records()
-    assert life.table.take_session_changes() == [
+    assert life.table.take_system_changes() == [
         (name, records[name]) for name in (bytes(7) + b"\1", (2**63 + 7).to_bytes(8, "big"))
     ]
     life.apply(open_session(3), open_session(3))  # 9 and 10, in place of 2 and 3
     life.apply(open_session(1))  # 11, in place of all of them: two of which no checkpoint has
-    changes = life.table.take_session_changes()
+    changes = life.table.take_system_changes()
     assert changes[:3] == [(bytes(7) + bytes([number]), None) for number in (2, 3, 1)]
     assert [name for name, _ in changes[3:]] == [bytes(7) + b"\x0b"]
 
@@ -315,7 +315,7 @@ def test_any_life_is_the_twins(seed: int) -> None:
             assert life.sessions == life.twin.sessions.records()
         else:
             life.restart()
-    assert dict(life.table.session_records()) == life.twin.sessions.records()
+    assert dict(life.table.system_records()) == life.twin.sessions.records()
     life.checkpoint()
     assert hash_of(life.records.items(), life.sessions.items()) == life.twin.state_hash
 

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from fastkv._core.codes import (
-    BYTES_AT_ONCE,
-    KEYS_AT_ONCE,
-    Compared,
+    MAX_BYTES_PER_ENTRY,
+    MAX_KEYS_PER_ENTRY,
+    CompareTarget,
     Kind,
-    LeaseDeed,
+    LeaseOp,
     Opcode,
     Relation,
     ScanFlag,
@@ -25,10 +25,10 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.history import History
-from fastkv._core.state.leases import EXPIRED_AT_ONCE
-from fastkv._core.state.watch_index import Interest
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
+from fastkv._core.state.watch_index import WatchGroup
 from tests.core.test_apply import Entries, Stored, apply, delete, put
-from tests.reference.state_machine import OWN_TIME, UNTIL, Event, Record, State
+from tests.reference.state_machine import ABSOLUTE_FLAG, TTL_FLAG, Event, Record, State
 from tests.reference.txn_codec import Compare, Step, Transaction, get, scan
 from tests.sim.memory_store import MemoryView
 
@@ -81,8 +81,8 @@ class Whole(Stored):
     def restart(self) -> None:
         """From a checkpoint of everything."""
         self.flush()
-        sessions = tuple(self.twin.stored_beside_keys().items())
-        assert dict(self.table.session_records()) == dict(sessions)
+        sessions = tuple(self.twin.stored_system_records().items())
+        assert dict(self.table.system_records()) == dict(sessions)
         self.table = self.begin(self.twin.revision, len(self.store), self.twin.state_hash, sessions)
         self.check()
 
@@ -91,7 +91,7 @@ def changes(
     stored: Whole, after: int, start: bytes = b"", end: bytes = b"", *, limit_bytes: int = 1 << 20, **options: bool
 ) -> tuple[bytes, int]:
     """What watchers of a range hear, and up to which revision that is all."""
-    interest = Interest(start, end, **options)
+    interest = WatchGroup(start, end, **options)
     revision = interest.catch_up(stored.table.history, after, limit_bytes)
     return interest.take(), revision
 
@@ -110,14 +110,14 @@ def random_write(rng: random.Random, key: bytes) -> Step:
 
 
 def random_lease(rng: random.Random) -> int | None:
-    ends = [rng.randint(1, 60), OWN_TIME + rng.randint(1, 60), OWN_TIME + UNTIL + rng.randint(1, 99)]
+    ends = [rng.randint(1, 60), TTL_FLAG + rng.randint(1, 60), TTL_FLAG + ABSOLUTE_FLAG + rng.randint(1, 99)]
     return rng.choice([None, None, None, *ends])
 
 
 def random_compare(rng: random.Random) -> Compare:
-    what = rng.choice(list(Compared))
-    operand: bytes | int = rng.choice([b"1", b"2", b""]) if what == Compared.VALUE_OF else rng.randint(0, 4)
-    if what == Compared.DELETION_OF:
+    what = rng.choice(list(CompareTarget))
+    operand: bytes | int = rng.choice([b"1", b"2", b""]) if what == CompareTarget.VALUE_OF else rng.randint(0, 4)
+    if what == CompareTarget.DELETION_OF:
         return Compare(what, rng.choice(list(Relation)), rng.choice(KEYS), rng.randint(0, 60))
     end = rng.choice([None, None, None, b"", rng.choice(KEYS)])
     return Compare(what, rng.choice([*Relation, Relation.EQUAL, Relation.GREATER]), rng.choice(KEYS), operand, end)
@@ -151,12 +151,12 @@ def random_entry(rng: random.Random, twin: State) -> tuple[int, bytes]:
     if dice < 0.75:
         return delete_range(rng.choice(KEYS), rng.choice([b"", *KEYS]))
     if dice < 0.9:
-        return lease(rng.choice(list(LeaseDeed)), rng.choice([1, *twin.leases]), rng.randint(1, 40))
+        return lease(rng.choice(list(LeaseOp)), rng.choice([1, *twin.leases]), rng.randint(1, 40))
     return time(twin.time_ms + rng.randint(0, 25), twin.revision % 3 or None)
 
 
-def encoded(event: Event, with_former: bool) -> bytes:
-    former = event.former.encode() if event.former and with_former else b""
+def encoded(event: Event, with_prev: bool) -> bytes:
+    former = event.former.encode() if event.former and with_prev else b""
     record = event.record.encode() if event.record else b""
     head = EVENT.pack(event.cause, 0, len(event.key), len(record), len(former), 0, event.revision)
     return head + event.key + former + record
@@ -192,7 +192,7 @@ def test_all_of_it_is_as_the_twin_has_it(seed: int) -> None:
             if event.revision > revision and event.key >= start and (not end or event.key < end)
         ]
         last = max([event.revision for event in stored.twin.events if event.revision > revision], default=revision)
-        assert changes(stored, revision, start, end, with_former=former) == (b"".join(expected), last)
+        assert changes(stored, revision, start, end, with_prev=former) == (b"".join(expected), last)
 
 
 # -- transactions ------------------------------------------------------------------------------------------------------
@@ -205,7 +205,7 @@ def test_what_cannot_be_done_takes_everything_back() -> None:
     before = stored.table.state_hash, stored.table.revision, stored.table.key_count
     with stored.view()[0] as view:
         failing = [
-            do(Opcode.PUT, b"b", b"2", OWN_TIME + 9),
+            do(Opcode.PUT, b"b", b"2", TTL_FLAG + 9),
             do(Opcode.PUT, b"new"),
             Step(Opcode.DELETE_RANGE, delete_range(b"y")[1]),
             do(Opcode.INCR, b"a", bytes(8)),
@@ -213,7 +213,7 @@ def test_what_cannot_be_done_takes_everything_back() -> None:
         stored.apply([transaction([], failing)])
         assert (stored.table.state_hash, stored.table.revision, stored.table.key_count) == before
         assert changes(stored, stored.table.revision) == (b"", stored.table.revision)
-        assert stored.table.leases.held_count == 0
+        assert stored.table.leases.expiring_key_count == 0
         stored.apply([put(b"b", b"3"), time(100)])
         assert [key for key, _ in view.items()] == [b"a", b"b", b"z"]
     assert stored.table.get(b"b") == stored.twin.get(b"b")
@@ -233,7 +233,7 @@ def test_what_is_taken_back_hides_what_the_store_still_has() -> None:
 
 
 def ending(key: bytes, ttl_ms: int, value: bytes = b"") -> tuple[int, bytes]:
-    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, lease=OWN_TIME + ttl_ms)
+    return Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, value, lease=TTL_FLAG + ttl_ms)
 
 
 def test_keys_end_at_their_deadline_and_not_before() -> None:
@@ -249,8 +249,8 @@ def test_keys_end_at_their_deadline_and_not_before() -> None:
 
 def test_much_that_is_due_ends_in_several_entries() -> None:
     stored = Whole()
-    stored.apply([time(1)] + [ending(b"%04d" % number, 1 + number % 3) for number in range(2 * EXPIRED_AT_ONCE + 10)])
-    for left in (EXPIRED_AT_ONCE + 10, 10, 0):
+    stored.apply([time(1)] + [ending(b"%04d" % number, 1 + number % 3) for number in range(2 * MAX_EXPIRED_PER_ENTRY + 10)])
+    for left in (MAX_EXPIRED_PER_ENTRY + 10, 10, 0):
         stored.apply([time(50)])
         assert stored.table.key_count == left
 
@@ -262,9 +262,9 @@ def status_of(result: bytes) -> int:
 def test_no_entry_deletes_more_than_a_node_applies_at_once() -> None:
     """Neither by a range, nor by several of a transaction, nor with a lease; and then it changes nothing."""
     table = Table({}.get)
-    apply(table, [time(1), lease(LeaseDeed.GRANT, ttl_ms=100), lease(LeaseDeed.GRANT, ttl_ms=100)])
+    apply(table, [time(1), lease(LeaseOp.GRANT, ttl_ms=100), lease(LeaseOp.GRANT, ttl_ms=100)])
     write = encode_command(Kind.ENTRY_PUT, b"......", b"", lease=2)
-    apply(table, [(Kind.ENTRY_PUT, write.replace(b"......", b"%06d" % n)) for n in range(KEYS_AT_ONCE)], 4)
+    apply(table, [(Kind.ENTRY_PUT, write.replace(b"......", b"%06d" % n)) for n in range(MAX_KEYS_PER_ENTRY)], 4)
     before = table.state_hash
     more = encode_command(Kind.ENTRY_PUT, b"more", b"", lease=2)
     assert status_of(apply(table, [(Kind.ENTRY_PUT, more)], 50_000)) == Status.TOO_MANY_KEYS
@@ -275,14 +275,14 @@ def test_no_entry_deletes_more_than_a_node_applies_at_once() -> None:
     halves = [[], [do(Opcode.DELETE_RANGE, b"0", b"01"), do(Opcode.DELETE_RANGE, b"01")], []]
     for entry in (delete_range(b"0"), transaction(*halves)):
         assert status_of(apply(table, [entry], 50_003)) == Status.TOO_MANY_KEYS
-        assert (table.key_count, table.state_hash) == (KEYS_AT_ONCE + 1, before)
+        assert (table.key_count, table.state_hash) == (MAX_KEYS_PER_ENTRY + 1, before)
     assert status_of(apply(table, [delete_range(b"0", b"1")], 50_004)) == Status.OK
     assert table.key_count == 1
 
 
 def test_ranges_of_large_records_are_deleted_in_parts() -> None:
     table = Table({}.get)
-    large = bytes(BYTES_AT_ONCE // 4)
+    large = bytes(MAX_BYTES_PER_ENTRY // 4)
     apply(table, [put(b"%d" % number, large) for number in range(4)])
     before = table.state_hash
     assert status_of(apply(table, [delete_range(b"0")], 5)) == Status.TOO_MANY_KEYS
@@ -333,8 +333,8 @@ def test_changes_come_in_whole_revisions() -> None:
 
 def test_an_empty_history_has_nothing_to_say() -> None:
     history = History(7)
-    assert Interest(b"", b"").catch_up(history, 7, 100) == 7
-    assert history.before(b"k", 7) == (False, None)
+    assert WatchGroup(b"", b"").catch_up(history, 7, 100) == 7
+    assert history.record_at(b"k", 7) == (False, None)
     history.trim(0, 100)
     assert history.compacted == 7
 
@@ -351,5 +351,5 @@ def test_a_batch_knows_whether_it_needs_the_time() -> None:
     assert not timed(put(b"a"), transaction([], [do(Opcode.PUT, b"a"), get(b"b")]), delete(b"a"))
     assert not timed((Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=3)))
     assert timed(put(b"a"), ending(b"b", 5))
-    assert timed(lease(LeaseDeed.KEEP_ALIVE, 3))
-    assert timed(transaction([], [within([], [], [do(Opcode.PUT, b"a", lease=OWN_TIME + 3)])]))
+    assert timed(lease(LeaseOp.KEEP_ALIVE, 3))
+    assert timed(transaction([], [within([], [], [do(Opcode.PUT, b"a", lease=TTL_FLAG + 3)])]))

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv._core.codes import Compared, Kind, LeaseDeed, Opcode, Relation, Status
+from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation, Status
 from fastkv._core.log.command import InvalidCommand, encode_command
 from tests.core.test_apply import apply, batch_of
 from tests.core.test_transactions import (
@@ -21,7 +21,7 @@ from tests.core.test_transactions import (
     transaction,
     within,
 )
-from tests.reference.state_machine import OWN_TIME
+from tests.reference.state_machine import TTL_FLAG
 from tests.reference.txn_codec import Compare, Step, get
 
 
@@ -74,30 +74,30 @@ def test_what_can_never_succeed_is_refused_before_the_log() -> None:
         "too many": (transaction([], [get(b"a")] * 25_001), Status.TRANSACTION_TOO_LARGE),
         "too many within": (transaction([], [within([], [get(b"a")] * 13_000)] * 2), Status.TRANSACTION_TOO_LARGE),
         "a long value": (transaction([], [do(Opcode.PUT, b"a", bytes(101))]), Status.VALUE_TOO_LARGE),
-        "a lease": (transaction([], [Step(Opcode.LEASE, lease(LeaseDeed.GRANT, 0, 5)[1])]), Status.INVALID_REQUEST),
+        "a lease": (transaction([], [Step(Opcode.LEASE, lease(LeaseOp.GRANT, 0, 5)[1])]), Status.INVALID_REQUEST),
         "no such opcode": (transaction([], [Step(Opcode.STATUS, b"")]), Status.INVALID_REQUEST),
         "a comparison in a step": (
             transaction([], [Step(Opcode.PUT, encode_command(Kind.ENTRY_PUT, b"a", compare=1))]),
             Status.INVALID_REQUEST,
         ),
         "a number that is none": (
-            transaction([Compare(Compared.VERSION_OF, Relation.EQUAL, b"a", b"1")], []),
+            transaction([Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"a", b"1")], []),
             Status.INVALID_REQUEST,
         ),
         "the deletion of a range": (
-            transaction([Compare(Compared.DELETION_OF, Relation.LESS, b"a", 1, b"b")], []),
+            transaction([Compare(CompareTarget.DELETION_OF, Relation.LESS, b"a", 1, b"b")], []),
             Status.INVALID_REQUEST,
         ),
         "a comparison of nothing": (
-            transaction([Compare(Compared.VERSION_OF, Relation.EQUAL, b"", 1)], []),
+            transaction([Compare(CompareTarget.VERSION_OF, Relation.EQUAL, b"", 1)], []),
             Status.INVALID_KEY,
         ),
         "too long a life": (transaction([], [do(Opcode.PUT, b"a", lease=2**64 - 1)]), Status.INVALID_TTL),
         "no life": (
-            (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=OWN_TIME)),
+            (Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"a", lease=TTL_FLAG)),
             Status.INVALID_TTL,
         ),
-        "a lease without time": (lease(LeaseDeed.GRANT), Status.INVALID_TTL),
+        "a lease without time": (lease(LeaseOp.GRANT), Status.INVALID_TTL),
         "a deed that is none": (lease(4), Status.INVALID_REQUEST),
         "something behind the end": (
             (Kind.ENTRY_TXN, transaction([], [])[1] + b"\0"),

@@ -23,7 +23,7 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.client.batch import dispatch_responses, encode_reads, encode_writes
 from fastkv._core.client.escape import format_page
 from fastkv._core.client.items import ItemFactory
-from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, Relation
+from fastkv._core.codes import CompareTarget, FrameFlag, Kind, LeaseOp, Opcode, Relation
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from fastkv._core.frontend.replies import count_results
 from fastkv._core.frontend.resp import RequestReader as RedisReader
@@ -32,7 +32,7 @@ from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
-from fastkv._core.state.state_hash import load_sessions
+from fastkv._core.state.state_hash import load_system_state
 from fastkv.api.http.body_parser import json_of
 from fastkv.api.http.parser import Budget, RequestReader
 from fastkv.api.http.responses import HttpError
@@ -48,7 +48,7 @@ from fastkv.cli.transaction.text_format import read_lines
 from fastkv.client.results import Item
 from fastkv.config.loader import load_file
 from fastkv.errors import BadBackup, ConfigError, CursorExpired, NewerVersion, RequestError, StorageError
-from fastkv.kv.auth import Access, NotPossibleError, changed
+from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.scan_views import Cursor
 from fastkv.kv.store import StoreMeta
 from fastkv.raft import Member, Membership, Message, messages
@@ -78,12 +78,12 @@ class Decoder(NamedTuple):
 ARGUMENTS = {
     "incr": counter.encode_number(-5),
     "append": client.encode_append_argument(b"more"),
-    "lease": transactions.encode_lease_argument(LeaseDeed.GRANT, ttl_ms=1000),
+    "lease": transactions.encode_lease_argument(LeaseOp.GRANT, ttl_ms=1000),
     "delete_range": b"z",
     "txn": transactions.encode_transaction(
         [
-            transactions.Compare(b"a", Compared.VALUE_OF, Relation.EQUAL, b"1"),
-            transactions.Compare(b"a", Compared.VERSION_OF, Relation.LESS, 9, end=b"c"),
+            transactions.Compare(b"a", CompareTarget.VALUE_OF, Relation.EQUAL, b"1"),
+            transactions.Compare(b"a", CompareTarget.VERSION_OF, Relation.LESS, 9, end=b"c"),
         ],
         [transactions.get_step(b"a"), transactions.write_step(Opcode.PUT, b"b", b"2")],
         [transactions.scan_step(ScanRequest(b"a", b"z")), transactions.write_step(Opcode.DELETE, b"c")],
@@ -124,7 +124,7 @@ def apply(data: bytes) -> None:
     while done < count:
         done = table.apply(batch, done, count, done + 1, results)
     assert count_results(results.take()) == count
-    load_sessions(table.session_records())
+    load_system_state(table.system_records())
 
 
 # -- files -----------------------------------------------------------------------------------------------------------
@@ -197,7 +197,7 @@ def stored_sessions(data: bytes) -> object:
         record_end = key_end + int.from_bytes(data[at + 1 : at + 3], "little")
         pairs.append((data[at + 3 : key_end], data[key_end:record_end]))
         at = record_end
-    return load_sessions(pairs)
+    return load_system_state(pairs)
 
 
 def sessions_to_store() -> bytes:
@@ -205,7 +205,7 @@ def sessions_to_store() -> bytes:
     once = encode_command(Kind.ENTRY_INCR, b"n", counter.encode_number(1), session=(2**63 + 5, 6))
     entries = [*commands(), (int(Kind.ENTRY_INCR), once), (int(Kind.ENTRY_TIME), (10**12).to_bytes(8, "little"))]
     table.apply(batch_of(entries), 0, len(entries), 1)
-    records = table.session_records()
+    records = table.system_records()
     return b"".join(struct.pack("<BH", len(key), len(record)) + key + record for key, record in records)
 
 
@@ -253,11 +253,11 @@ def read_redis(data: bytes) -> None:
 
 def change_rules(data: bytes) -> None:
     """Changes of users and roles, one on each line. What is taken has to be stored, and read again."""
-    access = Access()
+    access = AuthDocument()
     for line in data.splitlines():
         if isinstance(asked := json_of(line), dict):
-            access = changed(access, asked)
-            assert Access.decode(access.encode()) == access
+            access = apply_change(access, asked)
+            assert AuthDocument.decode(access.encode()) == access
 
 
 def read_import(data: bytes) -> None:
@@ -321,7 +321,7 @@ DECODERS: dict[str, Decoder] = {
     # what clients may ask
     "redis pattern": Decoder(lambda data: glob(data).fullmatch(data), [rb"a*[^b-d\]]?\*e*"], (CommandError,)),
     "redis number": Decoder(parse_float, [b"-1.5e3", b"inf"], (CommandError,)),
-    "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, NotPossibleError)),
+    "rules": Decoder(change_rules, [RULES], (HttpError, ValueError, AuthChangeRefusedError)),
     "entries": Decoder(apply, [batch_of(commands()).data, *(batch_of([each]).data for each in commands())]),
     "scan": Decoder(client.decode_scan_request, [client.encode_scan_request(ScanRequest(b"a", b"z", cursor=b"c"))]),
     "scan cursor": Decoder(

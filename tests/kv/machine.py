@@ -54,7 +54,7 @@ class Harness:
         disk: StoredState | None = None,
         *,
         memtable_bytes: int = NEVER,
-        most_memtable_bytes: int = 0,
+        max_memtable_bytes: int = 0,
         checkpoint_log_bytes: int = NEVER,
         checkpoint_age_ticks: int = NEVER,
         retry_ticks: int = 10,
@@ -68,7 +68,7 @@ class Harness:
         self.machine = StateMachine(
             self.store,
             memtable_bytes=memtable_bytes,
-            most_memtable_bytes=most_memtable_bytes,
+            max_memtable_bytes=max_memtable_bytes,
             checkpoint_log_bytes=checkpoint_log_bytes,
             checkpoint_age_ticks=checkpoint_age_ticks,
             retry_ticks=retry_ticks,

@@ -5,11 +5,20 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Kind
-from fastkv.kv.auth import ADMIN, EVERYTHING, Access, NotPossibleError, Role, User, changed, range_of
+from fastkv.kv.auth import (
+    ADMIN,
+    ALL_KEYS,
+    AuthChangeRefusedError,
+    AuthDocument,
+    Role,
+    User,
+    apply_change,
+    parse_key_range,
+)
 from tests.kv.machine import Harness, keys_of, put
 from tests.reference.state_machine import State
 
-FOUNDED = changed(Access(), {"set": "user", "name": "root", "roles": [ADMIN], "password": "$argon2id$x"})
+FOUNDED = apply_change(AuthDocument(), {"set": "user", "name": "root", "roles": [ADMIN], "password": "$argon2id$x"})
 
 
 def rules(base: int, document: bytes) -> tuple[int, bytes]:
@@ -23,36 +32,36 @@ def test_of_two_changes_at_once_the_first_counts_and_a_restart_knows_it() -> Non
     machine.checkpoint()
     again = Harness(machine.disk)
     for each in (machine, again):
-        assert (each.machine.table.rules.version, each.machine.table.rules.document) == (2, b"second")
+        assert (each.machine.table.auth.version, each.machine.table.auth.document) == (2, b"second")
         assert each.machine.state_hash == twin.state_hash
     assert again.apply(rules(2, b"third")) == twin.apply([rules(2, b"third")])
     assert again.machine.state_hash == twin.state_hash
 
 
 def test_what_somebody_may_do_is_what_any_of_their_roles_allows() -> None:
-    access = changed(FOUNDED, {"set": "role", "name": "app", "read": ["app/*", "shared"], "write": ["app/*"]})
-    access = changed(access, {"set": "role", "name": "watch", "rights": ["status"]})
-    access = Access.decode(changed(access, {"set": "user", "name": "bob", "roles": ["app", "watch"]}).encode())
-    assert access.role_of("bob") == Role(
+    access = apply_change(FOUNDED, {"set": "role", "name": "app", "read": ["app/*", "shared"], "write": ["app/*"]})
+    access = apply_change(access, {"set": "role", "name": "watch", "rights": ["status"]})
+    access = AuthDocument.decode(apply_change(access, {"set": "user", "name": "bob", "roles": ["app", "watch"]}).encode())
+    assert access.effective_role("bob") == Role(
         ((b"app/", b"app0"), (b"shared", b"shared\0")), ((b"app/", b"app0"),), frozenset({"status"})
     )
-    assert access.role_of("root").reads == (EVERYTHING,)
-    assert access.role_of("stranger") == Role()
-    assert access.described()["roles"]["app"]["read"] == ["app/*", "shared"]
-    access = changed(access, {"remove": "role", "name": "app"})
-    assert access.role_of("bob").reads == ()
+    assert access.effective_role("root").reads == (ALL_KEYS,)
+    assert access.effective_role("stranger") == Role()
+    assert access.describe()["roles"]["app"]["read"] == ["app/*", "shared"]
+    access = apply_change(access, {"remove": "role", "name": "app"})
+    assert access.effective_role("bob").reads == ()
 
 
 def test_a_key_is_any_bytes() -> None:
-    access = changed(FOUNDED, {"set": "role", "name": "odd", "read": ["\udcff*", "ü"]})
-    assert Access.decode(access.encode()).roles["odd"].reads == ((b"\xff", b""), range_of("ü"))
+    access = apply_change(FOUNDED, {"set": "role", "name": "odd", "read": ["\udcff*", "ü"]})
+    assert AuthDocument.decode(access.encode()).roles["odd"].reads == ((b"\xff", b""), parse_key_range("ü"))
 
 
 def test_tokens_go_with_their_user() -> None:
     token = {"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}
-    access = changed(changed(FOUNDED, {"set": "user", "name": "bob"}), token)
+    access = apply_change(apply_change(FOUNDED, {"set": "user", "name": "bob"}), token)
     assert access.tokens["t1"].user == "bob"
-    assert changed(access, {"remove": "user", "name": "bob"}).tokens == {}
+    assert apply_change(access, {"remove": "user", "name": "bob"}).tokens == {}
 
 
 @pytest.mark.parametrize(
@@ -72,12 +81,12 @@ def test_tokens_go_with_their_user() -> None:
     ],
 )
 def test_what_makes_no_sense_is_refused(asked: dict[str, object], says: str) -> None:
-    with pytest.raises((ValueError, NotPossibleError), match=says):
-        changed(FOUNDED, asked)
+    with pytest.raises((ValueError, AuthChangeRefusedError), match=says):
+        apply_change(FOUNDED, asked)
 
 
 def test_the_first_user_need_not_be_an_administrator_only_where_there_is_none() -> None:
-    assert changed(Access(), {"set": "user", "name": "bob"}).users == {"bob": User()}
+    assert apply_change(AuthDocument(), {"set": "user", "name": "bob"}).users == {"bob": User()}
 
 
 @pytest.mark.parametrize("reverse", [False, True])
@@ -93,12 +102,12 @@ def test_a_cursor_leads_nowhere_outside_the_range_that_was_asked_for(reverse: bo
 
 def test_nobody_gets_more_ranges_than_the_door_has_room_for() -> None:
     keys = [f"key-{number}" for number in range(65)]
-    access = changed(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
-    access = changed(access, {"set": "role", "name": "one", "read": keys[64:]})
-    access = changed(access, {"set": "user", "name": "bob", "roles": ["many"]})
+    access = apply_change(FOUNDED, {"set": "role", "name": "many", "read": keys[:64]})
+    access = apply_change(access, {"set": "role", "name": "one", "read": keys[64:]})
+    access = apply_change(access, {"set": "user", "name": "bob", "roles": ["many"]})
     for asked in (
         {"set": "role", "name": "many", "write": keys},
         {"set": "user", "name": "bob", "roles": ["many", "one"]},
     ):
-        with pytest.raises(NotPossibleError, match="roles of bob would name too much: at most 64"):
-            changed(access, asked)
+        with pytest.raises(AuthChangeRefusedError, match="roles of bob would name too much: at most 64"):
+            apply_change(access, asked)

@@ -9,13 +9,13 @@ from collections.abc import Callable
 import pytest
 
 from fastkv._core.buffer import WriteBuffer
-from fastkv._core.codes import Compared, Kind, LeaseDeed, Opcode, Relation
+from fastkv._core.codes import CompareTarget, Kind, LeaseOp, Opcode, Relation
 from fastkv._core.log.command import encode_command
-from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv._core.state.store_lookup import Span
 from tests.core.test_transactions import delete_range, do, lease, random_entry, time, transaction, within
 from tests.kv.machine import Harness, put, segment
-from tests.reference.state_machine import OWN_TIME, State
+from tests.reference.state_machine import TTL_FLAG, State
 from tests.reference.txn_codec import Compare, get, scan
 
 
@@ -25,7 +25,7 @@ def apply(machine: Harness, *entries: tuple[int, bytes]) -> tuple[bytes, int]:
     results, index, fetches = WriteBuffer(), run.first_index, 0
     while index <= run.last_index:
         index = machine.machine.apply(run, index, run.last_index, results) + 1
-        assert machine.machine.waits == bool(machine.store.jobs)
+        assert machine.machine.waiting_for_fetch == bool(machine.store.jobs)
         while machine.store.jobs:
             fetches += 1
             machine.store.step()
@@ -68,7 +68,7 @@ def test_the_keys_of_a_transaction_are_fetched_together() -> None:
     apply(machine, put(b"z"))
     machine.checkpoint()
     machine.store._fetched.clear()
-    there = Compare(Compared.VERSION_OF, Relation.GREATER, b"c", 0)
+    there = Compare(CompareTarget.VERSION_OF, Relation.GREATER, b"c", 0)
     steps = [get(b"a"), do(Opcode.PUT, b"b"), within([], [get(b"d")], [do(Opcode.DELETE, b"e")])]
     run = segment(machine.machine.applied_index + 1, transaction([there], steps))
     machine.machine.apply(run, run.first_index, run.last_index, WriteBuffer())
@@ -87,7 +87,7 @@ def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
         machine.checkpoint()                # what the checkpoint before has written is in no memtable then
         assert apply(machine, again)[0] == twin.apply([again])
     machine.apply(write)
-    assert machine.machine.waits
+    assert machine.machine.waiting_for_fetch
     machine.checkpoint()
     assert machine.machine.state_hash == twin.state_hash
 
@@ -97,7 +97,7 @@ def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
 
 
 def test_a_transaction_that_waits_does_not_see_what_it_had_deleted_before() -> None:
-    not_deleted = Compare(Compared.DELETION_OF, Relation.LESS, b"k", 3)
+    not_deleted = Compare(CompareTarget.DELETION_OF, Relation.LESS, b"k", 3)
     machine, twin = Harness(is_cold=lambda key: key == b"cold"), State()
     entries = [put(b"k"), put(b"cold"), transaction([not_deleted], [])]
     assert apply(machine, *entries)[0] == twin.apply(entries)
@@ -118,18 +118,18 @@ def fetched_for(machine: Harness, entry: tuple[int, bytes]) -> set[bytes | Span]
     return machine.store._fetched
 
 
-@pytest.mark.parametrize("end", [lease(LeaseDeed.REVOKE, 2), time(9000)])
+@pytest.mark.parametrize("end", [lease(LeaseOp.REVOKE, 2), time(9000)])
 def test_the_keys_of_a_lease_are_fetched_before_it_ends(end: tuple[int, bytes]) -> None:
     machine = Harness(is_cold=lambda key: True)
-    apply(machine, time(1000), lease(LeaseDeed.GRANT, ttl_ms=5000), ending(b"a", 2), ending(b"b", 2), put(b"c"))
+    apply(machine, time(1000), lease(LeaseOp.GRANT, ttl_ms=5000), ending(b"a", 2), ending(b"b", 2), put(b"c"))
     assert fetched_for(machine, end) == {b"a", b"b"}
     assert machine.machine.key_count == 1
 
 
 def test_of_the_keys_that_are_due_those_are_fetched_that_one_entry_ends() -> None:
     machine, rng = Harness(is_cold=lambda key: True), random.Random(1)
-    left = {b"%d" % number for number in range(3 * EXPIRED_AT_ONCE)}
-    apply(machine, time(1000), *(ending(key, OWN_TIME | rng.randint(1, 100)) for key in sorted(left)))
+    left = {b"%d" % number for number in range(3 * MAX_EXPIRED_PER_ENTRY)}
+    apply(machine, time(1000), *(ending(key, TTL_FLAG | rng.randint(1, 100)) for key in sorted(left)))
     for most in (None, 7, None, None):
         left -= fetched_for(machine, time(1080, most))
         assert left == set(dict(machine.contents()))
@@ -140,7 +140,7 @@ def test_ranges_are_fetched() -> None:
     machine = Harness(is_cold=lambda key: True)
     apply(machine, *(put(key) for key in (b"a", b"b", b"c", b"d")))
     assert (b"a", b"b") in {span[:2] for span in fetched_for(machine, delete_range(b"a", b"b"))}
-    there = Compare(Compared.VERSION_OF, Relation.GREATER, b"b", 0, b"c")
+    there = Compare(CompareTarget.VERSION_OF, Relation.GREATER, b"b", 0, b"c")
     entry = transaction([there], [scan(b"c", b"d"), do(Opcode.DELETE_RANGE, b"d", b"e")])
     assert {span[:2] for span in fetched_for(machine, entry)} == {(b"b", b"c"), (b"c", b"d"), (b"d", b"e")}
     assert machine.machine.key_count == 2

@@ -7,11 +7,11 @@ import struct
 
 import pytest
 
-from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
+from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.log.as_user import encode_user, user_id_of
 from fastkv._core.log.command import InvalidCommand, encode_command
 from fastkv._core.log.entry import BatchBuilder, Entry
-from fastkv.kv.auth import range_of
+from fastkv.kv.auth import parse_key_range
 from fastkv.kv.entry_format import describe
 from fastkv.wire.transactions import encode_lease_argument, encode_transaction, write_step
 from tests.kv.machine import Harness
@@ -29,7 +29,7 @@ LEASE = 2
 def sent_by(name: str | None, entry: LogEntry) -> LogEntry:
     if name is None:
         return entry
-    user = encode_user(user_id_of(name), [range_of(text) for text in WRITES[name]])
+    user = encode_user(user_id_of(name), [parse_key_range(text) for text in WRITES[name]])
     return Kind.ENTRY_AS_USER, user + bytes([entry[0]]) + entry[1]
 
 
@@ -55,7 +55,7 @@ def status_of(machine: Harness, entry: LogEntry) -> int:
 def with_lease(owner: str | None, keys: list[bytes]) -> Harness:
     """Return a restarted state machine with one lease."""
     machine = Harness()
-    machine.apply(TIME, sent_by(owner, lease_entry(LeaseDeed.GRANT)), *(attach(key) for key in keys))
+    machine.apply(TIME, sent_by(owner, lease_entry(LeaseOp.GRANT)), *(attach(key) for key in keys))
     machine.checkpoint()
     return Harness(machine.disk)
 
@@ -79,10 +79,10 @@ def with_lease(owner: str | None, keys: list[bytes]) -> Harness:
 def test_who_may_use_a_lease(owner: str | None, keys: list[bytes], user: str, allowed: str) -> None:
     key = b"a/new" if user == "alice" else b"b/new"
     uses = [
-        ("keep", lease_entry(LeaseDeed.KEEP_ALIVE, LEASE)),
+        ("keep", lease_entry(LeaseOp.KEEP_ALIVE, LEASE)),
         ("attach", attach(key)),
         ("attach", attach_otherwise(key)),
-        ("revoke", lease_entry(LeaseDeed.REVOKE, LEASE)),
+        ("revoke", lease_entry(LeaseOp.REVOKE, LEASE)),
     ]
     for use, entry in uses:
         machine = with_lease(owner, keys)
@@ -99,7 +99,7 @@ def test_a_passed_check_does_not_cover_keys_that_are_attached_later() -> None:
     machine = with_lease("both", [b"b/1"])
     assert status_of(machine, sent_by("bob", attach(b"b/2"))) == Status.OK
     machine.apply(attach(b"a/1"), attach(b"b/3"))
-    assert status_of(machine, sent_by("bob", lease_entry(LeaseDeed.REVOKE, LEASE))) == Status.PERMISSION_DENIED
+    assert status_of(machine, sent_by("bob", lease_entry(LeaseOp.REVOKE, LEASE))) == Status.PERMISSION_DENIED
 
 
 @pytest.mark.parametrize("seed", range(10))
@@ -110,8 +110,8 @@ def test_the_decisions_match_the_reference(seed: int) -> None:
     for step in range(300):
         lease, key = rng.choice([*list(reference.leases)[:3], 1]), rng.choice([b"a/1", b"a/2", b"b/1", b"b/2"])
         choices = [
-            lease_entry(LeaseDeed.GRANT), lease_entry(LeaseDeed.KEEP_ALIVE, lease),
-            lease_entry(LeaseDeed.REVOKE, lease), attach(key, lease), attach(key, lease), attach_otherwise(key, lease),
+            lease_entry(LeaseOp.GRANT), lease_entry(LeaseOp.KEEP_ALIVE, lease),
+            lease_entry(LeaseOp.REVOKE, lease), attach(key, lease), attach(key, lease), attach_otherwise(key, lease),
         ]  # fmt: skip
         entry = sent_by(rng.choice([None, *WRITES]), rng.choice(choices))
         assert machine.apply(entry) == reference.apply([entry])

@@ -46,7 +46,7 @@ class Life:
             max_views=4,
             view_ttl_ticks=NEVER,
             first_view_id=1,
-            has_copy=copy is not None,
+            has_mirror=copy is not None,
         )
         self.writing = False
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fastkv.errors import CursorExpired
-from fastkv.kv.scan_views import COUNTED, UNREAD, Cursor
+from fastkv.kv.scan_views import MAX_TRACKED_SCANS, MAX_UNREAD_VIEWS, Cursor
 from fastkv.kv.state_machine import Page
 from tests.kv.machine import FIRST_VIEW_ID, Harness, delete, keys_of, put
 
@@ -42,7 +42,7 @@ def test_pages_make_up_the_whole(harness: Harness, limit: int, reverse: bool) ->
     assert [page.count for page in pages[:-1]] == [limit] * (len(pages) - 1)
     assert 1 <= pages[-1].count <= limit
     assert {page.revision for page in pages} == {8}
-    assert len(harness.machine.held) == 0  # a finished listing holds nothing
+    assert len(harness.machine.scan_views) == 0  # a finished listing holds nothing
 
 
 @pytest.mark.parametrize("reverse", [False, True])
@@ -55,7 +55,7 @@ def test_pages_within_bounds(harness: Harness, reverse: bool) -> None:
 @pytest.mark.parametrize(("start", "end"), [(b"d", b"c"), (b"c", b"c"), (b"x", b""), (b"x", b"z")])
 def test_an_empty_range_is_an_empty_page(harness: Harness, start: bytes, end: bytes, reverse: bool) -> None:
     assert harness.scan(start=start, end=end, reverse=reverse) == Page(8, 0, b"", b"")
-    assert len(harness.machine.held) == 0
+    assert len(harness.machine.scan_views) == 0
 
 
 @pytest.mark.parametrize("reverse", [False, True])
@@ -123,7 +123,7 @@ def test_a_cursor_is_forgotten_after_a_while(harness: Harness) -> None:
     harness.ticks(4)
     cursor = harness.scan(limit=1, cursor=cursor).cursor
     harness.ticks(5)
-    assert len(harness.machine.held) == 0
+    assert len(harness.machine.scan_views) == 0
     with pytest.raises(CursorExpired, match="no longer kept"):
         harness.scan(limit=1, cursor=cursor)
 
@@ -143,7 +143,7 @@ def test_the_longest_unused_listing_makes_room(harness: Harness) -> None:
     cursors = begin_in_views_of_their_own(harness, 4)
     harness.scan(limit=1, cursor=cursors[0])
     harness.scan(limit=1)
-    assert len(harness.machine.held) == 4
+    assert len(harness.machine.scan_views) == 4
     with pytest.raises(CursorExpired):
         harness.scan(limit=1, cursor=cursors[1])
     for cursor in (cursors[0], cursors[2], cursors[3]):
@@ -152,10 +152,10 @@ def test_the_longest_unused_listing_makes_room(harness: Harness) -> None:
 
 def test_whoever_takes_only_a_first_page_ends_nobody_s_listing(harness: Harness) -> None:
     slow = harness.scan(limit=2)
-    for number in range(5 * COUNTED):
+    for number in range(5 * MAX_TRACKED_SCANS):
         assert harness.scan(limit=1).cursor
         harness.apply(put(b"c", b"%d" % number), delete(b"d"), put(b"d"))
-    assert len(harness.machine.held) == 1
+    assert len(harness.machine.scan_views) == 1
     second = harness.scan(cursor=slow.cursor)
     assert keys_of(slow) + keys_of(second) == LETTERS
     assert second.revision == slow.revision
@@ -169,24 +169,24 @@ def test_listings_that_share_a_view_each_show_their_own_revision(harness: Harnes
         begun.append((number, harness.scan(limit=1)))
         if number == 10:
             harness.checkpoint()
-    assert len(harness.machine.held) == 2
+    assert len(harness.machine.scan_views) == 2
     for number, first in begun:
         rest = harness.scan(cursor=first.cursor)
         assert rest.revision == first.revision
         assert keys_of(rest) == [key for key in LETTERS[1:] if key != b"g" or number % 2 == 0]
         assert rest.items.endswith(b"h%d" % number)
-    assert len(harness.machine.held) == 0
+    assert len(harness.machine.scan_views) == 0
 
 
 def test_first_pages_pin_few_memtables(harness: Harness) -> None:
-    harness.machine.held.close()
+    harness.machine.scan_views.close()
     harness = Harness(max_views=100)
     harness.fill(*LETTERS)
     for _ in range(20):
         assert harness.scan(limit=1).cursor
         harness.apply(put(b"z"))
         harness.checkpoint()
-    assert len(harness.machine.held) == UNREAD
+    assert len(harness.machine.scan_views) == MAX_UNREAD_VIEWS
 
 
 def test_a_page_may_be_asked_for_twice(harness: Harness) -> None:
@@ -217,7 +217,7 @@ def test_what_is_no_cursor_of_this_node_has_expired(harness: Harness, cursor: by
 
 def test_ids_go_round() -> None:
     harness = Harness()
-    harness.machine.held = type(harness.machine.held)(
+    harness.machine.scan_views = type(harness.machine.scan_views)(
         limit=4, ttl_ticks=5, first_id=2**64 - 1, renew=harness.machine.table.renew
     )
     harness.fill(b"a", b"b")
@@ -229,6 +229,6 @@ def test_closing_lets_go_of_every_view(harness: Harness) -> None:
     cursor = harness.scan(limit=1).cursor
     harness.scan(limit=1)
     harness.machine.close()
-    assert len(harness.machine.held) == 0
+    assert len(harness.machine.scan_views) == 0
     with pytest.raises(CursorExpired):
         harness.scan(limit=1, cursor=cursor)

@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.codes import RECORD_HEADER_BYTES, Kind
 from fastkv._core.state.apply import CorruptEntry
 from fastkv._core.state.state_hash import hash_of
-from fastkv.kv.state_machine import HARD_LIMIT, SETTLED_A_TICK
+from fastkv.kv.state_machine import CACHE_WARM_KEYS_PER_TICK, HARD_LIMIT
 from fastkv.kv.store import StoreFull, StoreMeta, StorePinned
 from tests.kv.machine import Harness, delete, put, segment
 from tests.reference.state_machine import State
@@ -116,7 +116,7 @@ def test_a_large_store_waits_for_more_changes(keys, due_at_bytes, new_due_at_byt
     harness = Harness(
         StoredState(records, StoreMeta(key_count=keys)),
         memtable_bytes=100_000,
-        most_memtable_bytes=600_000,
+        max_memtable_bytes=600_000,
         checkpoint_log_bytes=100_000 if changed == "one" else 10**9,
     )
     names = repeat(b"one") if changed == "one" else (b"%s %d" % (changed.encode(), number) for number in count())
@@ -153,7 +153,7 @@ def test_age_begins_anew_with_each_checkpoint() -> None:
 
 def test_not_due_while_the_cache_takes_over_the_last_one() -> None:
     harness = Harness(memtable_bytes=1, cache_bytes=1 << 20)
-    harness.fill(*(b"%d" % number for number in range(SETTLED_A_TICK + 100)))
+    harness.fill(*(b"%d" % number for number in range(CACHE_WARM_KEYS_PER_TICK + 100)))
     harness.checkpoint()
     harness.fill(b"b")
     assert not harness.machine.checkpoint_due
@@ -353,5 +353,5 @@ def test_listings_give_way_to_writes_only_where_that_helps(error: StoreFull, wri
     harness.machine.start_checkpoint()
     harness.apply(put(b"c", bytes(written_bytes)))
     harness.store.fail(error)
-    assert len(harness.machine.held) == listings
+    assert len(harness.machine.scan_views) == listings
     assert harness.machine.checkpoint_due is (listings == 0)  # then there is nothing to wait for

@@ -17,7 +17,7 @@ from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import ClockReading, MemoryLagRecord
 from fastkv.raft import FOLLOWER, LEADER, Raft
 from fastkv.raft_log_types import Segment
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 from tests.sim.memory_store import MemoryStore, StoredState
 
 pytestmark = pytest.mark.interpreted
@@ -151,7 +151,7 @@ class Group:
 
     def put(self, leader: Peer, key: bytes, ttl_ms: int) -> None:
         leader.time.write_down()
-        self.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"", lease=OWN_TIME | ttl_ms))
+        self.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"", lease=TTL_FLAG | ttl_ms))
         leader.catch_up()
 
     def gone_at(self, leader: Peer, step_ms: float = 1) -> float:
@@ -435,7 +435,7 @@ def test_the_time_does_not_catch_up_while_a_ttl_waits_to_be_applied() -> None:
     for peer in group.peers[::2]:
         leader.hear(peer)
     leader.time.write_down()
-    group.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"", lease=OWN_TIME | 10_000))
+    group.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"", lease=TTL_FLAG | 10_000))
     leader.catch_up(1)
     group.now_ms += 1_000
     leader.time.tick(1)

@@ -71,7 +71,7 @@ def test_a_node_that_stops_answers_it(bench: Bench, kind: str) -> None:
 
 
 def test_only_so_many_wait(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(disk_reads, "MOST_PUT_OFF", 2)
+    monkeypatch.setattr(disk_reads, "MAX_DEFERRED_READS", 2)
     asked = [READS["stale"](bench) for _ in range(3)]
     while bench.store.jobs:
         bench.store.step()

@@ -6,11 +6,11 @@ import dataclasses
 
 import pytest
 
-from fastkv._core.codes import LeaseDeed, Opcode, Status
+from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.node.watches import Wanted
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY
-from fastkv.wire.transactions import OWN_TIME, encode_lease_argument, write_step
+from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, write_step
 from tests.node.conftest import Bench
 
 
@@ -70,9 +70,9 @@ def test_what_ends_who_watches_and_how_far_the_past_goes_back() -> None:
 
     unread = 0
     bench.node.watches.begin(Wanted(b"", b""), None, lambda *told: None, lambda: unread)
-    granted = write(Opcode.LEASE, b"", encode_lease_argument(LeaseDeed.GRANT, ttl_ms=5000))
+    granted = write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=5000))
     write(Opcode.PUT, b"leased", b"v", int.from_bytes(granted[-8:], "little"))
-    write(Opcode.PUT, b"short", b"v", OWN_TIME | 1000)
+    write(Opcode.PUT, b"short", b"v", TTL_FLAG | 1000)
     write(Opcode.PUT, b"stays", b"v")
     status = bench.node.status()
     assert (status.time_known, status.leases, status.keys_expiring, status.keys_expired) == (True, 1, 2, 0)

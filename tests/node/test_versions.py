@@ -7,7 +7,7 @@ from typing import Any
 import orjson
 import pytest
 
-from fastkv._core.codes import Compared, Kind, Opcode, Relation, Status
+from fastkv._core.codes import CompareTarget, Kind, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
 from fastkv.node.versions import check_speaks
@@ -197,7 +197,7 @@ def test_an_operation_that_has_waited_as_long_as_it_may_is_done_if_it_can_be_now
 
 
 def test_a_comparison_of_a_deletion_needs_a_later_version_than_its_transaction(young: Bench) -> None:
-    steps = encode_transaction([Compare(b"k", Compared.DELETION_OF, Relation.LESS, 1)], [get_step(b"k")])
+    steps = encode_transaction([Compare(b"k", CompareTarget.DELETION_OF, Relation.LESS, 1)], [get_step(b"k")])
     answers = young.ask(Opcode.TXN, encode_command(Kind.ENTRY_TXN, b"", steps))
     young.sync()
     assert [answer[0] for answer in answers] == [Status.UNSUPPORTED]

@@ -7,12 +7,12 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
-from fastkv._core.state.leases import EXPIRED_AT_ONCE
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
 from fastkv.node.cluster_time import PORTION
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
 from fastkv.wire.peer import encode_forward
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Answer, Bench
 from tests.node.test_versions import acknowledge, hear_status
 
@@ -21,7 +21,7 @@ BEGIN_MS = 1_000_000_000
 
 
 def ending(ttl_ms: int, key: bytes = b"k") -> bytes:
-    return encode_command(Kind.ENTRY_PUT, key, b"v", lease=OWN_TIME | ttl_ms)
+    return encode_command(Kind.ENTRY_PUT, key, b"v", lease=TTL_FLAG | ttl_ms)
 
 
 def put(bench: Bench, ttl_ms: int) -> list[Answer]:
@@ -68,7 +68,7 @@ def test_a_write_that_counts_from_now_waits_until_the_time_is_known(leader: Benc
     assert [answer[0] for answer in answers] == [Status.OK]
     record = leader.machine.table.get(b"k")
     assert record is not None
-    assert int.from_bytes(record[24:32], "little") - OWN_TIME == leader.machine.table.leases.time_ms + 100
+    assert int.from_bytes(record[24:32], "little") - TTL_FLAG == leader.machine.table.leases.time_ms + 100
 
 
 def test_where_nobody_says_the_time_it_is_refused_as_not_done(leader: Bench) -> None:
@@ -169,10 +169,10 @@ def settled_alone(version, **more):
     return alone
 
 
-@pytest.mark.parametrize(("version", "together"), [(3, EXPIRED_AT_ONCE), (4, PORTION)])
+@pytest.mark.parametrize(("version", "together"), [(3, MAX_EXPIRED_PER_ENTRY), (4, PORTION)])
 def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(version, together):
     alone = settled_alone(version, open_limit_bytes=1 << 20)
-    for number in range(3 * EXPIRED_AT_ONCE):
+    for number in range(3 * MAX_EXPIRED_PER_ENTRY):
         alone.ask(Opcode.PUT, ending(100, b"%d" % number))
     counts = set()
     for _ in range(40):
@@ -180,7 +180,7 @@ def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(ve
         alone.sync()
         counts.add(alone.machine.key_count)
         alone.clock_ns += 10_000_000
-    assert counts == {3 * EXPIRED_AT_ONCE, *range(0, 2 * EXPIRED_AT_ONCE + 1, together)}
+    assert counts == {3 * MAX_EXPIRED_PER_ENTRY, *range(0, 2 * MAX_EXPIRED_PER_ENTRY + 1, together)}
 
 
 @pytest.mark.parametrize("ticks_before", range(5))

@@ -229,7 +229,7 @@ def test_what_is_wrong_with_one_run_does_not_keep_from_another(old: Old, plan: R
 def test_what_was_done_once_in_a_session_is_remembered(old: Old, plan: RestorePlan) -> None:
     restore(replace(plan, archive=old.archive))
     with reopened(plan) as opened:
-        (key, _), = opened.store.sessions()
+        (key, _), = opened.store.system_records()
     assert int.from_bytes(key, "big") == 1
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from fastkv.config import PostgresSettings
-from fastkv.kv.store import StoreAway, StoreMeta
+from fastkv.kv.store import StoreMeta, StoreUnavailable
 from fastkv.storage.postgres.mirror import PostgresMirror
 from tests.e2e.cluster import eventually
 
@@ -31,7 +31,7 @@ class Engine:
         def has_read() -> bool:
             try:
                 copy.read(lambda changes, meta: found.append((meta, dict(changes.data()))))
-            except StoreAway:
+            except StoreUnavailable:
                 return False
             return True
 

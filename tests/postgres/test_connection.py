@@ -15,9 +15,9 @@ from fastkv.cli import cli
 from fastkv.cli.local_cluster.postgres import in_postgres
 from fastkv.config import load_config
 from fastkv.errors import ConfigError
-from fastkv.kv.store import Changes, StoreAway, StoreMeta
+from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
-from fastkv.storage.postgres.rows import OWN_TIME
+from fastkv.storage.postgres.rows import TTL_FLAG
 from tests.postgres.server import Server
 from tests.postgres.test_mirror import NOTHING, opened, settings
 
@@ -40,7 +40,7 @@ def test_session_settings_do_not_change_rows(
         monkeypatch.setenv(name, value)
     # Summer, winter, and both passes of the hour that Berlin repeats.
     times_ms = (1_814_400_000_001, 1_798_761_600_999, 1_824_942_600_000, 1_824_946_200_000)
-    records = {f"€{ms}".encode(): struct.pack("<4Q", 1, 1, 1, OWN_TIME | ms) + b"\\" for ms in times_ms}
+    records = {f"€{ms}".encode(): struct.pack("<4Q", 1, 1, 1, TTL_FLAG | ms) + b"\\" for ms in times_ms}
     meta = StoreMeta(1, 1, 1, len(records), hash_of(records.items()), b"\\\xff")
     copy = opened(server, "sessions")
     try:
@@ -58,7 +58,7 @@ def test_required_encryption_is_not_dropped(
     monkeypatch.setenv("PGSERVICEFILE", str(tmp_path / "services"))
     monkeypatch.setenv(variable, "verify-full")
     default = settings(server, "s")
-    with pytest.raises(StoreAway, match="SSL was required"), translate_errors(default):
+    with pytest.raises(StoreUnavailable, match="SSL was required"), translate_errors(default):
         connect(default, "n")
     connect(replace(default, ssl_mode="disable"), "n").close()
 
@@ -153,6 +153,6 @@ def test_an_unusable_password_is_not_quoted(server: Server, tmp_path: Path, pass
     files = ({"password_file": str(tmp_path / name)} for name in ("password", "hidd3n"))
     for source in (*files, {"password": from_environment}):
         wrong = replace(settings(server, "s"), **source)  # type: ignore[arg-type]
-        with pytest.raises(StoreAway, match="password") as raised, translate_errors(wrong):
+        with pytest.raises(StoreUnavailable, match="password") as raised, translate_errors(wrong):
             connect(wrong, "n")
         assert_hides_password(raised.value)

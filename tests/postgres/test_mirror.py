@@ -14,7 +14,7 @@ import pytest
 
 from fastkv.config import PostgresSettings
 from fastkv.errors import DataElsewhere
-from fastkv.kv.store import Changes, StoreAway, StoreMeta
+from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.raft import Member, Membership
 from fastkv.storage.postgres import connection as postgres_connection
 from fastkv.storage.postgres import schema
@@ -104,7 +104,7 @@ def test_all_can_be_read_back(copy: PostgresMirror) -> None:
     meta = StoreMeta(40, 3, 30, len(records), (1 << 64) - 1, b"members")
     copy.write(StoreMeta(), NOTHING, Changes(lambda: records.items(), lambda: sessions.items()), meta)
     found: list[object] = []
-    copy.read(lambda changes, there: found.extend([dict(changes.data()), dict(changes.sessions()), there]))
+    copy.read(lambda changes, there: found.extend([dict(changes.data()), dict(changes.system_records()), there]))
     assert found == [records, sessions, meta]
 
 
@@ -139,7 +139,7 @@ def test_rows_are_replaced_only_by_newer_data(
         other.read(lambda changes, there: pytest.fail("these are another directory's rows"))
         with pytest.raises(DataElsewhere, match="--from-postgres") if outcome == "refused" else nullcontext():
             other.check_at_start(meta, last_index=meta.applied_index, joins=joins, origin=origin)
-        with pytest.raises(StoreAway, match="--from-postgres") if outcome == "refused" else nullcontext():
+        with pytest.raises(StoreUnavailable, match="--from-postgres") if outcome == "refused" else nullcontext():
             other.write(meta, Changes(lambda: [(b"new", record(2))]), NOTHING, meta)
     until_released(server)
     assert list(rows(server, schema_name)) == ["new" if outcome == "replaced" else "old"]
@@ -165,10 +165,10 @@ def test_unidentified_rows_outlive_an_empty_store(server: Server, copy: Postgres
 def test_two_nodes_never_share_a_schema(server: Server, copy: PostgresMirror, schema_name: str) -> None:
     write(copy, 0, 1, {b"a": record(1)})
     second = opened(server, schema_name, node_id="node-2")
-    with pytest.raises(StoreAway, match="is in use by another node"):
+    with pytest.raises(StoreUnavailable, match="is in use by another node"):
         write(second, 0, 2, {b"a": None})
     copy.close()
-    with pytest.raises(StoreAway, match="has the data of node-1 of cluster 'c': set another"):
+    with pytest.raises(StoreUnavailable, match="has the data of node-1 of cluster 'c': set another"):
         write(second, 0, 2, {b"a": None})
     second.close()
     assert rows(server, schema_name) == {"a": "v"}
@@ -185,7 +185,7 @@ def test_an_older_schema_is_brought_up_to_date(
         copy.read(lambda changes, there: None)
         copy.close()
     assert server.ask(f"SELECT note FROM {schema_name}.about") == [(None,)]
-    with pytest.raises(StoreAway, match="has format 2, of a newer release; this one knows 1"):
+    with pytest.raises(StoreUnavailable, match="has format 2, of a newer release; this one knows 1"):
         write(copy, 1, 2, {})
 
 
@@ -196,7 +196,7 @@ def test_a_table_that_somebody_has_locked_is_no_silence(
     write(copy, 0, 1, {b"a": record(1)})
     with server.connect() as person:
         person.execute(f"LOCK TABLE {schema_name}.kv IN SHARE MODE")  # type: ignore[call-overload]
-        with pytest.raises(StoreAway, match="canceling statement due to lock timeout"):
+        with pytest.raises(StoreUnavailable, match="canceling statement due to lock timeout"):
             write(copy, 1, 2, {b"b": record(2)})
     write(copy, 1, 2, {b"b": record(2)})
     assert rows(server, schema_name) == {"a": "v", "b": "v"}
@@ -211,7 +211,7 @@ def test_a_server_without_room_has_some_later(server: Server, small_disk: Path, 
         rng = random.Random(1)
         changes: Items = {b"%04d" % number: record(number, rng.randbytes(500)) for number in range(1000)}
         for _ in range(2):
-            with pytest.raises(StoreAway, match="Check free disk space"):
+            with pytest.raises(StoreUnavailable, match="Check free disk space"):
                 write(crowded, 1, 2, changes)
         (small_disk / "ballast").unlink()
         write(crowded, 1, 2, changes)
@@ -234,7 +234,7 @@ def test_the_cause_is_named(server: Server, tmp_path: Path) -> None:
         ({"port": 1}, "onnection refused"),
     ):
         away = PostgresMirror(replace(settings(server, "s"), **more), cluster="c", node_id="n", disk=1)  # type: ignore[arg-type]
-        with pytest.raises(StoreAway) as raised:
+        with pytest.raises(StoreUnavailable) as raised:
             write(away, 0, 1, {})
         assert cause in str(raised.value)
         assert "127.0.0.1" in str(raised.value)

@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.codec.record import OWN_TIME
+from fastkv.codec.record import TTL_FLAG
 from fastkv.storage.postgres.rows import as_text, from_row, to_row
 
 numbers = st.integers(0, 2**62)
-leases = st.one_of(st.just(0), numbers, st.integers(0, 4_000_000_000_000).map(lambda ms: OWN_TIME | ms))
+leases = st.one_of(st.just(0), numbers, st.integers(0, 4_000_000_000_000).map(lambda ms: TTL_FLAG | ms))
 
 
 @given(st.binary(min_size=1), st.binary(), st.tuples(numbers, numbers, numbers, leases))

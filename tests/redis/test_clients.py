@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from fastkv._core.codes import KEYS_AT_ONCE
+from fastkv._core.codes import MAX_KEYS_PER_ENTRY
 from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.xdist_group("redis clients")]
@@ -88,9 +88,9 @@ def test_messages_reach_clients_of_other_nodes(nodes: list[redis.Redis]) -> None
 
 
 def test_more_keys_than_one_command_may_delete_are_flushed(nodes: list[redis.Redis]) -> None:
-    for first in range(0, KEYS_AT_ONCE + 1, 1000):
+    for first in range(0, MAX_KEYS_PER_ENTRY + 1, 1000):
         nodes[0].mset({f"{number}": "" for number in range(first, first + 1000)})
-    assert nodes[1].dbsize() > KEYS_AT_ONCE
+    assert nodes[1].dbsize() > MAX_KEYS_PER_ENTRY
     nodes[1].flushall()
     assert nodes[2].dbsize() == 0
 

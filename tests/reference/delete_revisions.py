@@ -20,7 +20,7 @@ def digest_of(group: int, revision: int) -> int:
     return digest_numbers(group, revision, 0, 0, OF_DELETIONS)
 
 
-class Deletions:
+class DeleteRevisions:
     """For each group of keys, the revision of its last deletion. None are known until an entry has asked."""
 
     def __init__(self) -> None:
@@ -31,7 +31,7 @@ class Deletions:
         self.asked = True
         return self.revisions[group_of(key)] if self.revisions else revision
 
-    def settle(self, deleted: list[bytes], revision: int) -> None:
+    def commit(self, deleted: list[bytes], revision: int) -> None:
         if self.asked:
             self.revisions = self.revisions or [revision] * GROUPS
             for key in deleted:

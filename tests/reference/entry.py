@@ -13,8 +13,8 @@ COMMAND_HEADER = struct.Struct("<HBB")
 COMPARE, WITH_LEASE, WITH_SESSION, STRICT = 1, 2, 4, 8
 
 LAST_SEQUENCE = 2**63 - 1
-OWN_TIME = 2**63
-UNTIL = 2**62
+TTL_FLAG = 2**63
+ABSOLUTE_FLAG = 2**62
 LAST_DEADLINE_MS = 253_402_300_799_999
 LONGEST_TTL_MS = 100 * 366 * 86_400_000
 
@@ -171,6 +171,6 @@ def can_succeed(command: Command) -> bool:
         return True
     if kind in (Kind.ENTRY_DELETE, Kind.ENTRY_GET_AND_DELETE, Kind.ENTRY_DELETE_RANGE):
         return False                    # what is deleted does not end later
-    if lease < OWN_TIME:
+    if lease < TTL_FLAG:
         return lease > 0
-    return 0 < lease % UNTIL <= (LAST_DEADLINE_MS if lease & UNTIL else LONGEST_TTL_MS)
+    return 0 < lease % ABSOLUTE_FLAG <= (LAST_DEADLINE_MS if lease & ABSOLUTE_FLAG else LONGEST_TTL_MS)

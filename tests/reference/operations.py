@@ -17,12 +17,12 @@ class Change(NamedTuple):
     value: bytes | None = None
     """The key's value from now on; None where there is no key any more."""
     answer: bytes = b""
-    tells_former: bool = False
+    returns_prev: bool = False
     """Whether the answer is the record that there was."""
 
-    def told(self, former: bytes) -> bytes:
+    def payload_for(self, former: bytes) -> bytes:
         """The answer, where the key's record was `former`; empty if there was none."""
-        return former if self.tells_former else self.answer
+        return former if self.returns_prev else self.answer
 
 
 def put(value: bytes | None, argument: bytes) -> Change:
@@ -33,7 +33,7 @@ def delete(value: bytes | None, argument: bytes) -> Change:
     return Change() if value is not None else Change(Status.KEY_NOT_FOUND, changes=False)
 
 
-def increase(value: bytes | None, argument: bytes) -> Change:
+def incr(value: bytes | None, argument: bytes) -> Change:
     stored = 0 if value is None else parse_counter(value)
     total = None if stored is None else stored + int.from_bytes(argument, "little", signed=True)
     if total is None or not LOW <= total <= HIGH:
@@ -56,17 +56,17 @@ def completed(kind: int, argument: bytes, value_limit_bytes: int) -> bytes:
 
 
 def get_and_set(value: bytes | None, argument: bytes) -> Change:
-    return Change(value=argument, tells_former=True)
+    return Change(value=argument, returns_prev=True)
 
 
 def get_and_delete(value: bytes | None, argument: bytes) -> Change:
-    return delete(value, argument)._replace(tells_former=True)
+    return delete(value, argument)._replace(returns_prev=True)
 
 
 DECIDE: dict[int, Callable[[bytes | None, bytes], Change]] = {
     Kind.ENTRY_PUT: put,
     Kind.ENTRY_DELETE: delete,
-    Kind.ENTRY_INCR: increase,
+    Kind.ENTRY_INCR: incr,
     Kind.ENTRY_APPEND: append,
     Kind.ENTRY_GET_AND_SET: get_and_set,
     Kind.ENTRY_GET_AND_DELETE: get_and_delete,

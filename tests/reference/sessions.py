@@ -12,8 +12,8 @@ from typing import NamedTuple
 from fastkv._core.codes import SESSION_WINDOW, FrameFlag
 from tests.reference.digest import MODULUS, digest_bytes, digest_numbers
 
-KEYS_KEPT = 65_536
-LONGEST_REMEMBERED = 256
+MAX_IDEMPOTENCY_KEYS = 65_536
+MAX_SAVED_PAYLOAD_BYTES = 256
 RESULT = struct.Struct("<HBBIQ")
 TOP_BIT = 2**63
 OF_SESSION, OF_SESSION_RESULT, OF_IDEMPOTENCY_KEY, OF_COMMAND = 2, 3, 4, 5
@@ -32,15 +32,15 @@ class Result(NamedTuple):
 
     def remembered(self) -> Result:
         """What is told to whoever sends the same command again."""
-        long = len(self.answer) > LONGEST_REMEMBERED
-        return self._replace(flags=self.flags | FrameFlag.UNTOLD, answer=b"") if long else self
+        long = len(self.answer) > MAX_SAVED_PAYLOAD_BYTES
+        return self._replace(flags=self.flags | FrameFlag.RESULT_DROPPED, answer=b"") if long else self
 
     def add_to(self, digest: int) -> int:
         """A digest that has the numbers of this result already, with its answer."""
         return digest_bytes(self.answer, digest) if self.answer else digest
 
     @property
-    def told(self) -> int:
+    def status_flags(self) -> int:
         return self.status | self.flags << 16
 
 
@@ -59,19 +59,19 @@ class Session:
     def encode(self) -> bytes:
         record = struct.pack("<QQ", self.last_used, self.highest)
         for sequence, (status, flags, revision, answer) in sorted(self.results.items()):
-            behind = self.highest - sequence
-            record += struct.pack("<HHBBHQ", behind, status, flags, 0, len(answer), revision) + answer
+            distance = self.highest - sequence
+            record += struct.pack("<HHBBHQ", distance, status, flags, 0, len(answer), revision) + answer
         return record
 
     def digest(self) -> int:
         own = digest_numbers(self.session_id, self.last_used, self.highest, 0, OF_SESSION)
         return own + sum(
-            result.add_to(digest_numbers(self.session_id, sequence, result.revision, result.told, OF_SESSION_RESULT))
+            result.add_to(digest_numbers(self.session_id, sequence, result.revision, result.status_flags, OF_SESSION_RESULT))
             for sequence, result in self.results.items()
         )
 
 
-class Keyed(NamedTuple):
+class IdempotencyEntry(NamedTuple):
     """An idempotency key that entry `at` brought."""
 
     high: int
@@ -84,8 +84,8 @@ class Keyed(NamedTuple):
         return struct.pack("<QQQ", self.high, self.low, self.fingerprint) + self.result.encode()
 
     def digest(self) -> int:
-        said = digest_numbers(self.fingerprint, self.result.revision, self.result.told, 0, OF_COMMAND)
-        return digest_numbers(self.high, self.low, self.at, self.result.add_to(said), OF_IDEMPOTENCY_KEY)
+        inner = digest_numbers(self.fingerprint, self.result.revision, self.result.status_flags, 0, OF_COMMAND)
+        return digest_numbers(self.high, self.low, self.at, self.result.add_to(inner), OF_IDEMPOTENCY_KEY)
 
 
 class Sessions:
@@ -93,7 +93,7 @@ class Sessions:
 
     def __init__(self) -> None:
         self.open_ones: dict[int, Session] = {}
-        self.keys: list[Keyed] = []
+        self.keys: list[IdempotencyEntry] = []
 
     def open(self, session_id: int, index: int, limit: int) -> None:
         self.open_ones.pop(session_id, None)
@@ -102,7 +102,7 @@ class Sessions:
             del self.open_ones[oldest.session_id]
         self.open_ones[session_id] = Session(session_id, index)
 
-    def recall(self, session_id: int, sequence: int, index: int) -> Result | str:
+    def lookup(self, session_id: int, sequence: int, index: int) -> Result | str:
         """The result of a command that was seen before, "new", or "expired"."""
         session = self.open_ones.get(session_id)
         if session is None:
@@ -112,22 +112,22 @@ class Sessions:
             return "expired"
         return session.results.get(sequence, "new")
 
-    def remember(self, session_id: int, sequence: int, result: Result) -> None:
+    def save(self, session_id: int, sequence: int, result: Result) -> None:
         results = self.open_ones[session_id].results
         results[sequence] = result.remembered()
         oldest = max(results) - SESSION_WINDOW + 1
         for forgotten in [sequence for sequence in results if sequence < oldest]:
             del results[forgotten]
 
-    def recall_key(self, high: int, low: int, fingerprint: int) -> Result | str:
+    def lookup_key(self, high: int, low: int, fingerprint: int) -> Result | str:
         """Likewise: "new", or "reused" for another command."""
         for key in self.keys:
             if (key.high, key.low) == (high, low):
                 return key.result if key.fingerprint == fingerprint else "reused"
         return "new"
 
-    def remember_key(self, key: Keyed) -> None:
-        self.keys = [*self.keys[-KEYS_KEPT + 1 :], key._replace(result=key.result.remembered())]
+    def save_key(self, key: IdempotencyEntry) -> None:
+        self.keys = [*self.keys[-MAX_IDEMPOTENCY_KEYS + 1 :], key._replace(result=key.result.remembered())]
 
     def records(self) -> dict[bytes, bytes]:
         """What a store has to keep of all this."""

@@ -9,20 +9,20 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from fastkv._core.codes import Compared, FrameFlag, Kind, LeaseDeed, Opcode, ScanFlag, Status
+from fastkv._core.codes import CompareTarget, FrameFlag, Kind, LeaseOp, Opcode, ScanFlag, Status
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.history import Cause
-from fastkv._core.state.leases import EXPIRED_AT_ONCE
-from tests.reference.delete_revisions import Deletions
+from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
+from tests.reference.delete_revisions import DeleteRevisions
 from tests.reference.digest import MODULUS, digest_numbers, hash_of
 from tests.reference.entry import ARGUMENT, Command, User, decode_as_user, decode_command
 from tests.reference.operations import DECIDE, KEEPS_LEASE
-from tests.reference.sessions import Keyed, Result, Sessions, fingerprint_of
+from tests.reference.sessions import IdempotencyEntry, Result, Sessions, fingerprint_of
 from tests.reference.txn_codec import RELATIONS, SCAN, Compare, Step, Transaction, decode
 
 NO_LIMIT = 2**32
-OWN_TIME = 2**63
-UNTIL = 2**62
+TTL_FLAG = 2**63
+ABSOLUTE_FLAG = 2**62
 OF_LEASE, OF_TIME = 6, 7
 RECORD_HEADER = struct.Struct("<QQQQ")
 ITEM_HEADER = struct.Struct("<HHI")
@@ -73,9 +73,9 @@ class State:
         self.sessions = Sessions()
         self.leases: dict[int, Lease] = {}
         self.time_ms = 0
-        self.rules = 0, b""
+        self.auth = 0, b""
         self.events: list[Event] = []
-        self.deletions = Deletions()
+        self.deletions = DeleteRevisions()
 
     def get(self, key: bytes) -> bytes | None:
         found = self.records.get(key)
@@ -94,9 +94,9 @@ class State:
             self.sessions.open(session_id, self.applied_index, limit)
             return Result(Status.OK, 0, session_id).encode()
         if kind == Kind.ENTRY_TIME:
-            self.expire(int.from_bytes(body[:8], "little"), int.from_bytes(body[8:], "little") or EXPIRED_AT_ONCE)
-        if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.rules[0]:
-            self.rules = self.rules[0] + 1, body[8:]
+            self.expire(int.from_bytes(body[:8], "little"), int.from_bytes(body[8:], "little") or MAX_EXPIRED_PER_ENTRY)
+        if kind == Kind.ENTRY_RULES and int.from_bytes(body[:8], "little") == self.auth[0]:
+            self.auth = self.auth[0] + 1, body[8:]
         user = None
         if kind == Kind.ENTRY_AS_USER:
             user, kind, body = decode_as_user(body)
@@ -110,48 +110,48 @@ class State:
     def apply_once(self, command: Command, user: User | None) -> Result:
         """A command, if it has not been applied before."""
         if command.session is None:
-            return self.apply_command(command, user)
+            return self.dispatch_command(command, user)
         client, sequence = command.session
         if client >= 2**63:
             return self.apply_keyed(command, user, client, sequence)
-        known = self.sessions.recall(client, sequence, self.applied_index)
+        known = self.sessions.lookup(client, sequence, self.applied_index)
         if known == "new":
-            known = self.apply_command(command, user)
-            self.sessions.remember(client, sequence, known)
+            known = self.dispatch_command(command, user)
+            self.sessions.save(client, sequence, known)
         return known if isinstance(known, Result) else Result(Status.SESSION_EXPIRED, 0, 0)
 
     def apply_keyed(self, command: Command, user: User | None, high: int, low: int) -> Result:
         fingerprint = fingerprint_of(*command[:5])
-        known = self.sessions.recall_key(high, low, fingerprint)
+        known = self.sessions.lookup_key(high, low, fingerprint)
         if known == "new":
-            known = self.apply_command(command, user)
-            self.sessions.remember_key(Keyed(high, low, self.applied_index, fingerprint, known))
+            known = self.dispatch_command(command, user)
+            self.sessions.save_key(IdempotencyEntry(high, low, self.applied_index, fingerprint, known))
         return known if isinstance(known, Result) else Result(Status.INVALID_REQUEST, 0, 0)
 
-    def apply_command(self, command: Command, user: User | None = None) -> Result:
+    def dispatch_command(self, command: Command, user: User | None = None) -> Result:
         """A command at a revision of its own, if it changes anything."""
         if user is not None and not self.allows(user, command):
             return Result(Status.PERMISSION_DENIED, 0, self.revision)
         before = len(self.events)
         if command.kind == Kind.ENTRY_TXN:
-            result = self.transact(command.value)
+            result = self.apply_txn(command.value)
         elif command.kind == Kind.ENTRY_LEASE:
             result = self.lease(command.value, user.user_id if user else 0)
         elif command.kind == Kind.ENTRY_DELETE_RANGE:
             result = self.delete_range(command.key, command.value)
         else:
-            result = self.carry_out(command)
-        self.settle(self.events[before:])
+            result = self.apply_command(command)
+        self.finish_entry(self.events[before:])
         return result
 
-    def settle(self, events: list[Event]) -> None:
+    def finish_entry(self, events: list[Event]) -> None:
         """End an entry that has made these changes."""
         self.revision += bool(events)
-        self.deletions.settle([event.key for event in events if event.record is None], self.revision)
+        self.deletions.commit([event.key for event in events if event.record is None], self.revision)
 
     # -- one key -----------------------------------------------------------------------------------------------------
 
-    def carry_out(self, command: Command) -> Result:
+    def apply_command(self, command: Command) -> Result:
         kind, key, value, compare, lease, _ = command
         old = self.records.get(key)
         current = old.mod_revision if old else 0
@@ -163,11 +163,11 @@ class State:
         if change.value is not None:
             if old is not None and old.lease and kind in KEEPS_LEASE:
                 lease = old.lease
-            elif lease is not None and lease >= OWN_TIME:
-                lease = lease - UNTIL if lease & UNTIL else (lease + self.time_ms) % 2**64
+            elif lease is not None and lease >= TTL_FLAG:
+                lease = lease - ABSOLUTE_FLAG if lease & ABSOLUTE_FLAG else (lease + self.time_ms) % 2**64
             elif lease is not None and lease not in self.leases:
                 return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
-        answer = change.told(old.encode() if old else b"")
+        answer = change.payload_for(old.encode() if old else b"")
         self.change(Cause.CHANGED if change.value is not None else Cause.DELETED, key, change.value, lease or 0)
         created = FrameFlag.CREATED if old is None else 0
         return Result(change.status, created, self.revision + 1, answer)
@@ -188,7 +188,7 @@ class State:
 
     # -- transactions ------------------------------------------------------------------------------------------------
 
-    def transact(self, steps: bytes) -> Result:
+    def apply_txn(self, steps: bytes) -> Result:
         records, events = dict(self.records), len(self.events)
         try:
             answer = self.run(decode(steps))
@@ -205,7 +205,7 @@ class State:
         return held.to_bytes(8, "little") + b"".join(self.step(step).encode() for step in steps)
 
     def holds(self, compare: Compare) -> bool:
-        if compare.what == Compared.DELETION_OF:
+        if compare.what == CompareTarget.DELETION_OF:
             return RELATIONS[compare.relation](self.deletions.last(compare.key, self.revision), compare.operand)
         if compare.end is None:
             return compare.holds(self.records.get(compare.key))
@@ -229,7 +229,7 @@ class State:
             return Result(Status.OK, 0, self.revision, self.run(decode(command.value)))
         if kind == Kind.ENTRY_DELETE_RANGE:
             return self.delete_range(command.key, command.value)._replace(revision=self.revision)
-        result = self.carry_out(command)
+        result = self.apply_command(command)
         if result.status not in (Status.OK, Status.KEY_NOT_FOUND):
             raise Failed(result.status)
         return result
@@ -243,10 +243,10 @@ class State:
             steps = [step for step in (*transaction.then, *transaction.otherwise) if step.opcode in kinds]
             commands = [decode_command(kinds[step.opcode], step.body, NO_LIMIT)[1] for step in steps]
             return all(each is not None and self.allows(user, each) for each in commands)
-        deed, lease_id = None, command.lease
+        op, lease_id = None, command.lease
         if command.kind == Kind.ENTRY_LEASE:
-            deed, lease_id, _ = struct.unpack("<QQQ", command.value)
-        if deed == LeaseDeed.GRANT or lease_id not in self.leases:
+            op, lease_id, _ = struct.unpack("<QQQ", command.value)
+        if op == LeaseOp.GRANT or lease_id not in self.leases:
             return True
         owner = self.leases[lease_id].owner
         keys = [key for key, record in self.records.items() if record.lease == lease_id]
@@ -254,18 +254,18 @@ class State:
             return True
         if not keys:
             return not owner
-        enough = any if deed == LeaseDeed.KEEP_ALIVE and not owner else all
+        enough = any if op == LeaseOp.KEEP_ALIVE and not owner else all
         return enough(user.may_write(key) for key in keys)
 
-    def lease(self, term: bytes, owner: int) -> Result:
-        deed, lease_id, ttl_ms = struct.unpack("<QQQ", term)
-        if deed == LeaseDeed.GRANT:
+    def lease(self, request: bytes, owner: int) -> Result:
+        op, lease_id, ttl_ms = struct.unpack("<QQQ", request)
+        if op == LeaseOp.GRANT:
             self.leases[self.applied_index] = Lease(ttl_ms, self.time_ms + ttl_ms, owner)
             return Result(Status.OK, 0, self.revision, self.applied_index.to_bytes(8, "little"))
         if lease_id not in self.leases:
             return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
         lease = self.leases[lease_id]
-        if deed == LeaseDeed.KEEP_ALIVE:
+        if op == LeaseOp.KEEP_ALIVE:
             self.leases[lease_id] = lease._replace(deadline=self.time_ms + lease.ttl_ms)
             return Result(Status.OK, 0, self.revision, lease.ttl_ms.to_bytes(8, "little"))
         return Result(Status.OK, 0, self.revision + self.end(lease_id, Cause.DELETED))
@@ -282,7 +282,7 @@ class State:
         self.time_ms = max(self.time_ms, time_ms)
         before = len(self.events)
         due = [(lease.deadline, 0, lease_id, b"") for lease_id, lease in self.leases.items()]
-        due += [(r.lease - OWN_TIME, 1, 0, key) for key, r in self.records.items() if r.lease >= OWN_TIME]
+        due += [(r.lease - TTL_FLAG, 1, 0, key) for key, r in self.records.items() if r.lease >= TTL_FLAG]
         for deadline, _, lease_id, key in sorted(due):
             if deadline > self.time_ms or len(self.events) - before >= most:
                 break
@@ -290,7 +290,7 @@ class State:
                 self.end(lease_id, Cause.EXPIRED)
             else:
                 self.change(Cause.EXPIRED, key)
-        self.settle(self.events[before:])
+        self.finish_entry(self.events[before:])
 
     # -- the whole ---------------------------------------------------------------------------------------------------
 
@@ -299,21 +299,21 @@ class State:
         data = hash_of((key, record.encode()) for key, record in self.records.items())
         time = digest_numbers(self.time_ms, 0, 0, 0, OF_TIME) if self.time_ms else 0
         leases = sum(digest_numbers(lease_id, *lease, OF_LEASE) for lease_id, lease in self.leases.items())
-        rules = hash_of(self.stored_rules().items())
-        return (data + self.sessions.digest() + time + leases + rules + self.deletions.digest()) % MODULUS
+        auth = hash_of(self.stored_auth().items())
+        return (data + self.sessions.digest() + time + leases + auth + self.deletions.digest()) % MODULUS
 
-    def stored_rules(self) -> dict[bytes, bytes]:
-        version, document = self.rules
+    def stored_auth(self) -> dict[bytes, bytes]:
+        version, document = self.auth
         return {b"A": version.to_bytes(8, "little") + document} if version else {}
 
-    def stored_beside_keys(self) -> dict[bytes, bytes]:
+    def stored_system_records(self) -> dict[bytes, bytes]:
         """What a store has to keep of all but the keys."""
         leases = {
             b"L" + key.to_bytes(8, "big"): struct.pack("<QQQ", *lease)[: 24 if lease.owner else 16]
             for key, lease in self.leases.items()
         }
         time = {b"T": self.time_ms.to_bytes(8, "little")} if self.time_ms else {}
-        return self.sessions.records() | leases | time | self.stored_rules() | self.deletions.records()
+        return self.sessions.records() | leases | time | self.stored_auth() | self.deletions.records()
 
     def view(self) -> StateCopy:
         return StateCopy(dict(self.records), self.revision)

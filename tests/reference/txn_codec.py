@@ -7,7 +7,7 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from fastkv._core.codes import Compared, Opcode, Relation, ScanFlag
+from fastkv._core.codes import CompareTarget, Opcode, Relation, ScanFlag
 
 OUTLINE = struct.Struct("<HHHH")
 COMPARE = struct.Struct("<BBHHHII")
@@ -40,9 +40,9 @@ class Compare(NamedTuple):
         return header + self.key + end + operand
 
     def holds(self, record: tuple[int, int, int, int, bytes] | None) -> bool:
-        if self.what == Compared.VALUE_OF:
+        if self.what == CompareTarget.VALUE_OF:
             return record is not None and RELATIONS[self.relation](record[4], self.operand)
-        return RELATIONS[self.relation](record[self.what - Compared.MOD_REVISION_OF] if record else 0, self.operand)
+        return RELATIONS[self.relation](record[self.what - CompareTarget.MOD_REVISION_OF] if record else 0, self.operand)
 
 
 class Step(NamedTuple):
@@ -86,7 +86,7 @@ def decode(data: bytes) -> Transaction:
         key, end = data[at : at + key_len], data[at + key_len : at + key_len + end_len]
         at += key_len + end_len
         operand: bytes | int = data[at : at + operand_len]
-        if what != Compared.VALUE_OF:
+        if what != CompareTarget.VALUE_OF:
             operand = int.from_bytes(data[at : at + 8], "little")
         at += operand_len
         compares.append(Compare(what, relation, key, operand, end if is_range else None))

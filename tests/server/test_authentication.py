@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from fastkv._core.frontend.request_metrics import RequestStats
-from fastkv.kv.auth import Access, changed
+from fastkv.kv.auth import AuthDocument, apply_change
 from fastkv.service import authentication
 from fastkv.service.authentication import BAD_PASSWORD, BAD_TOKEN, BUSY, Authenticator, hash_password, hash_token
 from fastkv.service.principal import UNRESTRICTED, Caller
@@ -24,21 +24,21 @@ HASH = hash_password(PASSWORD)
 class Guard:
     """As much of a node's as is asked."""
 
-    def __init__(self, access: Access) -> None:
+    def __init__(self, access: AuthDocument) -> None:
         self.document = access.encode() if access.users else b""
         self.asks = False
         self.is_settled = self.has_replayed = True
         self.on_rules: Any = None
 
 
-def known_users(*changes: dict[str, Any]) -> Access:
-    access = changed(Access(), {"set": "user", "name": "alice", "roles": ["admin"], "password": HASH})
+def known_users(*changes: dict[str, Any]) -> AuthDocument:
+    access = apply_change(AuthDocument(), {"set": "user", "name": "alice", "roles": ["admin"], "password": HASH})
     for each in changes:
-        access = changed(access, each)
+        access = apply_change(access, each)
     return access
 
 
-def made(access: Access, now_ms: int = 0) -> Authenticator:
+def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
     node: Any = SimpleNamespace(leader="node-1", guard=Guard(access), time=SimpleNamespace(now_ms=now_ms))
     return Authenticator(node, RateLimiterRegistry(RequestStats()), enabled=True)
 
@@ -55,7 +55,7 @@ def basic(name: str, password: str) -> str:
 
 def test_a_restarted_leader_does_not_deny_the_users_that_it_has_yet_to_apply() -> None:
     async def scenario() -> None:
-        users = made(Access())
+        users = made(AuthDocument())
         assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.NO_USERS)
         users._node.guard.is_settled = False
         assert await ask(users, basic("alice", PASSWORD)) == (None, authentication.USERS_NOT_LOADED)
@@ -139,7 +139,7 @@ def test_a_password_that_is_changed_while_it_is_checked_is_wrong() -> None:
 
 def test_a_cluster_without_users_takes_the_first_from_its_own_machine() -> None:
     async def scenario() -> None:
-        users = made(Access())
+        users = made(AuthDocument())
         assert (await ask(users))[0] is None
         founder, _ = await ask(users, from_here=True)
         assert founder is not None

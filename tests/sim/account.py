@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from fastkv._core.codes import FrameFlag, Kind, ScanFlag, Status
 from fastkv._core.log.command import decode_command
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 from tests.reference.sessions import Result
 from tests.reference.state_machine import Event, State
 from tests.sim.events import MS
@@ -25,7 +25,7 @@ from tests.sim.workers import CLIENT, Asked
 if TYPE_CHECKING:
     from tests.sim.world import World
 
-TOLD = FrameFlag.CREATED | FrameFlag.UNTOLD
+TOLD = FrameFlag.CREATED | FrameFlag.RESULT_DROPPED
 HAVE_REVISIONS = (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED)
 ROUNDED_MS = 2
 """The cluster's time is in whole milliseconds, and a leader's first one is later than all before."""
@@ -58,7 +58,7 @@ def check_account(world: World) -> State:
 
 def has_deadlines(model: State) -> bool:
     """Return whether a lease or a key with a TTL exists."""
-    return bool(model.leases) or any(record.lease >= OWN_TIME for record in model.records.values())
+    return bool(model.leases) or any(record.lease >= TTL_FLAG for record in model.records.values())
 
 
 def _split(encoded: bytes) -> tuple[int, int, int, bytes]:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from xxhash import xxh3_64_intdigest
 
-from fastkv._core.state.store_lookup import Span, WouldWait
+from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv.kv.store import Changes, SnapshotInfo, SnapshotRefused, StoreMeta
 
 KIND = "memory"
@@ -68,7 +68,7 @@ class MemorySnapshot:
 
 
 class MemoryIncoming:
-    """A `kv.store.Incoming`."""
+    """A `kv.store.IncomingSnapshot`."""
 
     def __init__(self, store: MemoryStore, disk: StoredState, info: SnapshotInfo) -> None:
         self._store = store
@@ -161,7 +161,7 @@ class MemoryStore:
 
     def peek(self, key: bytes) -> bytes | None:
         if key not in self._fetched and self._is_cold(key):
-            raise WouldWait(key)
+            raise WouldBlock(key)
         return self.get(key)
 
     def is_warm(self, span: Span) -> bool:
@@ -177,7 +177,7 @@ class MemoryStore:
     def view(self) -> MemoryView:
         return MemoryView(self._disk.records)
 
-    def sessions(self) -> list[tuple[bytes, bytes]]:
+    def system_records(self) -> list[tuple[bytes, bytes]]:
         return sorted(self._disk.sessions.items())
 
     def leased(self) -> list[tuple[bytes, int]]:
@@ -188,7 +188,7 @@ class MemoryStore:
         self, changes: Changes, meta: StoreMeta, done: Callable[[BaseException | None], None]
     ) -> None:
         assert self._pending is None, "one checkpoint at a time"
-        self._pending = _Checkpoint(dict(changes.data()), dict(changes.sessions()), meta, done)
+        self._pending = _Checkpoint(dict(changes.data()), dict(changes.system_records()), meta, done)
 
     def complete(self) -> None:
         """The checkpoint under way is durable."""

@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from fastkv._core.state.store_lookup import Span, WouldWait
-from fastkv.kv.store import Changes, SnapshotInfo, StoreAway, StoreMeta
+from fastkv._core.state.store_lookup import Span, WouldBlock
+from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta, StoreUnavailable
 from fastkv.storage.lmdb.snapshot import LmdbIncomingSnapshot, pending_install
 from fastkv.storage.lmdb.store import Done, SnapshotDone
 from fastkv.storage.lmdb.verify import NO_LIMIT
@@ -75,7 +75,7 @@ class RealStore:
 
     def peek(self, key: bytes) -> bytes | None:
         if key not in self._fetched and self._is_cold(key):
-            raise WouldWait(key)
+            raise WouldBlock(key)
         return self.get(key)
 
     def is_warm(self, span: Span) -> bool:
@@ -134,7 +134,7 @@ class RealStore:
 
         def is_written() -> bool:
             (error,) = self._outcome(partial(self._store.checkpoint, changes, meta))
-            assert error is None or isinstance(error, StoreAway), error
+            assert error is None or isinstance(error, StoreUnavailable), error
             return error is None
 
         eventually(is_written, within_s=60, what="PostgreSQL to notice the end of the node's last life")
@@ -144,8 +144,8 @@ class RealStore:
         done(None)
 
     def _compare(self, tables: Changes, meta: StoreMeta) -> None:
-        found = meta, dict(tables.data()), list(tables.sessions())
-        wanted = self._store.meta, self._opened.contents(), self._store.sessions()
+        found = meta, dict(tables.data()), list(tables.system_records())
+        wanted = self._store.meta, self._opened.contents(), self._store.system_records()
         if found != wanted:
             raise Violation(f"PostgreSQL has {found}, and the file {wanted}")
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv._core.codes import Kind, LeaseDeed, Opcode, Status
+from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import encode_command
-from fastkv.kv.auth import range_of
+from fastkv.kv.auth import parse_key_range
 from fastkv.service.principal import Caller
 from fastkv.wire.transactions import encode_lease_argument
 from tests.seeds import seeds
@@ -19,7 +19,7 @@ HOUR_MS = 3_600_000
 
 def user(name: str) -> Caller:
     grants = Grants(name)
-    grants.replace([], [range_of(f"{name}/*")])
+    grants.replace([], [parse_key_range(f"{name}/*")])
     return Caller(name, grants)
 
 
@@ -52,16 +52,16 @@ def test_a_lease_is_protected_on_every_node(seed: int) -> None:
     leases = []
     for number in range(8):
         lab.rng.choice([lab.cut, lab.crash])(lab.rng.choice(lab.all))
-        leases.append(int.from_bytes(ask(lab, owner, lease_request(LeaseDeed.GRANT))[1], "little"))
+        leases.append(int.from_bytes(ask(lab, owner, lease_request(LeaseOp.GRANT))[1], "little"))
         if number % 2:
             assert ask(lab, owner, attach(b"b/%d" % number, leases[-1]))[0] == Status.OK
         lab.heal()
         for lease in (leases[-1], lab.rng.choice(leases)):
-            uses = [lease_request(deed, lease) for deed in (LeaseDeed.REVOKE, LeaseDeed.KEEP_ALIVE)]
+            uses = [lease_request(deed, lease) for deed in (LeaseOp.REVOKE, LeaseOp.KEEP_ALIVE)]
             for use in (*uses, attach(b"a/k", lease)):
                 assert ask(lab, other, use)[0] == Status.PERMISSION_DENIED
     for lease in leases:
-        assert ask(lab, owner, lease_request(LeaseDeed.KEEP_ALIVE, lease))[0] == Status.OK
+        assert ask(lab, owner, lease_request(LeaseOp.KEEP_ALIVE, lease))[0] == Status.OK
         # A repeated attempt finds the lease gone.
-        assert ask(lab, owner, lease_request(LeaseDeed.REVOKE, lease))[0] in (Status.OK, Status.LEASE_NOT_FOUND)
+        assert ask(lab, owner, lease_request(LeaseOp.REVOKE, lease))[0] in (Status.OK, Status.LEASE_NOT_FOUND)
     lab.finish()

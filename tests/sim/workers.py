@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from fastkv._core.codes import Compared, LeaseDeed, Opcode, Relation, Status
+from fastkv._core.codes import CompareTarget, LeaseOp, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.wire.client import encode_get, encode_get_as_of
 from fastkv.wire.transactions import (
-    OWN_TIME,
+    TTL_FLAG,
     Compare,
     Step,
     encode_lease_argument,
@@ -118,12 +118,12 @@ class Worker:
         return self._rng.choice([1, 5, 20, 100, 400]) * self._plan.election_us // 100_000 + 1
 
     def _lease(self) -> int | None:
-        return self._rng.choice([None, OWN_TIME | self._ttl_ms(), *self._leases[-2:]])
+        return self._rng.choice([None, TTL_FLAG | self._ttl_ms(), *self._leases[-2:]])
 
     def _deed(self) -> bytes:
         if not self._leases or self._rng.random() < 0.3:
-            return encode_lease_argument(LeaseDeed.GRANT, ttl_ms=self._ttl_ms())
-        deed = self._rng.choice([LeaseDeed.KEEP_ALIVE, LeaseDeed.KEEP_ALIVE, LeaseDeed.REVOKE])
+            return encode_lease_argument(LeaseOp.GRANT, ttl_ms=self._ttl_ms())
+        deed = self._rng.choice([LeaseOp.KEEP_ALIVE, LeaseOp.KEEP_ALIVE, LeaseOp.REVOKE])
         return encode_lease_argument(deed, self._rng.choice(self._leases[-2:]))
 
     def _transaction(self, depth: int) -> bytes:
@@ -139,10 +139,10 @@ class Worker:
     def _compare(self) -> Compare:
         key = self._rng.choice(KEYS)
         if self._rng.random() < 0.2:
-            return Compare(key, Compared.DELETION_OF, Relation.LESS, self._rng.randint(1, 200))
+            return Compare(key, CompareTarget.DELETION_OF, Relation.LESS, self._rng.randint(1, 200))
         if self._rng.random() < 0.5:
-            return Compare(key, Compared.MOD_REVISION_OF, Relation.GREATER, 0)
-        return Compare(key, Compared.VERSION_OF, Relation.LESS, self._rng.randint(1, 5))
+            return Compare(key, CompareTarget.MOD_REVISION_OF, Relation.GREATER, 0)
+        return Compare(key, CompareTarget.VERSION_OF, Relation.LESS, self._rng.randint(1, 5))
 
     def _step(self, key: bytes) -> Step:
         what = self._rng.random()
@@ -212,7 +212,7 @@ class Worker:
             return
         if asked.opcode == Opcode.GET:
             revision = int.from_bytes(payload[RECORD_REVISION], "little")
-        elif asked.opcode == Opcode.LEASE and asked.body[-24] == LeaseDeed.GRANT:
+        elif asked.opcode == Opcode.LEASE and asked.body[-24] == LeaseOp.GRANT:
             self._leases.append(int.from_bytes(payload, "little"))
         self._revision = max(self._revision, revision)
 

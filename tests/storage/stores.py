@@ -11,7 +11,7 @@ from pathlib import Path
 from types import TracebackType
 
 from fastkv._core.state.state_hash import hash_of
-from fastkv.kv.store import Changes, CheckpointCopy, StoreMeta
+from fastkv.kv.store import Changes, CheckpointMirror, StoreMeta
 from fastkv.storage.lmdb.store import LmdbStore
 
 MAP_BYTES = 1 << 26
@@ -29,7 +29,7 @@ class Opened:
         node_id: str = "node-1",
         map_bytes: int = MAP_BYTES,
         max_views: int = 64,
-        copy: CheckpointCopy | None = None,
+        copy: CheckpointMirror | None = None,
     ) -> None:
         self.posted: queue.SimpleQueue[tuple[Callable[..., object], tuple[object, ...]]] = queue.SimpleQueue()
         self.checkpoint_seconds: list[float] = []

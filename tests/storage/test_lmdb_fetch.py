@@ -38,14 +38,14 @@ def test_what_is_on_the_disk_is_fetched(tmp_path: Path, count: int, value_bytes:
         assert opened.checkpoint(dict.fromkeys(keys, bytes(32 + value_bytes)), StoreMeta(1, 1, 1, 0)) is None
         table = Table(opened.store.get, key_count=count)
         evict(next(tmp_path.rglob(DATA_FILE)))
-        assert table.apply(batch, 0, 3, 1, patient=False) == 0
-        awaited = table.take_awaited()
+        assert table.apply(batch, 0, 3, 1, blocking=False) == 0
+        awaited = table.take_fetch_queue()
         assert set(awaited) == set(wanted)
         done: list[bool] = []
         opened.store.fetch(awaited, lambda: done.append(True))
         opened.run_one()
         assert done
-        assert table.apply(batch, 0, 3, 1, patient=False) == 3
+        assert table.apply(batch, 0, 3, 1, blocking=False) == 3
         assert table.key_count == count - 3
 
 

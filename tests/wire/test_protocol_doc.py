@@ -15,7 +15,7 @@ from fastkv._core.codes import (
     MAX_KEY_BYTES,
     SESSION_WINDOW,
     CommandFlag,
-    Compared,
+    CompareTarget,
     Consistency,
     FrameFlag,
     Kind,
@@ -64,7 +64,7 @@ ANSWER = FrameFlag.RESPONSE
 RECORD = Record(mod_revision=7, create_revision=7, version=1, lease=0, value=b"blue")
 PUT = encode_command(Kind.ENTRY_PUT, b"color", b"blue")
 REPLACE_IF_BLUE = encode_transaction(
-    [Compare(b"color", Compared.VALUE_OF, Relation.EQUAL, b"blue")], [write_step(Opcode.PUT, b"color", b"red")]
+    [Compare(b"color", CompareTarget.VALUE_OF, Relation.EQUAL, b"blue")], [write_step(Opcode.PUT, b"color", b"red")]
 )
 
 

@@ -14,7 +14,7 @@ from fastkv._core.codes cimport CommandFlag, FRAME_HEADER_BYTES, FrameFlag, MAX_
 from fastkv._core.cursor cimport load_u32, load_u64, store_u16, store_u32, store_u64
 from fastkv._core.frontend.frames cimport Frame, FrameReader
 from fastkv._core.log.command cimport command_bytes, init_command, write_command
-from fastkv._core.operations cimport Command, Operation, asked_by
+from fastkv._core.operations cimport Command, Operation, operation_by_opcode
 
 cdef enum:
     REVISION_BYTES = 8
@@ -123,7 +123,7 @@ def encode_writes(int opcode, list pairs not None, session=None, lease=None, lis
     """
     cdef Batch batch = Batch()
     cdef WriteBuffer out = WriteBuffer()
-    cdef const Operation* operation = asked_by(<uint8_t>opcode)
+    cdef const Operation* operation = operation_by_opcode(<uint8_t>opcode)
     cdef Command command
     cdef uint64_t client_id = 0, sequence = 0
     cdef bytes key, argument

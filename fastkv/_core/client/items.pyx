@@ -13,7 +13,7 @@ from cpython.object cimport Py_TYPE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
-from fastkv._core.state.leases cimport OWN_TIME
+from fastkv._core.state.leases cimport TTL_FLAG
 
 cdef extern from "Python.h":
     object PyType_GenericAlloc(type cls, Py_ssize_t nitems)
@@ -61,8 +61,8 @@ cdef class ItemFactory:
         set_slot(slots[2], item, mod)
         set_slot(slots[3], item, version)
         set_slot(slots[4], item, create)
-        set_slot(slots[5], item, 0 if lease & OWN_TIME else lease)
-        set_slot(slots[6], item, lease ^ OWN_TIME if lease & OWN_TIME else 0)
+        set_slot(slots[5], item, 0 if lease & TTL_FLAG else lease)
+        set_slot(slots[6], item, lease ^ TTL_FLAG if lease & TTL_FLAG else 0)
         set_slot(slots[7], item, None)
         set_slot(slots[8], item, None)
         set_slot(slots[9], item, None)

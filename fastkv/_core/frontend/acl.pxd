@@ -31,6 +31,6 @@ cdef class Grants:
     cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil
     cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil
     cdef bint allow_range(
-        self, int touches, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+        self, int access, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
     ) noexcept nogil
-    cdef bint allow_key(self, int touches, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
+    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len) noexcept nogil

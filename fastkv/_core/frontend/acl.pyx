@@ -14,7 +14,7 @@ from fastkv._core.log.command cimport parse_command
 from fastkv._core.log.txn_codec cimport (
     Compare, TxnHeader, ScanStep, Step, read_compare, read_get_step, read_txn_header, read_scan_step, read_step,
 )
-from fastkv._core.operations cimport Argument, Command, Operation, Touch, asked_by
+from fastkv._core.operations cimport Argument, Command, Operation, KeyAccess, operation_by_opcode
 from fastkv._core.state.memtable cimport compare_keys
 
 from fastkv._core.log.as_user import encode_user, user_id_of
@@ -94,37 +94,37 @@ cdef class Grants:
         self.merged_ranges = merged_ranges
         self.user = encode_user(self.user_id, merged_ranges[1])
 
-    def covers(self, int touches, bytes start not None, bytes end not None):
-        """Whether all keys of a range may be read, written or both, as `Touch` says."""
+    def covers(self, int access, bytes start not None, bytes end not None):
+        """Whether all keys of a range may be read, written or both, as `KeyAccess` says."""
         return self.allow_range(
-            touches, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
+            access, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
             <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         return contains_key(self.reads, self.read_count, key, key_len)
 
-    cdef bint allow_key(self, int touches, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        if touches & Touch.READS and not contains_key(self.reads, self.read_count, key, key_len):
+    cdef bint allow_key(self, int access, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        if access & KeyAccess.READS and not contains_key(self.reads, self.read_count, key, key_len):
             return False
-        return not touches & Touch.WRITES or contains_key(self.writes, self.write_count, key, key_len)
+        return not access & KeyAccess.WRITES or contains_key(self.writes, self.write_count, key, key_len)
 
     cdef bint allow_range(
-        self, int touches, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
+        self, int access, const uint8_t* start, Py_ssize_t start_len, const uint8_t* end, Py_ssize_t end_len,
     ) noexcept nogil:
-        if touches & Touch.READS and not contains_range(self.reads, self.read_count, start, start_len, end, end_len):
+        if access & KeyAccess.READS and not contains_range(self.reads, self.read_count, start, start_len, end, end_len):
             return False
-        return not touches & Touch.WRITES or contains_range(
+        return not access & KeyAccess.WRITES or contains_range(
             self.writes, self.write_count, start, start_len, end, end_len)
 
     cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil:
         if operation.argument == Argument.STEPS:
             return self.allow_steps(command.value, command.value_len)
-        if operation.argument == Argument.BOUND:
+        if operation.argument == Argument.RANGE_END:
             return self.allow_range(
-                operation.touches, command.key, command.key_len, command.value, command.value_len)
-        if operation.argument == Argument.TERM:
+                operation.access, command.key, command.key_len, command.value, command.value_len)
+        if operation.argument == Argument.LEASE_REQUEST:
             return self.write_count > 0
-        return self.allow_key(operation.touches, command.key, command.key_len)
+        return self.allow_key(operation.access, command.key, command.key_len)
 
     cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil:
         cdef const Operation* operation
@@ -143,29 +143,29 @@ cdef class Grants:
         for _ in range(txn_header.compares):
             read_compare(&cursor, &compare)
             if compare.is_range:
-                allowed = self.allow_range(Touch.READS, compare.key, compare.key_len, compare.end, compare.end_len)
+                allowed = self.allow_range(KeyAccess.READS, compare.key, compare.key_len, compare.end, compare.end_len)
             else:
-                allowed = self.allow_key(Touch.READS, compare.key, compare.key_len)
+                allowed = self.allow_key(KeyAccess.READS, compare.key, compare.key_len)
             if not allowed:
                 return False
         for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
-            operation = asked_by(step.opcode)
+            operation = operation_by_opcode(step.opcode)
             if step.opcode == Opcode.GET:
                 read_get_step(&step, &key, &key_len)
-                allowed = self.allow_key(Touch.READS, key, key_len)
+                allowed = self.allow_key(KeyAccess.READS, key, key_len)
             elif operation == NULL:
                 read_scan_step(&step, &scan)
-                allowed = self.allow_range(Touch.READS, scan.start, scan.start_len, scan.end, scan.end_len)
+                allowed = self.allow_range(KeyAccess.READS, scan.start, scan.start_len, scan.end, scan.end_len)
             else:
                 parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
                 if operation.argument == Argument.STEPS:
                     allowed = self.allow_steps(command.value, command.value_len)
-                elif operation.argument == Argument.BOUND:
+                elif operation.argument == Argument.RANGE_END:
                     allowed = self.allow_range(
-                        operation.touches, command.key, command.key_len, command.value, command.value_len)
+                        operation.access, command.key, command.key_len, command.value, command.value_len)
                 else:
-                    allowed = self.allow_key(operation.touches, command.key, command.key_len)
+                    allowed = self.allow_key(operation.access, command.key, command.key_len)
             if not allowed:
                 return False
         return True

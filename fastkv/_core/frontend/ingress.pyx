@@ -13,7 +13,7 @@ from libc.string cimport memcmp, memcpy, memset
 from fastkv._core.state.apply cimport Table
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, Consistency, FrameFlag, Kind, MAX_KEY_BYTES, NUMBERED_SESSION_BYTES, OPEN_SESSION, Opcode,
+    CommandFlag, Consistency, FrameFlag, Kind, MAX_KEY_BYTES, SESSION_WITH_ID_BYTES, OPEN_SESSION, Opcode,
     SESSION_ENTRY_BYTES, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
@@ -21,13 +21,13 @@ from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
 from fastkv._core.log.command cimport command_bytes, init_command, write_command
 from fastkv._core.log.entry cimport BatchBuilder
 from fastkv._core.log.txn_codec cimport Requirements, check_command, complete_command
-from fastkv._core.operations cimport Command, Operation, asked_by, longest_argument
+from fastkv._core.operations cimport Command, Operation, operation_by_opcode, max_argument_bytes
 from fastkv._core.frontend.unbatched_reads cimport UnbatchedRead
 from fastkv._core.frontend.read_batch cimport ReadBatch
 from fastkv._core.frontend.replies cimport Sink, Waiters
 
 from fastkv._core.frontend.replies import status_message
-from fastkv._core.state.store_lookup import WouldWait
+from fastkv._core.state.store_lookup import WouldBlock
 
 cdef enum:
     GET_HEADER_BYTES = 4
@@ -153,7 +153,7 @@ cdef class Ingress:
         `opcode` is its operation's, the others are as in `encode_command`. ValueError for what is no command; what else
         is wrong with it is answered.
         """
-        cdef const Operation* operation = asked_by(opcode)
+        cdef const Operation* operation = operation_by_opcode(opcode)
         cdef Command command
         init_command(&command, operation, key, value, compare, lease, session)
         self.write_parsed(sink, request_id, operation, &command)
@@ -172,7 +172,7 @@ cdef class Ingress:
             return self.write(sink, request_id, operation, body.data, body.length)
         if since > self.newest_version:
             return self.reject(sink, request_id, operation.opcode, Status.UNSUPPORTED)
-        if command.value_len > longest_argument(operation, self.value_limit_bytes):
+        if command.value_len > max_argument_bytes(operation, self.value_limit_bytes):
             return self.reject(sink, request_id, operation.opcode, Status.VALUE_TOO_LARGE)
         batch = self.batch_for_version(since)
         entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
@@ -196,7 +196,7 @@ cdef class Ingress:
             self.reject(sink, request_id, Opcode.GET, Status.KEY_TOO_LARGE if key else Status.INVALID_KEY)
 
     cdef int open_session(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1:
-        cdef uint8_t[NUMBERED_SESSION_BYTES] entry
+        cdef uint8_t[SESSION_WITH_ID_BYTES] entry
         cdef Py_ssize_t entry_bytes = SESSION_ENTRY_BYTES
         cdef uint8_t* proposed
         memset(entry, 0, SESSION_ENTRY_BYTES)
@@ -206,7 +206,7 @@ cdef class Ingress:
         # This node's limit goes into the log, so that all nodes apply the entry alike.
         store_u32(entry + 4, self.session_limit)
         if self.protocol_version >= SESSION_NUMBERS_SINCE:
-            entry_bytes = NUMBERED_SESSION_BYTES
+            entry_bytes = SESSION_WITH_ID_BYTES
             store_u64(entry + SESSION_ENTRY_BYTES, self.random_bits(SESSION_NUMBER_BITS) or 1)
         proposed = self.propose(self.writes, sink, request_id, Opcode.SESSION, Kind.ENTRY_SESSION, entry_bytes)
         if proposed == NULL:
@@ -319,7 +319,7 @@ cdef class Ingress:
         if opcode == Opcode.GET:
             self.read(sink, request_id, body, nbytes)
             return True
-        operation = asked_by(opcode)
+        operation = operation_by_opcode(opcode)
         if operation != NULL:
             self.write(sink, request_id, operation, body, nbytes)
         elif opcode == Opcode.SESSION:
@@ -421,7 +421,7 @@ cdef uint8_t* propose_as_user(
 cdef int write_when_confirmed(Ingress ingress, Sink sink, uint64_t request_id, uint8_t opcode, bytes body) except -1:
     """Check and propose a command once this node has applied every write that was acknowledged before it."""
     def serve():
-        ingress.write(sink, request_id, asked_by(opcode), <const uint8_t*><char*>body, len(body), True)
+        ingress.write(sink, request_id, operation_by_opcode(opcode), <const uint8_t*><char*>body, len(body), True)
 
     def fail(status):
         ingress.reject(sink, request_id, opcode, Status.NO_LEADER if status == Status.TIMEOUT else status)
@@ -437,14 +437,14 @@ cdef int read_stale(
     Ingress ingress, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes,
 ) except -1:
     """Answer a stale read at once, unless its record is on the disk."""
-    cdef bint patient = ingress.table.patient
-    ingress.table.patient = False
+    cdef bint blocking = ingress.table.blocking
+    ingress.table.blocking = False
     try:
         return ingress.reply_stale(sink, request_id, key, key_bytes)
-    except WouldWait as cold:
+    except WouldBlock as cold:
         return defer_stale(ingress, sink, request_id, cold.args[0])
     finally:
-        ingress.table.patient = patient
+        ingress.table.blocking = blocking
 
 
 cdef int defer_stale(Ingress ingress, Sink sink, uint64_t request_id, bytes key) except -1:
@@ -454,5 +454,5 @@ cdef int defer_stale(Ingress ingress, Sink sink, uint64_t request_id, bytes key)
     def fail(status):
         ingress.reject(sink, request_id, Opcode.GET, status)
 
-    ingress.table.put_off(key, serve, fail)
+    ingress.table.defer(key, serve, fail)
     return 0

@@ -7,11 +7,11 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport Status
 from fastkv._core.cursor cimport load_u16, load_u64
 from fastkv._core.frontend.replies cimport Sink, Waiter, Waiters
-from fastkv._core.state.apply cimport LOOKED_AHEAD, Table
-from fastkv._core.state.leases cimport OWN_TIME
-from fastkv._core.state.memtable cimport APPROACHED, hash_of
+from fastkv._core.state.apply cimport READAHEAD_ENTRIES, Table
+from fastkv._core.state.leases cimport TTL_FLAG
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
 
-from fastkv._core.state.store_lookup import WouldWait
+from fastkv._core.state.store_lookup import WouldBlock
 
 cdef enum:
     LEASE_OFFSET = 24                   # in a record
@@ -44,7 +44,7 @@ cdef class ReadBatch:
     def serve(self, Table table not None, uint64_t now_ms=0):
         """Answer every read from the state as it is now.
 
-        False where it has to go on later: a record is on the disk, and `table.awaited` has the keys to fetch; or keys
+        False where it has to go on later: a record is on the disk, and `table.fetch_queue` has the keys to fetch; or keys
         are due by `now_ms`, and the log has not ended them yet. They are not shown any more, and not called gone before
         all nodes agree.
         """
@@ -55,11 +55,11 @@ cdef class ReadBatch:
         cdef uint16_t key_bytes
         cdef Waiter* waiter
         self.waiters.update_clock()
-        table.patient = self.stopped        # that one has been fetched
+        table.blocking = self.stopped        # that one has been fetched
         try:
             for i in range(self.served, count):
-                if not i % APPROACHED:
-                    prefetch_batch(table, at, min(count - i, APPROACHED))
+                if not i % PREFETCH_BATCH:
+                    prefetch_batch(table, at, min(count - i, PREFETCH_BATCH))
                 waiter = &self.waiters.items[i]
                 key_bytes = load_u16(at)
                 if table.lookup(at + 2, key_bytes, &record, &record_bytes):
@@ -73,15 +73,15 @@ cdef class ReadBatch:
                     (<Sink>waiter.sink).write_reply(
                         waiter.request_id, waiter.opcode, Status.KEY_NOT_FOUND, 0, waiter.received_us, NULL, 0, NULL, 0)
                 at += 2 + key_bytes
-                table.patient = False
-        except WouldWait:
+                table.blocking = False
+        except WouldBlock:
             self.served, self.served_bytes, self.stopped = i, at - self.keys.data, True
-            for _ in range(self.served, min(self.waiters.count, self.served + LOOKED_AHEAD)):
-                table.look_ahead(at + 2, load_u16(at))
+            for _ in range(self.served, min(self.waiters.count, self.served + READAHEAD_ENTRIES)):
+                table.queue_if_cold(at + 2, load_u16(at))
                 at += 2 + load_u16(at)
             return False
         finally:
-            table.patient = True
+            table.blocking = True
         for serve, _ in self.tasks:
             serve()
         self.tasks = []
@@ -105,17 +105,17 @@ cdef class ReadBatch:
 
 cdef inline bint is_expired(const uint8_t* record, uint64_t now_ms) noexcept nogil:
     cdef uint64_t lease = load_u64(record + LEASE_OFFSET)
-    return lease & OWN_TIME and (lease & ~OWN_TIME) <= now_ms
+    return lease & TTL_FLAG and (lease & ~TTL_FLAG) <= now_ms
 
 
 cdef int prefetch_batch(Table table, const uint8_t* at, int count) except -1:
     """Approach `count` keys, each behind its length, that are about to be looked up."""
-    cdef uint32_t[APPROACHED] hashes
+    cdef uint32_t[PREFETCH_BATCH] hashes
     cdef int i
     if count == 1:
         return 0
     for i in range(count):
-        hashes[i] = hash_of(at + 2, load_u16(at))
+        hashes[i] = hash_key(at + 2, load_u16(at))
         at += 2 + load_u16(at)
-    table.approach(hashes, count)
+    table.prefetch_keys(hashes, count)
     return 0

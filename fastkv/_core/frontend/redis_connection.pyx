@@ -31,7 +31,7 @@ from fastkv._core.frontend.replies cimport Outbox
 from fastkv._core.frontend.resp cimport RequestReader
 from fastkv._core.frontend.base_connection cimport BaseConnection
 from fastkv._core.frontend.request_metrics cimport record_reply, read_clock
-from fastkv._core.operations cimport asked_by
+from fastkv._core.operations cimport operation_by_opcode
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMITED_MESSAGE
 from fastkv._core.frontend.resp import RespProtocolError
@@ -323,9 +323,9 @@ cdef class RedisConnection(BaseConnection):
         cdef WriteBuffer puts
         self.wrote = True
         if fast.opcode != Opcode.TXN:
-            return self.ingress.write_parsed(self, number, asked_by(fast.opcode), &fast.command)
+            return self.ingress.write_parsed(self, number, operation_by_opcode(fast.opcode), &fast.command)
         puts = encode_mset(self.reader.data + self.reader.start, self.reader.arguments, self.reader.count)
-        return self.ingress.write(self, number, asked_by(Opcode.TXN), puts.data, puts.length)
+        return self.ingress.write(self, number, operation_by_opcode(Opcode.TXN), puts.data, puts.length)
 
     cdef int reply_rate_limited(self, uint64_t number, uint8_t opcode) except -1:
         """Answer that the user or the address asks for too much."""

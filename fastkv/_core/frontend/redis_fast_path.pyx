@@ -15,7 +15,7 @@ from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
 from fastkv._core.frontend.resp cimport Argument
 from fastkv._core.operations cimport Command
-from fastkv._core.state.leases cimport OWN_TIME, is_possible
+from fastkv._core.state.leases cimport TTL_FLAG, is_valid_ttl
 
 cdef enum:
     MAX_NAME_BYTES = 8
@@ -113,8 +113,8 @@ cdef bint parse_ttl(const uint8_t* text, Py_ssize_t nbytes, int64_t unit_ms, Com
     if not unit_ms or not read_strict_decimal(text, nbytes, &number) or not 0 < number < MAX_TTL_ARGUMENT:
         return False
     command.flags = CommandFlag.WITH_LEASE
-    command.lease = OWN_TIME | <uint64_t>(number * unit_ms)
-    return is_possible(<uint64_t>(number * unit_ms))
+    command.lease = TTL_FLAG | <uint64_t>(number * unit_ms)
+    return is_valid_ttl(<uint64_t>(number * unit_ms))
 
 
 cdef inline int64_t ttl_unit_ms(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:

@@ -11,7 +11,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
-    BYTES_AT_ONCE, KEYS_AT_ONCE, LONGEST_ANSWER, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, RESULT_BYTES, Status,
+    MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_TXN_RESULT_BYTES, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, RESULT_BYTES, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
@@ -238,10 +238,10 @@ cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
 
 cdef bytes TOO_MANY_KEYS_MESSAGE = (
     b"too many keys: a range or lease is limited to %d keys, and a deleted range to %d MiB; nothing was changed,"
-    b" split it into parts" % (KEYS_AT_ONCE, BYTES_AT_ONCE >> 20))
+    b" split it into parts" % (MAX_KEYS_PER_ENTRY, MAX_BYTES_PER_ENTRY >> 20))
 cdef bytes TXN_TOO_LARGE_MESSAGE = (
     b"transaction too large: the limits are %d comparisons and steps, %d nesting levels and %d MiB of results;"
-    b" nothing was changed" % (MAX_STEPS, MAX_DEPTH, LONGEST_ANSWER >> 20))
+    b" nothing was changed" % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20))
 
 
 # What a person reads beside the code. The texts of requests that are wrong in themselves stand here as well, so that

@@ -13,7 +13,7 @@ from fastkv._core.frontend.replies cimport Sink
 from fastkv._core.state.apply cimport Table
 
 from fastkv._core.frontend.replies import status_message
-from fastkv._core.state.store_lookup import WouldWait
+from fastkv._core.state.store_lookup import WouldBlock
 
 
 cdef class UnbatchedRead:
@@ -27,25 +27,25 @@ cdef class UnbatchedRead:
         self.body, self.revision = body, revision
         self.received_us = sink.stats.counts.now_us
 
-    def serve(self, bint patient=False):
-        """Answer from the state as it is now; or, unless `patient`, once what is on the disk has been fetched."""
+    def serve(self, bint blocking=False):
+        """Answer from the state as it is now; or, unless `blocking`, once what is on the disk has been fetched."""
         cdef uint8_t[8] head
         cdef bytes payload
         cdef uint16_t status
         if getattr(self.sink, "congested", False):      # only connections can be
             self.fail(Status.OVERLOADED)
             return
-        self.table.patient = patient
+        self.table.blocking = blocking
         try:
             if self.opcode == Opcode.GET:
                 status, payload = self.table.get_as_of(self.body, self.revision)
             else:
-                status, payload = self.table.read_steps(self.body, patient)
-        except WouldWait as cold:
-            self.table.put_off(cold.args[0], partial(self.serve, True), self.fail)
+                status, payload = self.table.read_txn(self.body, blocking)
+        except WouldBlock as cold:
+            self.table.defer(cold.args[0], partial(self.serve, True), self.fail)
             return
         finally:
-            self.table.patient = True
+            self.table.blocking = True
         store_u64(head, self.table.history.compacted if status == Status.COMPACTED else self.table.revision)
         if status == Status.OK or status == Status.KEY_NOT_FOUND:
             self.sink.write_reply(

@@ -11,7 +11,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint64_t
 
 from fastkv._core.codes cimport MAX_KEY_BYTES
 from fastkv._core.cursor cimport Cursor, cursor_init, cursor_left, read_span, read_u16, read_u32, read_u64
-from fastkv._core.operations cimport logged_as
+from fastkv._core.operations cimport operation_by_kind
 from fastkv._core.state.memtable cimport compare_keys
 
 from hashlib import sha256
@@ -53,7 +53,7 @@ cdef int unwrap(const uint8_t** body, Py_ssize_t* nbytes, User* user) noexcept n
     if not 0 <= user_bytes < nbytes[0]:
         return -1
     kind = body[0][user_bytes]
-    if logged_as(kind) == NULL:
+    if operation_by_kind(kind) == NULL:
         return -1
     body[0] += user_bytes + 1
     nbytes[0] -= user_bytes + 1

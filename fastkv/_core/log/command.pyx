@@ -10,14 +10,14 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from fastkv._core.codes cimport (
-    COMMAND_HEADER_BYTES, CommandFlag, LEASE_TERM_BYTES, MAX_KEY_BYTES, MAX_SESSIONS, NUMBERED_SESSION_BYTES,
+    COMMAND_HEADER_BYTES, CommandFlag, LEASE_REQUEST_BYTES, MAX_KEY_BYTES, MAX_SESSIONS, SESSION_WITH_ID_BYTES,
     OPEN_SESSION, SESSION_ENTRY_BYTES, Status,
 )
 from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u8, read_u16, read_u64,
     store_u16, store_u32, store_u64,
 )
-from fastkv._core.operations cimport Argument, Command, Operation, has_key, logged_as, longest_argument
+from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind, max_argument_bytes
 
 from typing import NamedTuple
 
@@ -55,11 +55,11 @@ cdef inline bint is_valid_argument_length(const Operation* operation, size_t nby
         return nbytes == 0
     if operation.argument == Argument.NUMBER:
         return nbytes == 8
-    if operation.argument == Argument.ADDITION:
+    if operation.argument == Argument.SUFFIX:
         return nbytes >= 4
-    if operation.argument == Argument.BOUND:
+    if operation.argument == Argument.RANGE_END:
         return nbytes <= MAX_KEY_BYTES
-    return operation.argument != Argument.TERM or nbytes == LEASE_TERM_BYTES
+    return operation.argument != Argument.LEASE_REQUEST or nbytes == LEASE_REQUEST_BYTES
 
 
 cdef int parse_command(
@@ -88,7 +88,7 @@ cdef int parse_command(
         return Status.KEY_TOO_LARGE
     if read_span(&cursor, out.key_len, &out.key) < 0:
         return Status.INVALID_REQUEST
-    if cursor_left(&cursor) > longest_argument(operation, value_limit):
+    if cursor_left(&cursor) > max_argument_bytes(operation, value_limit):
         return Status.VALUE_TOO_LARGE
     if not is_valid_argument_length(operation, cursor_left(&cursor)):
         return Status.INVALID_REQUEST
@@ -109,13 +109,13 @@ cdef const uint8_t* peek_key(const uint8_t* body, size_t nbytes, Py_ssize_t* key
 
 
 cdef int parse_session(const uint8_t* body, size_t nbytes, uint32_t* limit, uint64_t* number) noexcept nogil:
-    if nbytes != SESSION_ENTRY_BYTES and nbytes != NUMBERED_SESSION_BYTES:
+    if nbytes != SESSION_ENTRY_BYTES and nbytes != SESSION_WITH_ID_BYTES:
         return Status.INVALID_REQUEST
     if body[0] != OPEN_SESSION or body[1] or body[2] or body[3]:
         return Status.INVALID_REQUEST
     limit[0] = load_u32(body + 4)
     number[0] = 0
-    if nbytes == NUMBERED_SESSION_BYTES:
+    if nbytes == SESSION_WITH_ID_BYTES:
         number[0] = load_u64(body + SESSION_ENTRY_BYTES)
         if not number[0] or is_idempotency_key(number[0]):
             return Status.INVALID_REQUEST
@@ -124,7 +124,7 @@ cdef int parse_session(const uint8_t* body, size_t nbytes, uint32_t* limit, uint
 
 def encode_session(uint32_t limit, uint64_t number=0):
     """The body of the entry that opens a session: `u8 1 | u8 0 | u16 0 | u32 how many may be open | [u64 number]`."""
-    cdef uint8_t[NUMBERED_SESSION_BYTES] body
+    cdef uint8_t[SESSION_WITH_ID_BYTES] body
     if not 0 < limit <= MAX_SESSIONS:
         raise ValueError(f"session limit must be 1 to {MAX_SESSIONS} sessions, got {limit}")
     if is_idempotency_key(number):
@@ -132,7 +132,7 @@ def encode_session(uint32_t limit, uint64_t number=0):
     store_u32(body, OPEN_SESSION)
     store_u32(body + 4, limit)
     store_u64(body + SESSION_ENTRY_BYTES, number)
-    return PyBytes_FromStringAndSize(<char*>body, NUMBERED_SESSION_BYTES if number else SESSION_ENTRY_BYTES)
+    return PyBytes_FromStringAndSize(<char*>body, SESSION_WITH_ID_BYTES if number else SESSION_ENTRY_BYTES)
 
 
 cdef int init_command(
@@ -200,7 +200,7 @@ def encode_command(int kind, bytes key not None, bytes value not None=b"", *, co
     """
     cdef Command command
     cdef bytes body
-    cdef const Operation* operation = logged_as(<uint8_t>kind) if 0 <= kind < 256 else NULL
+    cdef const Operation* operation = operation_by_kind(<uint8_t>kind) if 0 <= kind < 256 else NULL
     init_command(&command, operation, key, value, compare, lease, session)
     body = PyBytes_FromStringAndSize(NULL, command_bytes(&command))
     write_command(&command, <uint8_t*>PyBytes_AS_STRING(body))
@@ -210,7 +210,7 @@ def encode_command(int kind, bytes key not None, bytes value not None=b"", *, co
 def decode_command(uint8_t kind, bytes body not None, *, size_t value_limit_bytes=0xFFFF_FFFF):
     """Take a command's body apart. InvalidCommand, which carries the `Status`, where it is none."""
     cdef Command command
-    cdef const Operation* operation = logged_as(kind)
+    cdef const Operation* operation = operation_by_kind(kind)
     cdef int status = Status.INVALID_REQUEST
     if operation != NULL:
         status = parse_command(

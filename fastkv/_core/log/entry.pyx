@@ -15,7 +15,7 @@ from fastkv._core.cursor cimport load_u32, store_u16, store_u32
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport parse_session
 from fastkv._core.log.txn_codec cimport Requirements, check_command
-from fastkv._core.operations cimport Command, Operation, logged_as
+from fastkv._core.operations cimport Command, Operation, operation_by_kind
 
 from typing import NamedTuple
 
@@ -167,7 +167,7 @@ cdef class EntryBatch:
             kind = unwrap(&body, &nbytes, &user) if at[4] == Kind.ENTRY_AS_USER else at[4]
             if kind < 0:
                 raise InvalidCommand(Status.INVALID_REQUEST)
-            operation = logged_as(kind)
+            operation = operation_by_kind(kind)
             if operation != NULL:
                 status = check_command(operation, body, nbytes, value_limit_bytes, &command, &needs)
                 self.needs_time = self.needs_time or status == Status.OK and needs.time

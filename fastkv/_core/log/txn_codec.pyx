@@ -14,16 +14,16 @@ from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
 from libc.string cimport memcmp, memset
 
 from fastkv._core.codes cimport (
-    CommandFlag, Compared, LeaseDeed, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Opcode, Relation, ScanFlag,
-    STEPS_BESIDE_RANGES, Status,
+    CommandFlag, CompareTarget, LeaseOp, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, Opcode, Relation, ScanFlag,
+    MAX_WRITES_WITH_RANGES, Status,
 )
 from fastkv._core.cursor cimport (
     Cursor, cursor_init, cursor_left, load_u16, load_u32, load_u64, read_span, read_u16, store_u32,
 )
 from fastkv._core.log.command cimport parse_command
-from fastkv._core.operations cimport Argument, Command, Operation, asked_by
-from fastkv._core.state.leases cimport OWN_TIME, can_end, is_possible
-from fastkv._core.state.memtable cimport compare_keys, hash_of
+from fastkv._core.operations cimport Argument, Command, Operation, operation_by_opcode
+from fastkv._core.state.leases cimport TTL_FLAG, is_valid_expiry, is_valid_ttl
+from fastkv._core.state.memtable cimport compare_keys, hash_key
 
 cdef enum:
     BUCKETS = 2048
@@ -135,9 +135,9 @@ cdef int add_write(const Write* write) noexcept:
     """Take a write into the survey. WRITTEN_TWICE where it meets another one."""
     cdef Write* other
     cdef uint16_t place, i
-    cdef uint16_t* bucket = &STATE.buckets[hash_of(write.key, write.key_len) & (BUCKETS - 1)]
+    cdef uint16_t* bucket = &STATE.buckets[hash_key(write.key, write.key_len) & (BUCKETS - 1)]
     if write.is_range or STATE.has_ranges:
-        if STATE.count >= STEPS_BESIDE_RANGES:
+        if STATE.count >= MAX_WRITES_WITH_RANGES:
             return Status.TRANSACTION_TOO_LARGE
         for i in range(STATE.count):
             other = &STATE.writes[i]
@@ -162,26 +162,26 @@ cdef int add_write(const Write* write) noexcept:
 
 
 cdef inline bint names_lease(const Command* command) noexcept nogil:
-    return command.lease != 0 and not command.lease & OWN_TIME
+    return command.lease != 0 and not command.lease & TTL_FLAG
 
 
 cdef int check_compare(const Compare* compare) noexcept nogil:
-    if not Compared.VALUE_OF <= compare.what <= Compared.DELETION_OF or compare.relation > Relation.GREATER:
+    if not CompareTarget.VALUE_OF <= compare.what <= CompareTarget.DELETION_OF or compare.relation > Relation.GREATER:
         return Status.INVALID_REQUEST
-    if compare.what == Compared.DELETION_OF and compare.is_range:
+    if compare.what == CompareTarget.DELETION_OF and compare.is_range:
         return Status.INVALID_REQUEST
     if not compare.key_len:
         return Status.INVALID_KEY
     if compare.key_len > MAX_KEY_BYTES or compare.end_len > MAX_KEY_BYTES:
         return Status.KEY_TOO_LARGE
-    if compare.what != Compared.VALUE_OF and compare.operand_len != 8 or compare.end_len and not compare.is_range:
+    if compare.what != CompareTarget.VALUE_OF and compare.operand_len != 8 or compare.end_len and not compare.is_range:
         return Status.INVALID_REQUEST
     return Status.OK
 
 
 cdef int check_step(const Step* step, Write* place) noexcept:
     """Check a step. `place` says where it stands."""
-    cdef const Operation* operation = asked_by(step.opcode)
+    cdef const Operation* operation = operation_by_opcode(step.opcode)
     cdef const uint8_t* key
     cdef uint16_t key_len
     cdef ScanStep scan
@@ -191,7 +191,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
         return Status.OK if read_get_step(step, &key, &key_len) == 0 else Status.INVALID_REQUEST
     if step.opcode == Opcode.SCAN:
         return Status.OK if read_scan_step(step, &scan) == 0 else Status.INVALID_REQUEST
-    if operation == NULL or operation.argument == Argument.TERM:
+    if operation == NULL or operation.argument == Argument.LEASE_REQUEST:
         return Status.INVALID_REQUEST
     if operation.argument == Argument.STEPS:
         status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
@@ -206,10 +206,10 @@ cdef int check_step(const Step* step, Write* place) noexcept:
     if status != Status.OK:
         return status
     STATE.writes_any = True
-    STATE.needs_time = STATE.needs_time or command.lease & OWN_TIME
+    STATE.needs_time = STATE.needs_time or command.lease & TTL_FLAG
     STATE.names_lease = STATE.names_lease or names_lease(&command)
     place.key, place.key_len = command.key, command.key_len
-    place.is_range = operation.argument == Argument.BOUND
+    place.is_range = operation.argument == Argument.RANGE_END
     place.end, place.end_len = command.value, <uint16_t>command.value_len if place.is_range else 0
     return add_write(place)
 
@@ -238,7 +238,7 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
         status = check_compare(&compare)
         if status != Status.OK:
             return status
-        STATE.compares_deletions = STATE.compares_deletions or compare.what == Compared.DELETION_OF
+        STATE.compares_deletions = STATE.compares_deletions or compare.what == CompareTarget.DELETION_OF
     for i in range(txn_header.then + <int>txn_header.otherwise):
         if i == txn_header.then:
             place.branches[place.depth - 1] |= 1
@@ -252,16 +252,16 @@ cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noex
 
 cdef int check_lease(const Operation* operation, const Command* command) noexcept nogil:
     cdef uint8_t lease_op
-    if operation.argument == Argument.TERM:
+    if operation.argument == Argument.LEASE_REQUEST:
         lease_op = command.value[0]
-        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseDeed.GRANT <= lease_op <= LeaseDeed.REVOKE:
+        if command.flags & ~CommandFlag.WITH_SESSION or not LeaseOp.GRANT <= lease_op <= LeaseOp.REVOKE:
             return Status.INVALID_REQUEST
-        if lease_op == LeaseDeed.GRANT and not is_possible(load_u64(command.value + 16)):
+        if lease_op == LeaseOp.GRANT and not is_valid_ttl(load_u64(command.value + 16)):
             return Status.INVALID_TTL
     elif command.flags & CommandFlag.WITH_LEASE:
-        if operation.argument == Argument.NOTHING or operation.argument == Argument.BOUND or not command.lease:
+        if operation.argument == Argument.NOTHING or operation.argument == Argument.RANGE_END or not command.lease:
             return Status.INVALID_REQUEST       # what is deleted has no lease
-        if command.lease & OWN_TIME and not can_end(command.lease):
+        if command.lease & TTL_FLAG and not is_valid_expiry(command.lease):
             return Status.INVALID_TTL
     return Status.OK
 
@@ -274,12 +274,12 @@ cdef int check_command(
     cdef int status = parse_command(operation, body, nbytes, value_limit, out)
     if status != Status.OK:
         return status
-    needs.log, needs.time, needs.deletions = True, bool(out.lease & OWN_TIME), False
-    needs.lease = operation.argument == Argument.TERM or names_lease(out)
+    needs.log, needs.time, needs.deletions = True, bool(out.lease & TTL_FLAG), False
+    needs.lease = operation.argument == Argument.LEASE_REQUEST or names_lease(out)
     if out.flags & CommandFlag.COMPARE and operation.decide == NULL:
         return Status.INVALID_REQUEST
     if operation.argument != Argument.STEPS:
-        needs.time = needs.time or operation.argument == Argument.TERM
+        needs.time = needs.time or operation.argument == Argument.LEASE_REQUEST
         return check_lease(operation, out)
     if out.flags & CommandFlag.WITH_LEASE:
         return Status.INVALID_REQUEST
@@ -302,7 +302,7 @@ cdef void complete_command(
     cdef Step step
     cdef Command nested
     cdef int _
-    if operation.argument == Argument.ADDITION:
+    if operation.argument == Argument.SUFFIX:
         store_u32(end - command.value_len, <uint32_t>value_limit)
     elif operation.argument == Argument.STEPS:
         cursor_init(&cursor, end - command.value_len, command.value_len)
@@ -311,6 +311,6 @@ cdef void complete_command(
             read_compare(&cursor, &compare)
         for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
-            operation = asked_by(step.opcode)
+            operation = operation_by_opcode(step.opcode)
             if operation != NULL and parse_command(operation, step.body, step.nbytes, UINT32_MAX, &nested) == Status.OK:
                 complete_command(operation, &nested, <uint8_t*>step.body + step.nbytes, value_limit)

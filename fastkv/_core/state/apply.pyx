@@ -15,28 +15,28 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseDeed, MAX_LEASES, RESULT_BYTES, Status
+from fastkv._core.codes cimport CommandFlag, ENTRY_HEADER_BYTES, Kind, LeaseOp, MAX_LEASES, RESULT_BYTES, Status
 from fastkv._core.cursor cimport load_u32, load_u64
 from fastkv._core.log.as_user cimport User, unwrap
 from fastkv._core.log.command cimport is_idempotency_key, parse_command, parse_session, peek_key
 from fastkv._core.log.entry cimport EntryBatch
-from fastkv._core.operations cimport Argument, Command, Operation, has_key, logged_as
-from fastkv._core.state.store_lookup cimport Finder
+from fastkv._core.operations cimport Argument, Command, Operation, has_key, operation_by_kind
+from fastkv._core.state.store_lookup cimport StoreLookup
 from fastkv._core.state.history cimport Cause, History
-from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyRecall
-from fastkv._core.state.keyspace cimport Keys
+from fastkv._core.state.idempotency cimport KEY_IS_NEW, KEY_REUSED, KeyLookup
+from fastkv._core.state.keyspace cimport Keyspace
 from fastkv._core.state.lease_access cimport LeaseAccess
-from fastkv._core.state.leases cimport EXPIRED_AT_ONCE, Due, Held, Lease, held_key
-from fastkv._core.state.memtable cimport APPROACHED, Memtable, hash_of
+from fastkv._core.state.leases cimport MAX_EXPIRED_PER_ENTRY, Expiry, ExpiringKey, Lease, entry_key
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, Memtable, hash_key
 from fastkv._core.state.record_cache cimport RecordCache
 from fastkv._core.state.result cimport Result, write_result
-from fastkv._core.state.sessions cimport FORGOTTEN, NEW, Recall, Session
+from fastkv._core.state.sessions cimport TOO_OLD, NEW, SequenceState, Session
 from fastkv._core.state.state_hash cimport FINEST_STEP, HashPoints
-from fastkv._core.state.transaction cimport Spent, delete_range, transact
+from fastkv._core.state.transaction cimport TxnUsage, delete_range, apply_txn
 
-from fastkv._core.state.store_lookup import WouldWait
+from fastkv._core.state.store_lookup import WouldBlock
 from fastkv._core.state.keyspace import EmptyView
-from fastkv._core.state.state_hash import load_sessions
+from fastkv._core.state.state_hash import load_system_state
 from fastkv._core.state.read_view import TableView
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
@@ -47,36 +47,36 @@ class CorruptEntry(AssertionError):
     """A committed entry that cannot be read. The node has to stop."""
 
 
-cdef class Table(Keys):
+cdef class Table(Keyspace):
     """The whole state, over a store: `store_get(key)` finds what no memtable holds (a record, or None).
 
-    `revision`, `key_count`, `state_hash` and `sessions` are those of the store at the start: the cluster's count of
+    `revision`, `key_count`, `state_hash` and `system_records` are those of the store at the start: the cluster's count of
     changes, live keys, the sum of the state's digests, which is equal on all nodes that have applied as much, and the
     (key, record) pairs of sessions, idempotency keys and leases. `store_view()` opens a view of the store, and
     `store_leased()` has the keys with a lease, as (key, lease field).
     """
 
     def __init__(
-        self, store_get, uint64_t revision=0, uint64_t key_count=0, uint64_t state_hash=0, sessions=(), *,
+        self, store_get, uint64_t revision=0, uint64_t key_count=0, uint64_t state_hash=0, system_records=(), *,
         store_view=EmptyView, store_leased=tuple, store_peek=None, store_is_warm=None, size_t cache_bytes=0,
     ):
         self.store_get, self.store_view, self.store_leased = store_get, store_view, store_leased
         self.store_peek, self.store_is_warm = store_peek or store_get, store_is_warm
-        self.finder = store_get if isinstance(store_get, Finder) else None
+        self.store_lookup = store_get if isinstance(store_get, StoreLookup) else None
         self.cache_bytes = cache_bytes
-        self.patient = True
-        self.awaited = []
-        self.told = WriteBuffer()
+        self.blocking = True
+        self.fetch_queue = []
+        self.txn_payload = WriteBuffer()
         self.expired_count = 0
         self.views = []
         self.newest_view = 0
-        self.answer = WriteBuffer()
-        self.restart(revision, key_count, state_hash, sessions)
+        self.payload = WriteBuffer()
+        self.restart(revision, key_count, state_hash, system_records)
 
-    def restart(self, uint64_t revision, uint64_t key_count, uint64_t state_hash, sessions):
+    def restart(self, uint64_t revision, uint64_t key_count, uint64_t state_hash, system_records):
         """Begin anew with what the store has now. Views have to be closed before.
 
-        ValueError where `sessions` are none.
+        ValueError where `system_records` are none.
         """
         if self.views:
             raise AssertionError(f"{len(self.views)} views are open")
@@ -87,8 +87,8 @@ cdef class Table(Keys):
         self.revision = revision
         self.key_count = key_count
         self.history = History(revision)
-        self.beside_keys = load_sessions(sessions)
-        self.sessions, self.keys, self.leases, self.rules, self.deletions = self.beside_keys
+        self.system_state = load_system_state(system_records)
+        self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions = self.system_state
         self.lease_access = LeaseAccess(self.leases)
         if self.leases.time_ms:         # without it, nothing has ever had a lease
             self.leases.load_keys(self.store_leased())
@@ -104,103 +104,103 @@ cdef class Table(Keys):
             return Status.FUTURE_REVISION, b""
         if revision < self.history.compacted:
             return Status.COMPACTED, b""
-        changed, record = self.history.before(key, revision)
+        changed, record = self.history.record_at(key, revision)
         if not changed:
             record = self.get(key)
         return (Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record)
 
-    def read_steps(self, bytes steps not None, bint patient=True):
-        """(status, answer) of a transaction that changes nothing. Who is not `patient` may get WouldWait."""
+    def read_txn(self, bytes steps not None, bint blocking=True):
+        """(status, answer) of a transaction that changes nothing. Who is not `blocking` may get WouldBlock."""
         cdef Result result = Result(0, NULL, 0, Status.OK, 0)
-        self.patient, patient = patient, self.patient
+        self.blocking, blocking = blocking, self.blocking
         try:
-            if transact(self, <const uint8_t*>PyBytes_AS_STRING(steps), PyBytes_GET_SIZE(steps), self.told, &result):
+            if apply_txn(self, <const uint8_t*>PyBytes_AS_STRING(steps), PyBytes_GET_SIZE(steps), self.txn_payload, &result):
                 raise AssertionError("a transaction that was to read only has changed something")
         finally:
-            self.patient = patient
-        return result.status, (<const char*>result.answer)[:result.answer_len] if result.answer_len else b""
+            self.blocking = blocking
+        return result.status, (<const char*>result.payload)[:result.payload_len] if result.payload_len else b""
 
     # -- applying ----------------------------------------------------------------------------------------------------
 
     def apply(
         self, EntryBatch batch not None, Py_ssize_t start, Py_ssize_t stop, uint64_t first_index,
-        WriteBuffer results=None, bint patient=True,
+        WriteBuffer results=None, bint blocking=True,
     ):
         """Apply entries `start` to `stop - 1` of a committed batch; append a result for each where asked to.
 
         `first_index` is the log index of entry `start`. Answers the place behind the last entry that was applied:
         `stop`, or an earlier one where the answers are many bytes. Raises CorruptEntry where an entry cannot be read.
 
-        Who is not `patient` gets an earlier one, too, where the next entry needs a record that is on the disk. Then
-        `awaited` has its key, and those of the entries behind it that will have to wait as well.
+        Who is not `blocking` gets an earlier one, too, where the next entry needs a record that is on the disk. Then
+        `fetch_queue` has its key, and those of the entries behind it that will have to wait as well.
         """
         cdef Result result
         cdef const uint8_t* at
-        cdef Py_ssize_t answers = 0
+        cdef Py_ssize_t payload_bytes = 0
         cdef uint64_t index = first_index
         cdef Py_ssize_t i = start
         if not 0 <= start <= stop <= batch.count:
             raise IndexError(f"no entries {start} to {stop} in a batch of {batch.count}")
         batch.index_entries()
-        self.patient = patient
+        self.blocking = blocking
         try:
             for i in range(start, stop):
-                if not (i - start) % APPROACHED:
-                    self.approach_entries(batch, i, min(stop, i + APPROACHED))
+                if not (i - start) % PREFETCH_BATCH:
+                    self.prefetch_entries(batch, i, min(stop, i + PREFETCH_BATCH))
                 at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
                 result = Result(0, NULL, 0, Status.OK, 0)
                 self.apply_entry(at[4], at + ENTRY_HEADER_BYTES, load_u32(at), index, &result)
                 if not index % FINEST_STEP:
-                    self.points.note(index, self.hash_now())
+                    self.points.record(index, self.hash_now())
                 index += 1
                 if results is not None:
-                    write_result(&result, results.extend(RESULT_BYTES + <Py_ssize_t>result.answer_len))
-                    answers += result.answer_len
-                    if answers >= ANSWERS_BYTES:
+                    write_result(&result, results.extend(RESULT_BYTES + <Py_ssize_t>result.payload_len))
+                    payload_bytes += result.payload_len
+                    if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL:
                         return i + 1
-        except WouldWait as away:
-            self.awaited.append(away.args[0])       # it may be of a transaction
-            self.look_ahead_in(batch, i, min(stop, i + LOOKED_AHEAD))
+        except WouldBlock as blocked:
+            self.fetch_queue.append(blocked.args[0])       # it may be of a transaction
+            self.queue_cold_keys(batch, i, min(stop, i + READAHEAD_ENTRIES))
             return i
         finally:
-            self.patient = True
+            self.blocking = True
         return stop
 
-    cdef int look_ahead_in(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
+    cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
         """Note the keys of these entries whose records are on the disk. A transaction's come when it is its turn."""
         cdef const uint8_t* at
         cdef const uint8_t* key
         cdef Py_ssize_t i, key_len = 0
         for i in range(start, stop):
             at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
-            if logged_as(at[4]) != NULL and has_key(logged_as(at[4])):
+            if operation_by_kind(at[4]) != NULL and has_key(operation_by_kind(at[4])):
                 key = peek_key(at + ENTRY_HEADER_BYTES, load_u32(at), &key_len)
                 if key != NULL:
-                    self.look_ahead(key, key_len)
+                    self.queue_if_cold(key, key_len)
         return 0
 
-    cdef int approach_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
-        cdef uint32_t[APPROACHED] hashes
+    cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
+        cdef uint32_t[PREFETCH_BATCH] hashes
         cdef const uint8_t* at
         cdef const uint8_t* key
         cdef Py_ssize_t i, key_len = 0
         cdef int count = 0
         for i in range(start, stop):
             at = <const uint8_t*>PyBytes_AS_STRING(batch.data) + batch.offsets[i]
-            if logged_as(at[4]) == NULL or not has_key(logged_as(at[4])):
+            if operation_by_kind(at[4]) == NULL or not has_key(operation_by_kind(at[4])):
                 continue
             key = peek_key(at + ENTRY_HEADER_BYTES, load_u32(at), &key_len)
             if key != NULL:
-                hashes[count] = hash_of(key, key_len)
+                hashes[count] = hash_key(key, key_len)
                 count += 1
         if count > 1:
-            self.approach(hashes, count)
+            self.prefetch_keys(hashes, count)
         return 0
 
     cdef int apply_entry(
         self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes, uint64_t index, Result* result,
     ) except -1:
-        cdef const Operation* operation = logged_as(kind)
+        cdef const Operation* operation = operation_by_kind(kind)
         cdef Command command
         cdef uint32_t limit = 0
         cdef uint64_t number = 0
@@ -212,27 +212,27 @@ cdef class Table(Keys):
             if wrapped < 0:
                 status = Status.INVALID_REQUEST
             else:
-                operation, user = logged_as(wrapped), &sender
+                operation, user = operation_by_kind(wrapped), &sender
         if operation != NULL:
             status = parse_command(operation, body, nbytes, NO_VALUE_LIMIT, &command)
             if status == Status.OK:
                 if command.flags & CommandFlag.WITH_SESSION:
                     return self.apply_once(operation, &command, user, index, result)
-                return self.apply_command(operation, &command, user, index, result)
+                return self.dispatch_command(operation, &command, user, index, result)
         elif kind == Kind.ENTRY_SESSION:
             status = parse_session(body, nbytes, &limit, &number)
             if status == Status.OK:
                 result.revision = number or index
                 return self.sessions.open(result.revision, index, limit)
         elif kind == Kind.ENTRY_TIME:
-            limit = load_u32(body + 8) if nbytes == 12 else EXPIRED_AT_ONCE
-            status = Status.OK if nbytes in (8, 12) and 0 < limit <= EXPIRED_AT_ONCE else Status.INVALID_REQUEST
+            limit = load_u32(body + 8) if nbytes == 12 else MAX_EXPIRED_PER_ENTRY
+            status = Status.OK if nbytes in (8, 12) and 0 < limit <= MAX_EXPIRED_PER_ENTRY else Status.INVALID_REQUEST
             if status == Status.OK:
                 self.apply_time(load_u64(body), limit)
         elif kind == Kind.ENTRY_RULES:
             status = Status.OK if nbytes >= 8 else Status.INVALID_REQUEST
             if status == Status.OK:
-                self.rules.change(body, nbytes)
+                self.auth.apply_change(body, nbytes)
         if status != Status.OK:
             raise CorruptEntry(f"entry {index}, of kind {kind} and {nbytes} bytes, is committed and cannot be read")
         result.revision = self.revision
@@ -243,18 +243,18 @@ cdef class Table(Keys):
     ) except -1:
         """Apply a command of a session. If it has been applied before, its result is the first one."""
         cdef Session* session
-        cdef Recall known
+        cdef SequenceState known
         if is_idempotency_key(command.client_id):
             return self.apply_keyed(operation, command, user, index, result)
         session = self.sessions.find(command.client_id)
-        known = FORGOTTEN
+        known = TOO_OLD
         if session != NULL:
-            known = self.sessions.recall(session, command.sequence, result)
+            known = self.sessions.lookup(session, command.sequence, result)
             if known == NEW:
-                self.apply_command(operation, command, user, index, result)
-                self.sessions.remember(session, command.sequence, result)
-            self.sessions.used(session, index)
-        if known == FORGOTTEN:
+                self.dispatch_command(operation, command, user, index, result)
+                self.sessions.save(session, command.sequence, result)
+            self.sessions.touch(session, index)
+        if known == TOO_OLD:
             result.status = Status.SESSION_EXPIRED
         return 0
 
@@ -262,15 +262,15 @@ cdef class Table(Keys):
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         """Apply a command with an idempotency key, as `apply_once` does."""
-        cdef KeyRecall known = self.keys.recall(command, result)
+        cdef KeyLookup known = self.idempotency_keys.lookup(command, result)
         if known == KEY_IS_NEW:
-            self.apply_command(operation, command, user, index, result)
-            self.keys.remember(command, index, result)
+            self.dispatch_command(operation, command, user, index, result)
+            self.idempotency_keys.save(command, index, result)
         elif known == KEY_REUSED:
             result.status = Status.INVALID_REQUEST
         return 0
 
-    cdef int apply_command(
+    cdef int dispatch_command(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
         cdef int changed
@@ -278,93 +278,93 @@ cdef class Table(Keys):
             result.status, result.revision = Status.PERMISSION_DENIED, self.revision
             return 0
         if operation.decide != NULL:
-            changed = self.carry_out(operation, command, result)
+            changed = self.apply_command(operation, command, result)
         elif operation.argument == Argument.STEPS:
-            changed = transact(self, command.value, command.value_len, self.told, result)
-        elif operation.argument == Argument.BOUND:
+            changed = apply_txn(self, command.value, command.value_len, self.txn_payload, result)
+        elif operation.argument == Argument.RANGE_END:
             changed = self.apply_range(command, result)
         else:
             changed = self.apply_lease(command.value, user.user_id if user != NULL else 0, index, result)
-        return self.settle_entry(changed)
+        return self.finish_entry(changed)
 
     cdef int apply_range(self, const Command* command, Result* result) except -1:
-        cdef Spent spent = Spent(0, 0, False)
-        result.status = delete_range(self, command.key, command.key_len, command.value, command.value_len, &spent)
-        result.revision = self.revision + spent.changed
+        cdef TxnUsage usage = TxnUsage(0, 0, False)
+        result.status = delete_range(self, command.key, command.key_len, command.value, command.value_len, &usage)
+        result.revision = self.revision + usage.changed
         if result.status == Status.OK:
-            result.answer, result.answer_len = self.answer_number(spent.keys), 8
-        return spent.changed
+            result.payload, result.payload_len = self.number_payload(usage.keys), 8
+        return usage.changed
 
-    cdef int apply_lease(self, const uint8_t* term, uint64_t owner, uint64_t index, Result* result) except -1:
+    cdef int apply_lease(self, const uint8_t* request, uint64_t owner, uint64_t index, Result* result) except -1:
         """Answers whether keys have ended with the lease."""
         cdef Lease* lease
-        cdef bint any_keys, patient = self.patient
+        cdef bint any_keys, blocking = self.blocking
         result.revision = self.revision
-        if term[0] == LeaseDeed.GRANT:
+        if request[0] == LeaseOp.GRANT:
             if self.leases.count >= MAX_LEASES:
                 result.status = Status.TOO_MANY_LEASES
                 return 0
-            self.leases.grant(index, load_u64(term + 16), self.leases.time_ms + load_u64(term + 16), owner)
-            result.answer, result.answer_len = self.answer_number(index), 8
+            self.leases.grant(index, load_u64(request + 16), self.leases.time_ms + load_u64(request + 16), owner)
+            result.payload, result.payload_len = self.number_payload(index), 8
             return 0
-        lease = self.leases.find(load_u64(term + 8))
+        lease = self.leases.find(load_u64(request + 8))
         if lease == NULL:
             result.status = Status.LEASE_NOT_FOUND
             return 0
-        if term[0] == LeaseDeed.KEEP_ALIVE:
+        if request[0] == LeaseOp.KEEP_ALIVE:
             self.leases.keep_alive(lease)
-            result.answer, result.answer_len = self.answer_number(lease.ttl_ms), 8
+            result.payload, result.payload_len = self.number_payload(lease.ttl_ms), 8
             return 0
         any_keys = lease.count > 0
-        if not patient:
-            self.need(self.leases.keys_of(lease))
-        self.patient = True             # what is done in part cannot be begun again
-        self.end_lease(lease, Cause.DELETED)
-        self.patient = patient
+        if not blocking:
+            self.require_in_memory(self.leases.keys_of(lease))
+        self.blocking = True             # what is done in part cannot be begun again
+        self.remove_lease(lease, Cause.DELETED)
+        self.blocking = blocking
         result.revision = self.revision + any_keys
         return any_keys
 
-    cdef int end_lease(self, Lease* lease, Cause cause) except -1:
+    cdef int remove_lease(self, Lease* lease, Cause cause) except -1:
         cdef bytes key
         for key in self.leases.keys_of(lease):
             self.remove(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), cause)
-        return self.leases.end(lease)
+        return self.leases.remove(lease)
 
-    cdef int apply_time(self, uint64_t time_ms, uint32_t most) except -1:
+    cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1:
         """Set the cluster's time, and delete what is due by then.
 
-        If that is more than `most` keys, the next entries delete the rest, so that other commands have their turn.
+        If that is more than `limit` keys, the next entries delete the rest, so that other commands have their turn.
         """
-        cdef Due* due
-        cdef Held* held
-        cdef Py_ssize_t ended = 0
-        cdef bint patient = self.patient
-        if not patient:
-            self.need(self.leases.keys_due(time_ms, most))
-        self.patient = True             # what is done in part cannot be begun again
+        cdef Expiry* expiry
+        cdef ExpiringKey* entry
+        cdef Py_ssize_t expired = 0
+        cdef bint blocking = self.blocking
+        if not blocking:
+            self.require_in_memory(self.leases.keys_expiring_by(time_ms, limit))
+        self.blocking = True             # what is done in part cannot be begun again
         self.leases.set_time(time_ms)
-        due = self.leases.first_due()
-        while due != NULL and due.deadline <= self.leases.time_ms and ended < most:
-            if due.is_lease:
-                ended += (<Lease*>due).count
-                self.end_lease(<Lease*>due, Cause.EXPIRED)
+        expiry = self.leases.next_expiry()
+        while expiry != NULL and expiry.deadline <= self.leases.time_ms and expired < limit:
+            if expiry.is_lease:
+                expired += (<Lease*>expiry).count
+                self.remove_lease(<Lease*>expiry, Cause.EXPIRED)
             else:
-                held = <Held*>due
-                self.remove(held_key(held), held.key_len, Cause.EXPIRED)
-                ended += 1
-            due = self.leases.first_due()
-        self.patient = patient
-        self.expired_count += ended
-        return self.settle_entry(ended > 0)
+                entry = <ExpiringKey*>expiry
+                self.remove(entry_key(entry), entry.key_len, Cause.EXPIRED)
+                expired += 1
+            expiry = self.leases.next_expiry()
+        self.blocking = blocking
+        self.expired_count += expired
+        return self.finish_entry(expired > 0)
 
-    cdef const uint8_t* answer_number(self, uint64_t number) except NULL:
-        self.answer.clear()
-        self.answer.put_u64(number)
-        return self.answer.data
+    cdef const uint8_t* number_payload(self, uint64_t number) except NULL:
+        self.payload.clear()
+        self.payload.put_u64(number)
+        return self.payload.data
 
     cdef uint64_t hash_now(self) noexcept nogil:
         return (
-            self.data_hash + self.sessions.digest + self.keys.digest + self.leases.digest + self.rules.digest
+            self.data_hash + self.sessions.digest + self.idempotency_keys.digest + self.leases.digest + self.auth.digest
             + self.deletions.digest)
 
     @property
@@ -374,7 +374,7 @@ cdef class Table(Keys):
 
     def hash_points(self):
         """(index, state hash) after some of the entries applied here, oldest first: see `state_hash.HashPoints`."""
-        return self.points.listed()
+        return self.points.to_list()
 
     # -- generations -------------------------------------------------------------------------------------------------
 
@@ -397,21 +397,21 @@ cdef class Table(Keys):
         """Freeze the active memtable, to be written to the store; a new one takes its place."""
         if self.flushing is not None and not self.is_stored:
             raise AssertionError("one checkpoint at a time")
-        self.settle(NO_LIMIT)
+        self.warm_cache(NO_LIMIT)
         self.flushing, self.is_stored = self.active, False
         self.active = Memtable()
         return self.flushing
 
-    def take_session_changes(self):
+    def take_system_changes(self):
         """(key, record or None) of what is kept beside the keys, and has changed since the last time.
 
         They go with the memtable that is frozen at the same moment.
         """
-        return [change for part in self.beside_keys for change in part.take_changes()]
+        return [change for part in self.system_state for change in part.take_changes()]
 
-    def session_records(self):
+    def system_records(self):
         """(key, record) of all that is kept beside the keys."""
-        return [record for part in self.beside_keys for record in part.records()]
+        return [record for part in self.system_state for record in part.records()]
 
     @property
     def session_count(self):
@@ -419,19 +419,19 @@ cdef class Table(Keys):
         return self.sessions.count
 
     def flushed(self):
-        """Note that the store has what was frozen. That stays until the cache has it, too: see `settle`."""
+        """Note that the store has what was frozen. That stays until the cache has it, too: see `warm_cache`."""
         if self.flushing is None or self.is_stored:
             raise AssertionError("no checkpoint is under way")
-        self.is_stored, self.settled = True, self.flushing.first()
-        if not self.cache.most_slabs:
+        self.is_stored, self.warm_position = True, self.flushing.first()
+        if not self.cache.max_slabs:
             self.flushing = None
 
-    def settle(self, Py_ssize_t most):
+    def warm_cache(self, Py_ssize_t limit):
         """Let the cache take over some keys of what was flushed, about so many: all at once would take long."""
         if self.flushing is None or not self.is_stored:
             return
-        self.cache.take_over(&self.settled, most)
-        if self.settled.leaf == NULL:
+        self.cache.copy_from_memtable(&self.warm_position, limit)
+        if self.warm_position.leaf == NULL:
             self.flushing = None
 
     def view(self, store_view):

@@ -8,7 +8,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.stdint cimport uint8_t
 
-from fastkv._core.state.huge_pages cimport wish_large_pages
+from fastkv._core.state.huge_pages cimport advise_huge_pages
 
 cdef Py_ssize_t CHUNK_BYTES = 1 << 18
 cdef Py_ssize_t LARGE_CHUNK_BYTES = 32 << 20
@@ -29,19 +29,19 @@ cdef class Arena:
     cdef void* allocate(self, Py_ssize_t nbytes) except NULL:
         cdef bytes chunk
         cdef void* at
-        cdef Py_ssize_t room = LARGE_CHUNK_BYTES if self.is_large else CHUNK_BYTES
+        cdef Py_ssize_t chunk_bytes = LARGE_CHUNK_BYTES if self.is_large else CHUNK_BYTES
         nbytes = (nbytes + 7) & ~7
         self.nbytes += nbytes
         if nbytes > self.free_bytes:
-            if nbytes > room // 4:      # it gets a chunk of its own, and leaves the open one open
-                room = nbytes
-            chunk = spare.pop() if spare and room == LARGE_CHUNK_BYTES else PyBytes_FromStringAndSize(NULL, room + 8)
+            if nbytes > chunk_bytes // 4:      # it gets a chunk of its own, and leaves the open one open
+                chunk_bytes = nbytes
+            chunk = spare.pop() if spare and chunk_bytes == LARGE_CHUNK_BYTES else PyBytes_FromStringAndSize(NULL, chunk_bytes + 8)
             self.chunks.append(chunk)
             at = <void*>((<size_t>PyBytes_AS_STRING(chunk) + 7) & ~<size_t>7)
-            if room == nbytes:
+            if chunk_bytes == nbytes:
                 return at
-            self.free_at, self.free_bytes = <uint8_t*>at, room
-            wish_large_pages(at, room)
+            self.free_at, self.free_bytes = <uint8_t*>at, chunk_bytes
+            advise_huge_pages(at, chunk_bytes)
         at = self.free_at
         self.free_at += nbytes
         self.free_bytes -= nbytes

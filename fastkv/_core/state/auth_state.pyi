@@ -2,7 +2,7 @@ from collections.abc import Iterable
 
 KEY: bytes
 
-class Rules:
+class AuthState:
     version: int
     document: bytes
     digest: int

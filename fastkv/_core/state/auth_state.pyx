@@ -13,19 +13,19 @@ from fastkv._core.state.digest cimport digest_record
 KEY = b"A"
 
 
-cdef class Rules:
+cdef class AuthState:
     """Nothing at first. Its record is `u64 version | document`."""
 
     def __cinit__(self):
         self.document = b""
 
-    cdef int change(self, const uint8_t* body, Py_ssize_t nbytes) except -1:
+    cdef int apply_change(self, const uint8_t* body, Py_ssize_t nbytes) except -1:
         if load_u64(body) == self.version:
-            self.take(self.version + 1, PyBytes_FromStringAndSize(<const char*>body + 8, nbytes - 8))
+            self.set_document(self.version + 1, PyBytes_FromStringAndSize(<const char*>body + 8, nbytes - 8))
             self.changed = True
         return 0
 
-    cdef int take(self, uint64_t version, bytes document) except -1:
+    cdef int set_document(self, uint64_t version, bytes document) except -1:
         cdef bytes record = version.to_bytes(8, "little") + document
         self.version, self.document = version, document
         self.digest = digest_record(
@@ -47,4 +47,4 @@ cdef class Rules:
         for key, record in pairs:
             if key != KEY or len(record) < 8 or self.version:
                 raise ValueError(f"{key!r} is no document of who may do what")
-            self.take(int.from_bytes(record[:8], "little"), record[8:])
+            self.set_document(int.from_bytes(record[:8], "little"), record[8:])

@@ -2,7 +2,7 @@ from collections.abc import Iterable
 
 KEY: bytes
 
-class Deletions:
+class DeleteRevisions:
     digest: int
     def records(self) -> list[tuple[bytes, bytes]]: ...
     def take_changes(self) -> list[tuple[bytes, bytes]]: ...

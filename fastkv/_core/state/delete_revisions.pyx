@@ -24,50 +24,50 @@ cdef inline uint16_t group_of(const uint8_t* key, Py_ssize_t key_len) noexcept n
     return digest_bytes(key, key_len, OF_DELETIONS) % GROUPS
 
 
-cdef inline uint8_t* place_of(bytearray revisions, uint16_t group) noexcept:
+cdef inline uint8_t* revision_ptr(bytearray revisions, uint16_t group) noexcept:
     return <uint8_t*>PyByteArray_AS_STRING(revisions) + 8 * group
 
 
 cdef inline uint64_t digest_of(bytearray revisions, uint16_t group) noexcept:
-    return digest_numbers(group, load_u64(place_of(revisions, group)), 0, 0, OF_DELETIONS)
+    return digest_numbers(group, load_u64(revision_ptr(revisions, group)), 0, 0, OF_DELETIONS)
 
 
-cdef class Deletions:
+cdef class DeleteRevisions:
     """Nothing at first. Its record has a u64 for each group."""
 
     def __cinit__(self):
-        self.noted = WriteBuffer()
+        self.pending = WriteBuffer()
 
     cdef uint64_t last(self, const uint8_t* key, Py_ssize_t key_len, uint64_t revision) noexcept:
         if self.revisions is None:
-            self.unsettled = True
+            self.needs_commit = True
             return revision
-        return load_u64(place_of(self.revisions, group_of(key, key_len)))
+        return load_u64(revision_ptr(self.revisions, group_of(key, key_len)))
 
-    cdef int note(self, const uint8_t* key, Py_ssize_t key_len) except -1:
+    cdef int add_pending(self, const uint8_t* key, Py_ssize_t key_len) except -1:
         if self.revisions is not None:
-            self.noted.put_u16(group_of(key, key_len))
-            self.unsettled = True
+            self.pending.put_u16(group_of(key, key_len))
+            self.needs_commit = True
         return 0
 
-    cdef void take_back(self) noexcept:
-        self.noted.length = 0
+    cdef void rollback(self) noexcept:
+        self.pending.length = 0
 
-    cdef int settle(self, uint64_t revision) except -1:
+    cdef int commit(self, uint64_t revision) except -1:
         cdef Py_ssize_t at
         cdef uint16_t group
         if self.revisions is None:
-            self.take(revision.to_bytes(8, "little") * GROUPS)
-        for at in range(0, self.noted.length, 2):
-            group = load_u16(self.noted.data + at)
+            self.set_record(revision.to_bytes(8, "little") * GROUPS)
+        for at in range(0, self.pending.length, 2):
+            group = load_u16(self.pending.data + at)
             self.digest -= digest_of(self.revisions, group)
-            store_u64(place_of(self.revisions, group), revision)
+            store_u64(revision_ptr(self.revisions, group), revision)
             self.digest += digest_of(self.revisions, group)
-        self.noted.clear()
-        self.unsettled, self.changed = False, True
+        self.pending.clear()
+        self.needs_commit, self.changed = False, True
         return 0
 
-    cdef int take(self, bytes record) except -1:
+    cdef int set_record(self, bytes record) except -1:
         cdef uint16_t group
         self.revisions = bytearray(record)
         for group in range(GROUPS):
@@ -88,4 +88,4 @@ cdef class Deletions:
         for key, record in pairs:
             if key != KEY or len(record) != 8 * GROUPS or self.revisions is not None:
                 raise ValueError(f"{key!r} is no table of deletions")
-            self.take(record)
+            self.set_record(record)

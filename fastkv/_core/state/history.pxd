@@ -25,9 +25,9 @@ cdef enum:
 cdef struct Event:
     uint64_t revision
     const uint8_t* key
-    const uint8_t* former           # the record before; nothing where there was no key
+    const uint8_t* prev           # the record before; nothing where there was no key
     const uint8_t* record           # the record behind; nothing where there is no key any more
-    uint32_t former_len
+    uint32_t prev_len
     uint32_t record_len
     uint16_t key_len
     uint8_t cause
@@ -38,11 +38,11 @@ cdef struct Block:
     Py_ssize_t length
     Py_ssize_t capacity
     uint64_t last_revision
-    uint64_t touched                # when the last change was written
+    uint64_t last_write                # when the last change was written
 
 
 # A place between two changes. Blocks keep their numbers, so a place stays good while changes are added.
-cdef struct Spot:
+cdef struct HistoryPosition:
     uint64_t number
     Py_ssize_t at
 
@@ -50,7 +50,7 @@ cdef struct Spot:
 cdef class History:
     cdef Block* blocks
     cdef Py_ssize_t count
-    cdef Py_ssize_t room
+    cdef Py_ssize_t block_capacity
     cdef uint64_t first_number      # of blocks[0]
     cdef Block spare                # the last one that was forgotten, to be used again
     cdef readonly Py_ssize_t nbytes
@@ -60,15 +60,15 @@ cdef class History:
     # Writes a change but for its record. Answers the room for that.
     cdef uint8_t* add(
         self, Cause cause, uint64_t revision, const uint8_t* key, Py_ssize_t key_len,
-        const uint8_t* former, Py_ssize_t former_len, Py_ssize_t record_len,
+        const uint8_t* prev, Py_ssize_t prev_len, Py_ssize_t record_len,
     ) except NULL
     # The place behind all changes, and behind those up to a revision.
-    cdef Spot end(self) noexcept nogil
-    cdef Spot behind(self, uint64_t revision) noexcept nogil
+    cdef HistoryPosition end(self) noexcept nogil
+    cdef HistoryPosition seek_after(self, uint64_t revision) noexcept nogil
     # The change at a place, and on to the next one; False at the end.
-    cdef bint next(self, Spot* spot, Event* out) noexcept nogil
+    cdef bint next(self, HistoryPosition* position, Event* out) noexcept nogil
     # Forgets the changes behind a place, all of which are newer than `revision`.
-    cdef void cut(self, Spot spot, uint64_t revision) noexcept nogil
+    cdef void truncate(self, HistoryPosition position, uint64_t revision) noexcept nogil
 
     cdef int open_block(self, Py_ssize_t nbytes) except -1
     cdef void drop_first(self) noexcept nogil
@@ -76,6 +76,6 @@ cdef class History:
 
 # Whether it is of a key in [start, end); an empty `end` is no bound.
 cdef bint in_range(const Event* event, bytes start, bytes end) noexcept
-cdef int encode_event(const Event* event, bint with_former, uint8_t* at) noexcept nogil
-cdef inline Py_ssize_t event_bytes(const Event* event, bint with_former) noexcept nogil:
-    return EVENT_HEADER_BYTES + event.key_len + <Py_ssize_t>event.record_len + (event.former_len if with_former else 0)
+cdef int encode_event(const Event* event, bint with_prev, uint8_t* at) noexcept nogil
+cdef inline Py_ssize_t event_bytes(const Event* event, bint with_prev) noexcept nogil:
+    return EVENT_HEADER_BYTES + event.key_len + <Py_ssize_t>event.record_len + (event.prev_len if with_prev else 0)

@@ -16,7 +16,7 @@ cdef class History:
 
     def __cinit__(self):
         self.blocks = NULL
-        self.count = self.room = self.nbytes = 0
+        self.count = self.block_capacity = self.nbytes = 0
         self.first_number = 0
         self.spare = Block(NULL, 0, 0, 0, 0)
         self.now = 0
@@ -35,9 +35,9 @@ cdef class History:
 
     cdef uint8_t* add(
         self, Cause cause, uint64_t revision, const uint8_t* key, Py_ssize_t key_len,
-        const uint8_t* former, Py_ssize_t former_len, Py_ssize_t record_len,
+        const uint8_t* prev, Py_ssize_t prev_len, Py_ssize_t record_len,
     ) except NULL:
-        cdef Py_ssize_t nbytes = EVENT_HEADER_BYTES + key_len + former_len + record_len
+        cdef Py_ssize_t nbytes = EVENT_HEADER_BYTES + key_len + prev_len + record_len
         cdef Block* block
         cdef uint8_t* at
         if not self.count or self.blocks[self.count - 1].length + nbytes > self.blocks[self.count - 1].capacity:
@@ -48,29 +48,29 @@ cdef class History:
         at[1] = 0
         store_u16(at + 2, <uint16_t>key_len)
         store_u32(at + 4, <uint32_t>record_len)
-        store_u32(at + 8, <uint32_t>former_len)
+        store_u32(at + 8, <uint32_t>prev_len)
         store_u32(at + 12, 0)
         store_u64(at + 16, revision)
         at += EVENT_HEADER_BYTES
         memcpy(at, key, key_len)
-        if former_len:
-            memcpy(at + key_len, former, former_len)
+        if prev_len:
+            memcpy(at + key_len, prev, prev_len)
         block.length += nbytes
         block.last_revision = revision
-        block.touched = self.now
+        block.last_write = self.now
         self.nbytes += nbytes
-        return at + key_len + former_len
+        return at + key_len + prev_len
 
     cdef int open_block(self, Py_ssize_t nbytes) except -1:
-        cdef Py_ssize_t room, capacity = max(nbytes, BLOCK_BYTES)
+        cdef Py_ssize_t block_capacity, capacity = max(nbytes, BLOCK_BYTES)
         cdef Block* grown
         cdef uint8_t* data
-        if self.count == self.room:
-            room = 2 * self.room if self.room else 16
-            grown = <Block*>realloc(self.blocks, room * sizeof(Block))
+        if self.count == self.block_capacity:
+            block_capacity = 2 * self.block_capacity if self.block_capacity else 16
+            grown = <Block*>realloc(self.blocks, block_capacity * sizeof(Block))
             if grown == NULL:
-                raise MemoryError(f"no memory for {room} blocks of changes")
-            self.blocks, self.room = grown, room
+                raise MemoryError(f"no memory for {block_capacity} blocks of changes")
+            self.blocks, self.block_capacity = grown, block_capacity
         if self.spare.data != NULL and self.spare.capacity >= capacity:
             data, capacity = self.spare.data, self.spare.capacity
             self.spare.data = NULL
@@ -82,17 +82,17 @@ cdef class History:
         self.count += 1
         return 0
 
-    cdef void cut(self, Spot spot, uint64_t revision) noexcept nogil:
+    cdef void truncate(self, HistoryPosition position, uint64_t revision) noexcept nogil:
         cdef Block* block
-        while self.count and self.first_number + self.count - 1 > spot.number:
+        while self.count and self.first_number + self.count - 1 > position.number:
             self.count -= 1
             block = &self.blocks[self.count]
             self.nbytes -= block.length
             free(block.data)
-        if self.count and self.first_number + self.count - 1 == spot.number:
+        if self.count and self.first_number + self.count - 1 == position.number:
             block = &self.blocks[self.count - 1]
-            self.nbytes -= block.length - spot.at
-            block.length = spot.at
+            self.nbytes -= block.length - position.at
+            block.length = position.at
             block.last_revision = min(block.last_revision, revision)
 
     cdef void drop_first(self) noexcept nogil:
@@ -109,18 +109,18 @@ cdef class History:
 
     def trim(self, Py_ssize_t limit_bytes, uint64_t before):
         """Forget the oldest changes: those beyond so many bytes, and those written before that time (by `now`)."""
-        while self.count and (self.nbytes > limit_bytes or self.blocks[0].touched < before):
+        while self.count and (self.nbytes > limit_bytes or self.blocks[0].last_write < before):
             self.drop_first()
 
     # -- reading -----------------------------------------------------------------------------------------------------
 
-    cdef Spot end(self) noexcept nogil:
+    cdef HistoryPosition end(self) noexcept nogil:
         if not self.count:
-            return Spot(self.first_number, 0)
-        return Spot(self.first_number + self.count - 1, self.blocks[self.count - 1].length)
+            return HistoryPosition(self.first_number, 0)
+        return HistoryPosition(self.first_number + self.count - 1, self.blocks[self.count - 1].length)
 
-    cdef Spot behind(self, uint64_t revision) noexcept nogil:
-        cdef Spot spot, before
+    cdef HistoryPosition seek_after(self, uint64_t revision) noexcept nogil:
+        cdef HistoryPosition position, before
         cdef Event event
         cdef Py_ssize_t low = 0, high = self.count, middle
         while low < high:
@@ -129,80 +129,80 @@ cdef class History:
                 low = middle + 1
             else:
                 high = middle
-        spot = Spot(self.first_number + low, 0)
-        before = spot
-        while self.next(&spot, &event) and event.revision <= revision:
-            before = spot
+        position = HistoryPosition(self.first_number + low, 0)
+        before = position
+        while self.next(&position, &event) and event.revision <= revision:
+            before = position
         return before
 
-    cdef bint next(self, Spot* spot, Event* out) noexcept nogil:
+    cdef bint next(self, HistoryPosition* position, Event* out) noexcept nogil:
         cdef Block* block
         cdef const uint8_t* at
-        if spot.number < self.first_number:
-            spot[0] = Spot(self.first_number, 0)
+        if position.number < self.first_number:
+            position[0] = HistoryPosition(self.first_number, 0)
         while True:
-            if spot.number >= self.first_number + self.count:
+            if position.number >= self.first_number + self.count:
                 return False
-            block = &self.blocks[spot.number - self.first_number]
-            if spot.at < block.length:
+            block = &self.blocks[position.number - self.first_number]
+            if position.at < block.length:
                 break
-            if spot.number == self.first_number + self.count - 1:
+            if position.number == self.first_number + self.count - 1:
                 return False
-            spot[0] = Spot(spot.number + 1, 0)
-        at = block.data + spot.at
+            position[0] = HistoryPosition(position.number + 1, 0)
+        at = block.data + position.at
         out.cause = at[0]
         out.key_len = load_u16(at + 2)
         out.record_len = load_u32(at + 4)
-        out.former_len = load_u32(at + 8)
+        out.prev_len = load_u32(at + 8)
         out.revision = load_u64(at + 16)
         out.key = at + EVENT_HEADER_BYTES
-        out.former = out.key + out.key_len
-        out.record = out.former + out.former_len
-        spot.at += EVENT_HEADER_BYTES + out.key_len + <Py_ssize_t>out.former_len + <Py_ssize_t>out.record_len
+        out.prev = out.key + out.key_len
+        out.record = out.prev + out.prev_len
+        position.at += EVENT_HEADER_BYTES + out.key_len + <Py_ssize_t>out.prev_len + <Py_ssize_t>out.record_len
         return True
 
-    def before(self, bytes key not None, uint64_t revision):
+    def record_at(self, bytes key not None, uint64_t revision):
         """(True, the record that a key had at `revision`, or None); (False, None) where it has not changed since.
 
         The caller has made sure that `revision` is not below `compacted`.
         """
-        cdef Spot spot = self.behind(revision)
+        cdef HistoryPosition position = self.seek_after(revision)
         cdef const uint8_t* wanted = <const uint8_t*>PyBytes_AS_STRING(key)
         cdef Py_ssize_t key_len = PyBytes_GET_SIZE(key)
         cdef Event event
-        while self.next(&spot, &event):
+        while self.next(&position, &event):
             if event.key_len == key_len and memcmp(event.key, wanted, key_len) == 0:
-                return True, former_object(&event)
+                return True, prev_object(&event)
         return False, None
 
     def may_have_changed(self, dict since not None):
         """Whether one of these keys has changed behind its revision, or the changes since are not all kept."""
         cdef uint64_t oldest = min(since.values())
-        cdef Spot spot
+        cdef HistoryPosition position
         cdef Event event
         if oldest < self.compacted:
             return True
-        spot = self.behind(oldest)
-        while self.next(&spot, &event):
+        position = self.seek_after(oldest)
+        while self.next(&position, &event):
             revision = since.get((<const char*>event.key)[:event.key_len])
             if revision is not None and event.revision > revision:
                 return True
         return False
 
-    def past(self, bytes start not None, bytes end not None, uint64_t revision):
+    def range_at(self, bytes start not None, bytes end not None, uint64_t revision):
         """What the keys of [start, end) that have changed since `revision` were then: a memtable of their records."""
-        cdef Spot spot = self.behind(revision)
+        cdef HistoryPosition position = self.seek_after(revision)
         cdef Memtable found = Memtable()
         cdef Event event
-        while self.next(&spot, &event):
+        while self.next(&position, &event):
             if in_range(&event, start, end) and found.find_slot(event.key, event.key_len) == NULL:
-                written = load_u64(event.former) if event.former_len else revision
-                found.write((<const char*>event.key)[:event.key_len], former_object(&event), written)
+                written = load_u64(event.prev) if event.prev_len else revision
+                found.write((<const char*>event.key)[:event.key_len], prev_object(&event), written)
         return found
 
 
-cdef object former_object(const Event* event):
-    return PyBytes_FromStringAndSize(<const char*>event.former, event.former_len) if event.former_len else None
+cdef object prev_object(const Event* event):
+    return PyBytes_FromStringAndSize(<const char*>event.prev, event.prev_len) if event.prev_len else None
 
 
 cdef bint in_range(const Event* event, bytes start, bytes end) noexcept:
@@ -212,19 +212,19 @@ cdef bint in_range(const Event* event, bytes start, bytes end) noexcept:
         event.key, event.key_len, <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end)) < 0
 
 
-cdef int encode_event(const Event* event, bint with_former, uint8_t* at) noexcept nogil:
-    cdef uint32_t former_len = event.former_len if with_former else 0
+cdef int encode_event(const Event* event, bint with_prev, uint8_t* at) noexcept nogil:
+    cdef uint32_t prev_len = event.prev_len if with_prev else 0
     at[0] = event.cause
     at[1] = 0
     store_u16(at + 2, event.key_len)
     store_u32(at + 4, event.record_len)
-    store_u32(at + 8, former_len)
+    store_u32(at + 8, prev_len)
     store_u32(at + 12, 0)
     store_u64(at + 16, event.revision)
     at += EVENT_HEADER_BYTES
     memcpy(at, event.key, event.key_len)
-    if former_len:
-        memcpy(at + event.key_len, event.former, former_len)
+    if prev_len:
+        memcpy(at + event.key_len, event.prev, prev_len)
     if event.record_len:
-        memcpy(at + event.key_len + former_len, event.record, event.record_len)
+        memcpy(at + event.key_len + prev_len, event.record, event.record_len)
     return 0

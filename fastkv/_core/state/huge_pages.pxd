@@ -9,12 +9,12 @@ cdef extern from "<sys/mman.h>" nogil:
     int MADV_HUGEPAGE
 
 cdef enum:
-    LARGE_PAGE_BYTES = 1 << 21
+    HUGE_PAGE_BYTES = 1 << 21
 
 
-cdef inline void wish_large_pages(void* at, size_t nbytes) noexcept nogil:
+cdef inline void advise_huge_pages(void* at, size_t nbytes) noexcept nogil:
     """Ask for as many as lie within this memory, before it is written. The kernel may refuse."""
-    cdef size_t within = LARGE_PAGE_BYTES - 1
+    cdef size_t within = HUGE_PAGE_BYTES - 1
     cdef size_t begin = (<size_t>at + within) & ~within, end = (<size_t>at + nbytes) & ~within
     if begin < end:
         madvise(<void*>begin, end - begin, MADV_HUGEPAGE)

@@ -2,12 +2,12 @@
 
 A key is 127 bits that a client makes up for one command and repeats when it tries again (over HTTP, a hash of the text
 in the header `Idempotency-Key`). It stands in a command where a session's id and sequence stand otherwise, with the
-topmost bit of the id set. The newest KEYS_KEPT keys are remembered, in the order of the log, each with the result of
+topmost bit of the id set. The newest MAX_IDEMPOTENCY_KEYS keys are remembered, in the order of the log, each with the result of
 its command and a fingerprint of it: a key that comes again with another command is a mistake, and answered as one. Like
 sessions, all this is part of the replicated state.
 
 What a checkpoint keeps of a key, under the index of its entry, with the topmost bit set, as a big-endian u64:
-`u64 high | u64 low | u64 fingerprint | u16 status | u8 reply flags | u8 0 | u32 answer length | u64 revision | answer`.
+`u64 high | u64 low | u64 fingerprint | u16 status | u8 reply flags | u8 0 | u32 payload length | u64 revision | payload`.
 """
 
 import os
@@ -20,7 +20,7 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.operations cimport Command
 from fastkv._core.state.digest cimport OF_COMMAND, OF_IDEMPOTENCY_KEY, digest_bytes, digest_numbers
-from fastkv._core.state.result cimport Result, forget_result, recall_result, remember_result, with_answer
+from fastkv._core.state.result cimport Result, free_result, restore_result, save_result, digest_payload
 
 cdef enum:
     RECORD_BYTES = 40
@@ -31,10 +31,10 @@ cdef uint64_t TOP_BIT = <uint64_t>1 << 63
 cdef uint64_t[2] SECRET = [int.from_bytes(os.urandom(8), "little"), int.from_bytes(os.urandom(8), "little")]
 
 
-cdef inline uint64_t digest_of(const Keyed* key) noexcept nogil:
-    cdef uint64_t told = key.result.status | <uint64_t>key.result.flags << 16
-    cdef uint64_t said = digest_numbers(key.fingerprint, key.result.revision, told, 0, OF_COMMAND)
-    return digest_numbers(key.high, key.low, key.index, with_answer(said, &key.result), OF_IDEMPOTENCY_KEY)
+cdef inline uint64_t digest_of(const IdempotencyEntry* key) noexcept nogil:
+    cdef uint64_t status_flags = key.result.status | <uint64_t>key.result.flags << 16
+    cdef uint64_t inner = digest_numbers(key.fingerprint, key.result.revision, status_flags, 0, OF_COMMAND)
+    return digest_numbers(key.high, key.low, key.index, digest_payload(inner, &key.result), OF_IDEMPOTENCY_KEY)
 
 
 cdef inline uint64_t fingerprint_of(const Command* command) noexcept nogil:
@@ -60,7 +60,7 @@ cdef class IdempotencyKeys:
     def __dealloc__(self):
         cdef uint64_t number
         for number in range(self.next_number - self.count, self.next_number):
-            forget_result(&self.ring[number & (self.capacity - 1)].result)
+            free_result(&self.ring[number & (self.capacity - 1)].result)
         free(self.ring)
         free(self.buckets)
 
@@ -69,22 +69,22 @@ cdef class IdempotencyKeys:
 
     # -- what a command does -----------------------------------------------------------------------------------------
 
-    cdef KeyRecall recall(self, const Command* command, Result* result) noexcept nogil:
-        cdef Keyed* known = self.find(command.client_id, command.sequence)
+    cdef KeyLookup lookup(self, const Command* command, Result* result) noexcept nogil:
+        cdef IdempotencyEntry* known = self.find(command.client_id, command.sequence)
         if known == NULL:
             return KEY_IS_NEW
         if known.fingerprint != fingerprint_of(command):
             return KEY_REUSED
-        recall_result(result, &known.result)
+        restore_result(result, &known.result)
         return KEY_SEEN
 
-    cdef int remember(self, const Command* command, uint64_t index, const Result* result) except -1:
-        cdef Keyed key
+    cdef int save(self, const Command* command, uint64_t index, const Result* result) except -1:
+        cdef IdempotencyEntry key
         key.high = command.client_id
         key.low = command.sequence
         key.index = index
         key.fingerprint = fingerprint_of(command)
-        remember_result(&key.result, result)
+        save_result(&key.result, result)
         key.saved = False
         return self.insert(&key)
 
@@ -93,48 +93,48 @@ cdef class IdempotencyKeys:
     cdef size_t bucket_of(self, uint64_t high, uint64_t low) noexcept nogil:
         return digest_numbers(high ^ SECRET[0], low ^ SECRET[1], 0, 0, 0) & (self.capacity - 1)
 
-    cdef Keyed* find(self, uint64_t high, uint64_t low) noexcept nogil:
-        cdef uint32_t place
-        cdef Keyed* key
+    cdef IdempotencyEntry* find(self, uint64_t high, uint64_t low) noexcept nogil:
+        cdef uint32_t position
+        cdef IdempotencyEntry* key
         if not self.count:
             return NULL
-        place = self.buckets[self.bucket_of(high, low)]
-        while place:
-            key = &self.ring[place - 1]
+        position = self.buckets[self.bucket_of(high, low)]
+        while position:
+            key = &self.ring[position - 1]
             if key.high == high and key.low == low:
                 return key
-            place = key.chained
+            position = key.chained
         return NULL
 
-    cdef int insert(self, const Keyed* key) except -1:
+    cdef int insert(self, const IdempotencyEntry* key) except -1:
         """Take a key as the newest."""
-        cdef uint64_t place
+        cdef uint64_t position
         cdef size_t bucket
-        if self.count == KEYS_KEPT:
+        if self.count == MAX_IDEMPOTENCY_KEYS:
             self.remove_oldest()
         elif self.count == self.capacity:
             self.grow()
-        place = self.next_number & (self.capacity - 1)
+        position = self.next_number & (self.capacity - 1)
         bucket = self.bucket_of(key.high, key.low)
-        self.ring[place] = key[0]
-        self.ring[place].chained = self.buckets[bucket]
-        self.buckets[bucket] = <uint32_t>place + 1
+        self.ring[position] = key[0]
+        self.ring[position].chained = self.buckets[bucket]
+        self.buckets[bucket] = <uint32_t>position + 1
         self.next_number += 1
         self.count += 1
         self.digest += digest_of(key)
         return 0
 
     cdef int remove_oldest(self) except -1:
-        cdef uint32_t place = <uint32_t>((self.next_number - self.count) & (self.capacity - 1)) + 1
-        cdef Keyed* key = &self.ring[place - 1]
+        cdef uint32_t position = <uint32_t>((self.next_number - self.count) & (self.capacity - 1)) + 1
+        cdef IdempotencyEntry* key = &self.ring[position - 1]
         cdef uint32_t* link = &self.buckets[self.bucket_of(key.high, key.low)]
         if key.saved:
             self.dropped.put_u64(key.index)
-        while link[0] != place:
+        while link[0] != position:
             link = &self.ring[link[0] - 1].chained
         link[0] = key.chained
         self.digest -= digest_of(key)
-        forget_result(&key.result)
+        free_result(&key.result)
         self.count -= 1
         return 0
 
@@ -143,10 +143,10 @@ cdef class IdempotencyKeys:
         cdef uint64_t capacity = self.capacity * 2 if self.capacity else FIRST_CAPACITY
         cdef uint64_t number
         cdef size_t bucket
-        cdef Keyed* key
-        cdef Keyed* before = self.ring
+        cdef IdempotencyEntry* key
+        cdef IdempotencyEntry* before = self.ring
         cdef uint64_t mask_before = self.capacity - 1
-        cdef Keyed* ring = <Keyed*>calloc(capacity, sizeof(Keyed))
+        cdef IdempotencyEntry* ring = <IdempotencyEntry*>calloc(capacity, sizeof(IdempotencyEntry))
         cdef uint32_t* buckets = <uint32_t*>calloc(capacity, sizeof(uint32_t))
         if ring == NULL or buckets == NULL:
             free(ring)
@@ -165,24 +165,24 @@ cdef class IdempotencyKeys:
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
-    cdef bytes encode(self, const Keyed* key):
+    cdef bytes encode(self, const IdempotencyEntry* key):
         cdef WriteBuffer out = WriteBuffer()
         out.put_u64(key.high)
         out.put_u64(key.low)
         out.put_u64(key.fingerprint)
         out.put_u16(key.result.status)
         out.put_u16(key.result.flags)
-        out.put_u32(key.result.answer_len)
+        out.put_u32(key.result.payload_len)
         out.put_u64(key.result.revision)
-        if key.result.answer_len:
-            out.put(key.result.answer, key.result.answer_len)
+        if key.result.payload_len:
+            out.put(key.result.payload, key.result.payload_len)
         return out.take()
 
     def records(self):
         """Every key as (key of its record, record), oldest first."""
         cdef uint64_t number
         cdef list found = []
-        cdef Keyed* key
+        cdef IdempotencyEntry* key
         for number in range(self.next_number - self.count, self.next_number):
             key = &self.ring[number & (self.capacity - 1)]
             found.append(((TOP_BIT | key.index).to_bytes(8, "big"), self.encode(key)))
@@ -193,7 +193,7 @@ cdef class IdempotencyKeys:
         cdef uint64_t number
         cdef Py_ssize_t i
         cdef list found = []
-        cdef Keyed* key
+        cdef IdempotencyEntry* key
         for i in range(0, self.dropped.length, 8):
             found.append(((TOP_BIT | load_u64(self.dropped.data + i)).to_bytes(8, "big"), None))
         self.dropped.clear()
@@ -206,7 +206,7 @@ cdef class IdempotencyKeys:
 
     def load(self, records):
         """Take keys from (key, record) pairs, in any order. ValueError for bytes that are none."""
-        cdef Keyed key
+        cdef IdempotencyEntry key
         cdef const uint8_t* at
         cdef Result result
         cdef bytes record
@@ -220,7 +220,7 @@ cdef class IdempotencyKeys:
             key.low = load_u64(at + 8)
             key.fingerprint = load_u64(at + 16)
             result = Result(load_u64(at + 32), at + RECORD_BYTES, load_u32(at + 28), load_u16(at + 24), at[26])
-            remember_result(&key.result, &result)
+            save_result(&key.result, &result)
             key.saved = True
             self.insert(&key)
         self.unsaved = self.next_number

@@ -1,7 +1,7 @@
 """Keys and their records: where one is found, and what a command does to it. No clock, no randomness.
 
 A key is looked for in `active`, then in `flushing` (frozen while a checkpoint writes it), then in the cache, then in
-the store. A checkpoint is `rotate`, `flushed`, `settle` …: what was frozen stays until the cache has taken it over. So
+the store. A checkpoint is `rotate`, `flushed`, `warm_cache` …: what was frozen stays until the cache has taken it over. So
 the cache has a former record only of keys that are found before.
 
 A record, as kept, stored and answered: `u64 mod revision | u64 create revision | u64 version | u64 lease | value`.
@@ -13,17 +13,17 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
-from fastkv._core.codes cimport BYTES_AT_ONCE, CommandFlag, FrameFlag, KEYS_AT_ONCE, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport MAX_BYTES_PER_ENTRY, CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES, Status
 from fastkv._core.cursor cimport load_u64, store_u64
-from fastkv._core.operations cimport Change, Command, Deed, Found, Operation, Touch
+from fastkv._core.operations cimport Change, Command, Mutation, Found, Operation, KeyAccess
 from fastkv._core.state.digest cimport digest_record
 from fastkv._core.state.store_lookup cimport ON_DISK
-from fastkv._core.state.history cimport Cause, Event, Spot
-from fastkv._core.state.leases cimport OWN_TIME, UNTIL, Lease
-from fastkv._core.state.memtable cimport APPROACHED, Record, Slot, hash_of, record_bytes
+from fastkv._core.state.history cimport Cause, Event, HistoryPosition
+from fastkv._core.state.leases cimport TTL_FLAG, ABSOLUTE_FLAG, Lease
+from fastkv._core.state.memtable cimport PREFETCH_BATCH, Record, Slot, hash_key, record_bytes
 from fastkv._core.state.result cimport Result
 
-from fastkv._core.state.store_lookup import Span, WouldWait
+from fastkv._core.state.store_lookup import Span, WouldBlock
 from fastkv._core.state.read_view import TableView
 
 
@@ -38,7 +38,7 @@ class EmptyView:
         """There is nothing to close."""
 
 
-cdef class Keys:
+cdef class Keyspace:
     """Keys and their records.
 
     `store_get(key)` finds what no memtable holds (a record, or None), and `store_view()` opens a view of the store, for
@@ -58,15 +58,15 @@ cdef class Keys:
         record[0] = self.cache.find(key, key_len, nbytes)
         if record[0] != NULL:
             return 1
-        if self.finder is not None:
-            found = self.finder.find(key, key_len, record, nbytes, self.patient)
+        if self.store_lookup is not None:
+            found = self.store_lookup.find(key, key_len, record, nbytes, self.blocking)
             if found == ON_DISK:
-                raise WouldWait(PyBytes_FromStringAndSize(<const char*>key, key_len))
+                raise WouldBlock(PyBytes_FromStringAndSize(<const char*>key, key_len))
             if not found:
                 return 0
         else:
             wanted = PyBytes_FromStringAndSize(<const char*>key, key_len)
-            self.borrowed = self.store_get(wanted) if self.patient else self.store_peek(wanted)
+            self.borrowed = self.store_get(wanted) if self.blocking else self.store_peek(wanted)
             if self.borrowed is None:
                 return 0
             record[0] = <const uint8_t*>PyBytes_AS_STRING(<bytes?>self.borrowed)
@@ -74,53 +74,53 @@ cdef class Keys:
         self.cache.write(key, key_len, record[0], nbytes[0])
         return 1
 
-    cdef int look_ahead(self, const uint8_t* key, Py_ssize_t key_len) except -1:
+    cdef int queue_if_cold(self, const uint8_t* key, Py_ssize_t key_len) except -1:
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         try:
             self.lookup(key, key_len, &record, &nbytes)
-        except WouldWait as away:
-            self.awaited.append(away.args[0])
+        except WouldBlock as blocked:
+            self.fetch_queue.append(blocked.args[0])
         return 0
 
-    cdef bint look_ahead_range(
+    cdef bint queue_range_if_cold(
         self, bytes start, bytes end, bint reverse, Py_ssize_t limit, Py_ssize_t limit_bytes,
     ) except -1:
-        if self.patient or self.store_is_warm is None:
+        if self.blocking or self.store_is_warm is None:
             return False
-        span = Span(start, end, reverse, limit, limit_bytes or BYTES_AT_ONCE)
+        span = Span(start, end, reverse, limit, limit_bytes or MAX_BYTES_PER_ENTRY)
         if self.store_is_warm(span):
             return False
-        self.awaited.append(span)
+        self.fetch_queue.append(span)
         return True
 
-    cdef int need(self, list keys) except -1:
-        cdef Py_ssize_t first, i, before = len(self.awaited)
-        cdef uint32_t[APPROACHED] hashes
+    cdef int require_in_memory(self, list keys) except -1:
+        cdef Py_ssize_t first, i, before = len(self.fetch_queue)
+        cdef uint32_t[PREFETCH_BATCH] hashes
         cdef list some
         cdef bytes key
-        for first in range(0, len(keys), APPROACHED):
-            some = keys[first:first + APPROACHED]
+        for first in range(0, len(keys), PREFETCH_BATCH):
+            some = keys[first:first + PREFETCH_BATCH]
             for i, key in enumerate(some):
-                hashes[i] = hash_of(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-            self.approach(hashes, len(some))
-            self.leases.approach(hashes, len(some))
+                hashes[i] = hash_key(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+            self.prefetch_keys(hashes, len(some))
+            self.leases.prefetch_keys(hashes, len(some))
             for key in some:
-                self.look_ahead(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
-        if len(self.awaited) > before:
-            raise WouldWait(self.awaited.pop())
+                self.queue_if_cold(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key))
+        if len(self.fetch_queue) > before:
+            raise WouldBlock(self.fetch_queue.pop())
         return 0
 
-    def take_awaited(self):
+    def take_fetch_queue(self):
         """The keys and spans whose records somebody waits for, to be fetched."""
-        taken, self.awaited = self.awaited, []
+        taken, self.fetch_queue = self.fetch_queue, []
         return taken
 
-    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
-        self.active.approach(hashes, count)
+    cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil:
+        self.active.prefetch_keys(hashes, count)
         if self.flushing is not None:
-            self.flushing.approach(hashes, count)
-        self.cache.approach(hashes, count)
+            self.flushing.prefetch_keys(hashes, count)
+        self.cache.prefetch_keys(hashes, count)
 
     cdef int lookup(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes,
@@ -142,7 +142,7 @@ cdef class Keys:
             return None
         return PyBytes_FromStringAndSize(<const char*>record, nbytes)
 
-    cdef int stand(self, const uint8_t* key, Py_ssize_t key_len, Standing* out) except -1:
+    cdef int load_key_state(self, const uint8_t* key, Py_ssize_t key_len, KeyState* out) except -1:
         cdef Record* found
         out.slot = self.active.find_slot(key, key_len)
         out.record = NULL
@@ -160,131 +160,131 @@ cdef class Keys:
 
     # -- a command ---------------------------------------------------------------------------------------------------
 
-    cdef int carry_out(self, const Operation* operation, const Command* command, Result* result) except -1:
-        cdef Standing was
+    cdef int apply_command(self, const Operation* operation, const Command* command, Result* result) except -1:
+        cdef KeyState old
         cdef Found found
         cdef Change change
         cdef uint64_t current, lease = 0
-        self.stand(command.key, command.key_len, &was)
+        self.load_key_state(command.key, command.key_len, &old)
         result.revision = self.revision
         if command.flags & CommandFlag.COMPARE:
-            current = load_u64(was.record) if was.record != NULL else 0
+            current = load_u64(old.record) if old.record != NULL else 0
             if command.compare != current:
                 result.status = Status.PRECONDITION_FAILED
                 result.revision = current
                 return 0
-        change.deed = Deed.KEEP
+        change.mutation = Mutation.KEEP
         change.status = Status.OK
-        change.value_len = change.more_len = change.answer_len = 0
-        found = Found(was.record, was.nbytes)
+        change.value_len = change.more_len = change.payload_len = 0
+        found = Found(old.record, old.nbytes)
         operation.decide(command, &found, &change)
-        if change.deed == Deed.STORE:
+        if change.mutation == Mutation.STORE:
             change.status = self.resolve_lease(
-                operation, command, load_u64(was.record + 24) if was.record != NULL else 0, &lease)
+                operation, command, load_u64(old.record + 24) if old.record != NULL else 0, &lease)
         result.status = change.status
-        if change.deed == Deed.KEEP or change.status != Status.OK:
+        if change.mutation == Mutation.KEEP or change.status != Status.OK:
             return 0
-        if change.answer_len:           # it may be the value that is overwritten next
-            self.answer.clear()
-            self.answer.put(change.answer, change.answer_len)
-            result.answer = self.answer.data
-            result.answer_len = <uint32_t>change.answer_len
+        if change.payload_len:           # it may be the value that is overwritten next
+            self.payload.clear()
+            self.payload.put(change.payload, change.payload_len)
+            result.payload = self.payload.data
+            result.payload_len = <uint32_t>change.payload_len
         result.revision = self.revision + 1
-        if was.record == NULL:
+        if old.record == NULL:
             result.flags = FrameFlag.CREATED
-        if change.deed == Deed.REMOVE:
-            self.erase(command.key, command.key_len, &was, Cause.DELETED)
+        if change.mutation == Mutation.REMOVE:
+            self.erase(command.key, command.key_len, &old, Cause.DELETED)
         else:
-            self.store(command, &change, &was, lease)
+            self.store(command, &change, &old, lease)
         return 1
 
     cdef int resolve_lease(
-        self, const Operation* operation, const Command* command, uint64_t standing, uint64_t* lease,
+        self, const Operation* operation, const Command* command, uint64_t old_lease, uint64_t* lease,
     ) noexcept nogil:
         """Find the lease field of a new record. Answers a Status."""
         cdef Lease* wanted
         lease[0] = 0
-        if standing and operation.touches & Touch.KEEPS_LEASE:
-            lease[0] = standing
+        if old_lease and operation.access & KeyAccess.KEEPS_LEASE:
+            lease[0] = old_lease
         elif command.flags & CommandFlag.WITH_LEASE:
-            if command.lease & OWN_TIME and command.lease & UNTIL:
-                lease[0] = command.lease & ~UNTIL
-            elif command.lease & OWN_TIME:
-                lease[0] = OWN_TIME | (self.leases.time_ms + (command.lease & ~OWN_TIME))
+            if command.lease & TTL_FLAG and command.lease & ABSOLUTE_FLAG:
+                lease[0] = command.lease & ~ABSOLUTE_FLAG
+            elif command.lease & TTL_FLAG:
+                lease[0] = TTL_FLAG | (self.leases.time_ms + (command.lease & ~TTL_FLAG))
             else:
                 wanted = self.leases.find(command.lease)
                 if wanted == NULL:
                     return Status.LEASE_NOT_FOUND
-                if wanted.count >= KEYS_AT_ONCE and standing != command.lease:
+                if wanted.count >= MAX_KEYS_PER_ENTRY and old_lease != command.lease:
                     return Status.TOO_MANY_KEYS
                 lease[0] = command.lease
         return Status.OK
 
     cdef int remove(self, const uint8_t* key, Py_ssize_t key_len, Cause cause) except -1:
-        cdef Standing was
-        self.stand(key, key_len, &was)
-        if was.record == NULL:
+        cdef KeyState old
+        self.load_key_state(key, key_len, &old)
+        if old.record == NULL:
             return 0
-        self.erase(key, key_len, &was, cause)
+        self.erase(key, key_len, &old, cause)
         return 1
 
-    cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, Standing* was, Cause cause) except -1:
-        cdef bint held = load_u64(was.record + 24) != 0
-        self.history.add(cause, self.revision + 1, key, key_len, was.record, was.nbytes, 0)
-        self.deletions.note(key, key_len)
-        self.data_hash -= was.digest
+    cdef int erase(self, const uint8_t* key, Py_ssize_t key_len, KeyState* old, Cause cause) except -1:
+        cdef bint old_lease = load_u64(old.record + 24) != 0
+        self.history.add(cause, self.revision + 1, key, key_len, old.record, old.nbytes, 0)
+        self.deletions.add_pending(key, key_len)
+        self.data_hash -= old.digest
         self.key_count -= 1
-        if was.slot == NULL:
-            was.slot = self.active.add_slot(key, key_len)
-        self.write_tombstone(was.slot, self.revision + 1)
-        if held:                        # last: the key may be the one that the leases keep
-            self.leases.release(key, key_len)
+        if old.slot == NULL:
+            old.slot = self.active.add_slot(key, key_len)
+        self.write_tombstone(old.slot, self.revision + 1)
+        if old_lease:                        # last: the key may be the one that the leases keep
+            self.leases.detach(key, key_len)
         return 0
 
     cdef int write_tombstone(self, Slot* slot, uint64_t revision) except -1:
         cdef Record* record = self.active.put(slot, RECORD_HEADER_BYTES, True, self.newest_view)
-        cdef uint8_t* made = record_bytes(record)
-        memset(made, 0, RECORD_HEADER_BYTES)
-        store_u64(made, revision)
+        cdef uint8_t* data = record_bytes(record)
+        memset(data, 0, RECORD_HEADER_BYTES)
+        store_u64(data, revision)
         record.digest = 0
         return 0
 
-    cdef int store(self, const Command* command, const Change* change, Standing* was, uint64_t lease) except -1:
+    cdef int store(self, const Command* command, const Change* change, KeyState* old, uint64_t lease) except -1:
         """Write a key's new record."""
         cdef Py_ssize_t nbytes = RECORD_HEADER_BYTES + <Py_ssize_t>(change.value_len + change.more_len)
-        cdef uint64_t created = self.revision + 1, version = 1, held = 0
-        cdef uint8_t* kept
-        cdef uint8_t* made
+        cdef uint64_t created = self.revision + 1, version = 1, old_lease = 0
+        cdef uint8_t* history_copy
+        cdef uint8_t* data
         cdef Record* record
-        if was.record != NULL:
-            created = load_u64(was.record + 8)
-            version = load_u64(was.record + 16) + 1
-            held = load_u64(was.record + 24)
+        if old.record != NULL:
+            created = load_u64(old.record + 8)
+            version = load_u64(old.record + 16) + 1
+            old_lease = load_u64(old.record + 24)
         else:
             self.key_count += 1
         # All that is to be known of the record before: it may be overwritten in place.
-        kept = self.history.add(
-            Cause.CHANGED, self.revision + 1, command.key, command.key_len, was.record, was.nbytes, nbytes)
-        if was.slot == NULL:
-            was.slot = self.active.add_slot(command.key, command.key_len)
-        record = self.active.put(was.slot, nbytes, False, self.newest_view)
-        made = record_bytes(record)
-        store_u64(made, self.revision + 1)
-        store_u64(made + 8, created)
-        store_u64(made + 16, version)
-        store_u64(made + 24, lease)
+        history_copy = self.history.add(
+            Cause.CHANGED, self.revision + 1, command.key, command.key_len, old.record, old.nbytes, nbytes)
+        if old.slot == NULL:
+            old.slot = self.active.add_slot(command.key, command.key_len)
+        record = self.active.put(old.slot, nbytes, False, self.newest_view)
+        data = record_bytes(record)
+        store_u64(data, self.revision + 1)
+        store_u64(data + 8, created)
+        store_u64(data + 16, version)
+        store_u64(data + 24, lease)
         if change.value_len:        # it may be what is there already, in this very place
-            memmove(made + RECORD_HEADER_BYTES, change.value, change.value_len)
+            memmove(data + RECORD_HEADER_BYTES, change.value, change.value_len)
         if change.more_len:
-            memcpy(made + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
-        memcpy(kept, made, nbytes)
-        record.digest = digest_record(command.key, command.key_len, made, nbytes)
-        self.data_hash += record.digest - was.digest
-        if held != lease:
-            if held:
-                self.leases.release(command.key, command.key_len)
+            memcpy(data + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
+        memcpy(history_copy, data, nbytes)
+        record.digest = digest_record(command.key, command.key_len, data, nbytes)
+        self.data_hash += record.digest - old.digest
+        if old_lease != lease:
+            if old_lease:
+                self.leases.detach(command.key, command.key_len)
             if lease:
-                self.leases.hold(command.key, command.key_len, lease)
+                self.leases.attach(command.key, command.key_len, lease)
         return 0
 
     # -- many keys ---------------------------------------------------------------------------------------------------
@@ -292,58 +292,58 @@ cdef class Keys:
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only,
     ):
-        if self.look_ahead_range(start, end, reverse, limit, 0 if keys_only else limit_bytes):
-            raise WouldWait(self.awaited.pop())
+        if self.queue_range_if_cold(start, end, reverse, limit, 0 if keys_only else limit_bytes):
+            raise WouldBlock(self.fetch_queue.pop())
         with TableView(
             self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
         ) as view:
             return view.scan(start, end, limit, limit_bytes, reverse, keys_only)
 
     cdef list records_now(self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes):
-        if self.look_ahead_range(start, end, False, limit, limit_bytes):
-            raise WouldWait(self.awaited.pop())
+        if self.queue_range_if_cold(start, end, False, limit, limit_bytes):
+            raise WouldBlock(self.fetch_queue.pop())
         with TableView(
             self.active, self.flushing, self.store_view(), self.revision + 1, ignore_revision,
         ) as view:
             return view.records(start, end, limit, limit_bytes)
 
     cdef int remove_found(self, bytes key, bytes record, Cause cause) except -1:
-        cdef Standing was
+        cdef KeyState old
         cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(key)
-        was.slot = self.active.find_slot(at, PyBytes_GET_SIZE(key))
-        was.record, was.nbytes = <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record)
-        was.digest = digest_record(at, PyBytes_GET_SIZE(key), was.record, was.nbytes)
-        return self.erase(at, PyBytes_GET_SIZE(key), &was, cause)
+        old.slot = self.active.find_slot(at, PyBytes_GET_SIZE(key))
+        old.record, old.nbytes = <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record)
+        old.digest = digest_record(at, PyBytes_GET_SIZE(key), old.record, old.nbytes)
+        return self.erase(at, PyBytes_GET_SIZE(key), &old, cause)
 
-    cdef int take_back(self) except -1:
-        cdef Spot begin = self.history.behind(self.revision)
-        cdef Spot spot = begin
+    cdef int rollback(self) except -1:
+        cdef HistoryPosition begin = self.history.seek_after(self.revision)
+        cdef HistoryPosition position = begin
         cdef Event event
-        while self.history.next(&spot, &event):
-            self.restore(event.key, event.key_len, event.former, event.former_len)
-        self.history.cut(begin, self.revision)
-        self.deletions.take_back()
+        while self.history.next(&position, &event):
+            self.restore(event.key, event.key_len, event.prev, event.prev_len)
+        self.history.truncate(begin, self.revision)
+        self.deletions.rollback()
         return 0
 
-    cdef int settle_entry(self, bint changed) except -1:
+    cdef int finish_entry(self, bint changed) except -1:
         if changed:
             self.revision += 1
-        if self.deletions.unsettled:
-            self.deletions.settle(self.revision)
+        if self.deletions.needs_commit:
+            self.deletions.commit(self.revision)
         return 0
 
     cdef int restore(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes,
     ) except -1:
         """Give a key back the record that it had; none where there are no bytes of it."""
-        cdef Standing now
+        cdef KeyState now
         cdef Record* again
-        self.stand(key, key_len, &now)
+        self.load_key_state(key, key_len, &now)
         if now.record != NULL:
             self.key_count -= 1
             self.data_hash -= now.digest
             if load_u64(now.record + 24):
-                self.leases.release(key, key_len)
+                self.leases.detach(key, key_len)
         if not nbytes:
             return self.write_tombstone(now.slot, self.revision)    # whoever looks now sees it, and not the store
         again = self.active.put(now.slot, nbytes, False, self.newest_view)
@@ -352,7 +352,7 @@ cdef class Keys:
         self.key_count += 1
         self.data_hash += again.digest
         if load_u64(record + 24):
-            self.leases.hold(key, key_len, load_u64(record + 24))
+            self.leases.attach(key, key_len, load_u64(record + 24))
         return 0
 
 

@@ -10,21 +10,21 @@ The decision depends only on the command, the user and the replicated state, so 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdint cimport UINT32_MAX, uint8_t, uint64_t
 
-from fastkv._core.codes cimport CommandFlag, LeaseDeed
+from fastkv._core.codes cimport CommandFlag, LeaseOp
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u64
 from fastkv._core.log.as_user cimport User, may_write, may_write_everything
 from fastkv._core.log.command cimport parse_command
 from fastkv._core.log.txn_codec cimport Compare, TxnHeader, Step, read_compare, read_txn_header, read_step
-from fastkv._core.operations cimport Argument, Command, Operation, asked_by
-from fastkv._core.state.leases cimport OWN_TIME, Held, Lease, Leases, held_key
-from fastkv._core.state.memtable cimport hash_of
+from fastkv._core.operations cimport Argument, Command, Operation, operation_by_opcode
+from fastkv._core.state.leases cimport TTL_FLAG, ExpiringKey, Lease, Leases, entry_key
+from fastkv._core.state.memtable cimport hash_key
 
 
 cdef bint may_write_any_key(const User* user, Lease* lease) noexcept nogil:
-    cdef Held* held = lease.first
-    while held != NULL and not may_write(user, held_key(held), held.key_len):
-        held = held.next
-    return held != NULL
+    cdef ExpiringKey* entry = lease.first
+    while entry != NULL and not may_write(user, entry_key(entry), entry.key_len):
+        entry = entry.next
+    return entry != NULL
 
 
 cdef class LeaseAccess:
@@ -35,23 +35,23 @@ cdef class LeaseAccess:
 
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1:
         cdef Lease* lease
-        cdef Held* held
+        cdef ExpiringKey* entry
         if operation.argument == Argument.STEPS:
             return self.allows_steps(user, command.value, command.value_len)
-        if operation.argument == Argument.TERM:
-            lease = NULL if command.value[0] == LeaseDeed.GRANT else self.leases.find(load_u64(command.value + 8))
+        if operation.argument == Argument.LEASE_REQUEST:
+            lease = NULL if command.value[0] == LeaseOp.GRANT else self.leases.find(load_u64(command.value + 8))
             if lease == NULL:
                 return True
-            if command.value[0] == LeaseDeed.KEEP_ALIVE and not lease.owner and may_write_any_key(user, lease):
+            if command.value[0] == LeaseOp.KEEP_ALIVE and not lease.owner and may_write_any_key(user, lease):
                 return True
             return self.controls(user, lease)
-        if not command.flags & CommandFlag.WITH_LEASE or command.lease & OWN_TIME:
+        if not command.flags & CommandFlag.WITH_LEASE or command.lease & TTL_FLAG:
             return True
         lease = self.leases.find(command.lease)
         if lease == NULL:
             return True
-        held = self.leases.find_held(hash_of(command.key, command.key_len), command.key, command.key_len)
-        if held != NULL and held.lease == lease:
+        entry = self.leases.find_key(hash_key(command.key, command.key_len), command.key, command.key_len)
+        if entry != NULL and entry.lease == lease:
             return True                 # rewriting a key that has this lease attaches nothing
         return self.controls(user, lease)
 
@@ -69,7 +69,7 @@ cdef class LeaseAccess:
             read_compare(&cursor, &compare)
         for _ in range(txn_header.then + <int>txn_header.otherwise):
             read_step(&cursor, &step)
-            operation = asked_by(step.opcode)
+            operation = operation_by_opcode(step.opcode)
             if operation != NULL:
                 parse_command(operation, step.body, step.nbytes, UINT32_MAX, &command)
                 if not self.allows(user, operation, &command):
@@ -85,12 +85,12 @@ cdef class LeaseAccess:
         """Check all keys of a lease, or only the newer ones after a check: attaching n keys must not cost n² steps."""
         cdef bytes ranges = PyBytes_FromStringAndSize(<const char*>user.ranges, user.ranges_bytes)
         cdef uint64_t unchecked = lease.attachments
-        cdef Held* held = lease.first       # the newest comes first
+        cdef ExpiringKey* entry = lease.first       # the newest comes first
         if lease.lease_id == self.checked_lease and ranges == self.checked_ranges:
             unchecked -= self.checked_attachments
-        while held != NULL and unchecked:
-            if not may_write(user, held_key(held), held.key_len):
+        while entry != NULL and unchecked:
+            if not may_write(user, entry_key(entry), entry.key_len):
                 return False
-            held, unchecked = held.next, unchecked - 1
+            entry, unchecked = entry.next, unchecked - 1
         self.checked_lease, self.checked_attachments, self.checked_ranges = lease.lease_id, lease.attachments, ranges
         return True

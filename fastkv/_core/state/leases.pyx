@@ -15,32 +15,32 @@ from libc.string cimport memcmp, memcpy
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u64
 from fastkv._core.state.digest cimport OF_LEASE, OF_TIME, digest_numbers
-from fastkv._core.state.memtable cimport compare_keys, hash_of
+from fastkv._core.state.memtable cimport compare_keys, hash_key
 from fastkv._core.state.prefetch cimport prefetch
 
 cdef enum:
     FIRST_BUCKETS = 64
 
 
-cdef bint is_possible(uint64_t ttl_ms) noexcept nogil:
-    return 0 < ttl_ms <= LONGEST_TTL_MS
+cdef bint is_valid_ttl(uint64_t ttl_ms) noexcept nogil:
+    return 0 < ttl_ms <= MAX_TTL_MS
 
 
-cdef bint can_end(uint64_t own_time) noexcept nogil:
-    if own_time & UNTIL:
-        return 0 < (own_time & ~(OWN_TIME | UNTIL)) <= LAST_DEADLINE_MS
-    return is_possible(own_time & ~OWN_TIME)
+cdef bint is_valid_expiry(uint64_t lease_field) noexcept nogil:
+    if lease_field & ABSOLUTE_FLAG:
+        return 0 < (lease_field & ~(TTL_FLAG | ABSOLUTE_FLAG)) <= MAX_DEADLINE_MS
+    return is_valid_ttl(lease_field & ~TTL_FLAG)
 
 
 cdef inline uint64_t digest_of(const Lease* lease) noexcept nogil:
-    return digest_numbers(lease.lease_id, lease.ttl_ms, lease.due.deadline, lease.owner, OF_LEASE)
+    return digest_numbers(lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.owner, OF_LEASE)
 
 
 cdef inline uint64_t digest_time(uint64_t time_ms) noexcept nogil:
     return digest_numbers(time_ms, 0, 0, 0, OF_TIME) if time_ms else 0
 
 
-cdef bint precedes(const Due* a, const Due* b) noexcept nogil:
+cdef bint precedes(const Expiry* a, const Expiry* b) noexcept nogil:
     """Whether `a` ends before `b`. All nodes have to agree on that, also if the deadlines are equal."""
     if a.deadline != b.deadline:
         return a.deadline < b.deadline
@@ -49,15 +49,15 @@ cdef bint precedes(const Due* a, const Due* b) noexcept nogil:
     if a.is_lease:
         return (<const Lease*>a).lease_id < (<const Lease*>b).lease_id
     return compare_keys(
-        held_key(<Held*>a), (<const Held*>a).key_len, held_key(<Held*>b), (<const Held*>b).key_len) < 0
+        entry_key(<ExpiringKey*>a), (<const ExpiringKey*>a).key_len, entry_key(<ExpiringKey*>b), (<const ExpiringKey*>b).key_len) < 0
 
 
-cdef void rise(Due** heap, uint32_t* places, uint32_t hole, uint32_t place) noexcept nogil:
+cdef void sift_up(Expiry** heap, uint32_t* positions, uint32_t hole, uint32_t position) noexcept nogil:
     """Put a place of `heap` into a heap of such places, at the hole or above it."""
-    while hole > 1 and precedes(heap[place], heap[places[hole // 2]]):
-        places[hole] = places[hole // 2]
+    while hole > 1 and precedes(heap[position], heap[positions[hole // 2]]):
+        positions[hole] = positions[hole // 2]
         hole //= 2
-    places[hole] = place
+    positions[hole] = position
 
 
 cdef class Leases:
@@ -65,33 +65,33 @@ cdef class Leases:
 
     def __cinit__(self):
         self.heap = NULL
-        self.held = NULL
+        self.key_table = NULL
         self.leases = NULL
-        self.due_count = self.heap_room = 0
-        self.held_buckets = self.lease_buckets = 0
-        self.held_count = self.count = 0
+        self.heap_count = self.heap_capacity = 0
+        self.key_buckets = self.lease_buckets = 0
+        self.expiring_key_count = self.count = 0
         self.time_ms = self.digest = 0
         self.dropped = WriteBuffer()
         self.time_changed = False
-        self.grow_held()
+        self.grow_keys()
         self.grow_leases()
 
     def __dealloc__(self):
-        cdef Held* held
+        cdef ExpiringKey* entry
         cdef Lease* lease
         cdef size_t bucket
-        for bucket in range(self.held_buckets):
-            while self.held[bucket] != NULL:
-                held = self.held[bucket]
-                self.held[bucket] = held.chained
-                free(held)
+        for bucket in range(self.key_buckets):
+            while self.key_table[bucket] != NULL:
+                entry = self.key_table[bucket]
+                self.key_table[bucket] = entry.chained
+                free(entry)
         for bucket in range(self.lease_buckets):
             while self.leases[bucket] != NULL:
                 lease = self.leases[bucket]
                 self.leases[bucket] = lease.chained
                 free(lease)
         free(self.heap)
-        free(self.held)
+        free(self.key_table)
         free(self.leases)
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil:
@@ -103,96 +103,96 @@ cdef class Leases:
 
     # -- keys --------------------------------------------------------------------------------------------------------
 
-    cdef int hold(self, const uint8_t* key, Py_ssize_t key_len, uint64_t lease_field) except -1:
-        cdef uint32_t hash = hash_of(key, key_len)
+    cdef int attach(self, const uint8_t* key, Py_ssize_t key_len, uint64_t lease_field) except -1:
+        cdef uint32_t hash = hash_key(key, key_len)
         cdef Lease* lease = NULL
-        cdef Held* held
-        if not lease_field & OWN_TIME:
+        cdef ExpiringKey* entry
+        if not lease_field & TTL_FLAG:
             lease = self.find(lease_field)
             if lease == NULL:
                 raise AssertionError(f"a key with lease {lease_field}, which there is not")
-        if <size_t>self.held_count >= self.held_buckets:
-            self.grow_held()
-        held = <Held*>malloc(sizeof(Held) + key_len)
-        if held == NULL:
+        if <size_t>self.expiring_key_count >= self.key_buckets:
+            self.grow_keys()
+        entry = <ExpiringKey*>malloc(sizeof(ExpiringKey) + key_len)
+        if entry == NULL:
             raise MemoryError("no memory for a key that ends")
-        held.due = Due(lease_field & ~OWN_TIME if lease == NULL else 0, 0, False)
-        held.lease = lease
-        held.next = held.previous = NULL
-        held.hash = hash
-        held.key_len = <uint16_t>key_len
-        memcpy(held_key(held), key, key_len)
+        entry.expiry = Expiry(lease_field & ~TTL_FLAG if lease == NULL else 0, 0, False)
+        entry.lease = lease
+        entry.next = entry.previous = NULL
+        entry.hash = hash
+        entry.key_len = <uint16_t>key_len
+        memcpy(entry_key(entry), key, key_len)
         if lease == NULL:
             try:
-                self.push(&held.due)
+                self.heap_push(&entry.expiry)
             except MemoryError:
-                free(held)
+                free(entry)
                 raise
         else:
-            held.next = lease.first
+            entry.next = lease.first
             if lease.first != NULL:
-                lease.first.previous = held
-            lease.first = held
+                lease.first.previous = entry
+            lease.first = entry
             lease.count += 1
             lease.attachments += 1
-        held.chained = self.held[hash & (self.held_buckets - 1)]
-        self.held[hash & (self.held_buckets - 1)] = held
-        self.held_count += 1
+        entry.chained = self.key_table[hash & (self.key_buckets - 1)]
+        self.key_table[hash & (self.key_buckets - 1)] = entry
+        self.expiring_key_count += 1
         return 0
 
-    cdef Held* find_held(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        cdef Held* held = self.held[hash & (self.held_buckets - 1)]
-        while held != NULL and not (
-                held.hash == hash and held.key_len == key_len and memcmp(held_key(held), key, key_len) == 0):
-            held = held.chained
-        return held
+    cdef ExpiringKey* find_key(self, uint32_t hash, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        cdef ExpiringKey* entry = self.key_table[hash & (self.key_buckets - 1)]
+        while entry != NULL and not (
+                entry.hash == hash and entry.key_len == key_len and memcmp(entry_key(entry), key, key_len) == 0):
+            entry = entry.chained
+        return entry
 
-    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
-        cdef Held* held
+    cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil:
+        cdef ExpiringKey* entry
         cdef int i
         for i in range(count):
-            held = self.held[hashes[i] & (self.held_buckets - 1)]
-            if held != NULL:
-                prefetch(&held.chained)
+            entry = self.key_table[hashes[i] & (self.key_buckets - 1)]
+            if entry != NULL:
+                prefetch(&entry.chained)
 
-    cdef void release(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        cdef uint32_t hash = hash_of(key, key_len)
-        cdef Held* held = self.find_held(hash, key, key_len)
-        cdef Held** link
-        if held == NULL:
+    cdef void detach(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+        cdef uint32_t hash = hash_key(key, key_len)
+        cdef ExpiringKey* entry = self.find_key(hash, key, key_len)
+        cdef ExpiringKey** link
+        if entry == NULL:
             return
-        if held.lease == NULL:
-            self.pull(&held.due)
+        if entry.lease == NULL:
+            self.heap_remove(&entry.expiry)
         else:
-            held.lease.count -= 1
-            if held.next != NULL:
-                held.next.previous = held.previous
-            if held.previous != NULL:
-                held.previous.next = held.next
+            entry.lease.count -= 1
+            if entry.next != NULL:
+                entry.next.previous = entry.previous
+            if entry.previous != NULL:
+                entry.previous.next = entry.next
             else:
-                held.lease.first = held.next
-        link = &self.held[hash & (self.held_buckets - 1)]
-        while link[0] != held:
+                entry.lease.first = entry.next
+        link = &self.key_table[hash & (self.key_buckets - 1)]
+        while link[0] != entry:
             link = &link[0].chained
-        link[0] = held.chained
-        self.held_count -= 1
-        free(held)
+        link[0] = entry.chained
+        self.expiring_key_count -= 1
+        free(entry)
 
-    cdef int grow_held(self) except -1:
-        cdef size_t count = self.held_buckets * 2 if self.held_buckets else FIRST_BUCKETS
-        cdef Held** grown = <Held**>calloc(count, sizeof(Held*))
-        cdef Held* held
+    cdef int grow_keys(self) except -1:
+        cdef size_t count = self.key_buckets * 2 if self.key_buckets else FIRST_BUCKETS
+        cdef ExpiringKey** grown = <ExpiringKey**>calloc(count, sizeof(ExpiringKey*))
+        cdef ExpiringKey* entry
         cdef size_t bucket
         if grown == NULL:
             raise MemoryError(f"no memory for a table of {count} keys that end")
-        for bucket in range(self.held_buckets):
-            while self.held[bucket] != NULL:
-                held = self.held[bucket]
-                self.held[bucket] = held.chained
-                held.chained = grown[held.hash & (count - 1)]
-                grown[held.hash & (count - 1)] = held
-        free(self.held)
-        self.held, self.held_buckets = grown, count
+        for bucket in range(self.key_buckets):
+            while self.key_table[bucket] != NULL:
+                entry = self.key_table[bucket]
+                self.key_table[bucket] = entry.chained
+                entry.chained = grown[entry.hash & (count - 1)]
+                grown[entry.hash & (count - 1)] = entry
+        free(self.key_table)
+        self.key_table, self.key_buckets = grown, count
         return 0
 
     # -- leases ------------------------------------------------------------------------------------------------------
@@ -210,13 +210,13 @@ cdef class Leases:
         lease = <Lease*>calloc(1, sizeof(Lease))
         if lease == NULL:
             raise MemoryError("no memory for a lease")
-        lease.due = Due(deadline, 0, True)
+        lease.expiry = Expiry(deadline, 0, True)
         lease.lease_id = lease_id
         lease.ttl_ms = ttl_ms
         lease.owner = owner
         lease.changed = True
         try:
-            self.push(&lease.due)
+            self.heap_push(&lease.expiry)
         except MemoryError:
             free(lease)
             raise
@@ -228,19 +228,19 @@ cdef class Leases:
 
     cdef void keep_alive(self, Lease* lease) noexcept nogil:
         self.digest -= digest_of(lease)
-        lease.due.deadline = self.time_ms + lease.ttl_ms
+        lease.expiry.deadline = self.time_ms + lease.ttl_ms
         lease.changed = True
-        self.settle(lease.due.place)
+        self.sift(lease.expiry.position)
         self.digest += digest_of(lease)
 
-    cdef int end(self, Lease* lease) except -1:
+    cdef int remove(self, Lease* lease) except -1:
         cdef Lease** link = &self.leases[lease.lease_id & (self.lease_buckets - 1)]
         if lease.saved:
             self.dropped.put_u64(lease.lease_id)
         while link[0] != lease:
             link = &link[0].chained
         link[0] = lease.chained
-        self.pull(&lease.due)
+        self.heap_remove(&lease.expiry)
         self.count -= 1
         self.digest -= digest_of(lease)
         free(lease)
@@ -248,10 +248,10 @@ cdef class Leases:
 
     cdef list keys_of(self, Lease* lease):
         cdef list keys = []
-        cdef Held* held = lease.first
-        while held != NULL:
-            keys.append(PyBytes_FromStringAndSize(<const char*>held_key(held), held.key_len))
-            held = held.next
+        cdef ExpiringKey* entry = lease.first
+        while entry != NULL:
+            keys.append(PyBytes_FromStringAndSize(<const char*>entry_key(entry), entry.key_len))
+            entry = entry.next
         keys.sort()
         return keys
 
@@ -274,93 +274,93 @@ cdef class Leases:
 
     # -- the heap ----------------------------------------------------------------------------------------------------
 
-    cdef Due* first_due(self) noexcept nogil:
-        return self.heap[1] if self.due_count else NULL
+    cdef Expiry* next_expiry(self) noexcept nogil:
+        return self.heap[1] if self.heap_count else NULL
 
-    cdef list keys_due(self, uint64_t time_ms, uint32_t most):
+    cdef list keys_expiring_by(self, uint64_t time_ms, uint32_t limit):
         """Walk the heap in order and leave it as it is: the places that may come next are in a small heap."""
-        cdef uint32_t[EXPIRED_AT_ONCE + 2] places
-        cdef uint32_t count = 0, place, at, first = 1, last = 1
+        cdef uint32_t[MAX_EXPIRED_PER_ENTRY + 2] positions
+        cdef uint32_t count = 0, position, at, first = 1, last = 1
         cdef list keys = []
-        cdef Due* due
+        cdef Expiry* expiry
         time_ms = max(time_ms, self.time_ms)
-        while len(keys) < most and count < EXPIRED_AT_ONCE:
-            for place in range(first, min(last, self.due_count) + 1):
-                if self.heap[place].deadline <= time_ms:
+        while len(keys) < limit and count < MAX_EXPIRED_PER_ENTRY:
+            for position in range(first, min(last, self.heap_count) + 1):
+                if self.heap[position].deadline <= time_ms:
                     count += 1
-                    rise(self.heap, places, count, place)
+                    sift_up(self.heap, positions, count, position)
             if not count:
                 break
-            due, first, last = self.heap[places[1]], 2 * places[1], 2 * places[1] + 1
-            if due.is_lease:
-                keys += self.keys_of(<Lease*>due)
+            expiry, first, last = self.heap[positions[1]], 2 * positions[1], 2 * positions[1] + 1
+            if expiry.is_lease:
+                keys += self.keys_of(<Lease*>expiry)
             else:
-                keys.append(PyBytes_FromStringAndSize(<const char*>held_key(<Held*>due), (<Held*>due).key_len))
+                keys.append(PyBytes_FromStringAndSize(<const char*>entry_key(<ExpiringKey*>expiry), (<ExpiringKey*>expiry).key_len))
             at = 1                  # the hole sinks to the bottom, and the last one rises from there
             while 2 * at < count:
                 at = 2 * at + (
-                    2 * at + 1 < count and precedes(self.heap[places[2 * at + 1]], self.heap[places[2 * at]]))
-                places[at // 2] = places[at]
-            rise(self.heap, places, at, places[count])
+                    2 * at + 1 < count and precedes(self.heap[positions[2 * at + 1]], self.heap[positions[2 * at]]))
+                positions[at // 2] = positions[at]
+            sift_up(self.heap, positions, at, positions[count])
             count -= 1
         return keys
 
-    cdef int push(self, Due* due) except -1:
-        cdef uint32_t room
-        cdef Due** grown
-        if self.due_count + 1 >= self.heap_room:
-            room = 2 * self.heap_room if self.heap_room else FIRST_BUCKETS
-            grown = <Due**>realloc(self.heap, room * sizeof(Due*))
+    cdef int heap_push(self, Expiry* expiry) except -1:
+        cdef uint32_t capacity
+        cdef Expiry** grown
+        if self.heap_count + 1 >= self.heap_capacity:
+            capacity = 2 * self.heap_capacity if self.heap_capacity else FIRST_BUCKETS
+            grown = <Expiry**>realloc(self.heap, capacity * sizeof(Expiry*))
             if grown == NULL:
-                raise MemoryError(f"no memory for {room} deadlines")
-            self.heap, self.heap_room = grown, room
-        self.due_count += 1
-        self.heap[self.due_count] = due
-        due.place = self.due_count
-        self.settle(due.place)
+                raise MemoryError(f"no memory for {capacity} deadlines")
+            self.heap, self.heap_capacity = grown, capacity
+        self.heap_count += 1
+        self.heap[self.heap_count] = expiry
+        expiry.position = self.heap_count
+        self.sift(expiry.position)
         return 0
 
-    cdef void pull(self, Due* due) noexcept nogil:
+    cdef void heap_remove(self, Expiry* expiry) noexcept nogil:
         """Take something out of the heap."""
-        cdef uint32_t place = due.place
-        cdef Due* last = self.heap[self.due_count]
-        self.due_count -= 1
-        due.place = 0
-        if last != due:
-            self.heap[place] = last
-            last.place = place
-            self.settle(place)
+        cdef uint32_t position = expiry.position
+        cdef Expiry* last = self.heap[self.heap_count]
+        self.heap_count -= 1
+        expiry.position = 0
+        if last != expiry:
+            self.heap[position] = last
+            last.position = position
+            self.sift(position)
 
-    cdef void settle(self, uint32_t place) noexcept nogil:
+    cdef void sift(self, uint32_t position) noexcept nogil:
         """Move what stands at a place up or down, to where it belongs."""
-        cdef Due* due = self.heap[place]
+        cdef Expiry* expiry = self.heap[position]
         cdef uint32_t below, further
-        while place > 1 and precedes(due, self.heap[place // 2]):
-            self.heap[place] = self.heap[place // 2]
-            self.heap[place].place = place
-            place //= 2
+        while position > 1 and precedes(expiry, self.heap[position // 2]):
+            self.heap[position] = self.heap[position // 2]
+            self.heap[position].position = position
+            position //= 2
         while True:
-            below = 2 * place
-            for further in range(2 * below, min(2 * below + 4, self.due_count + 1)):
+            below = 2 * position
+            for further in range(2 * below, min(2 * below + 4, self.heap_count + 1)):
                 prefetch(self.heap[further])
-            if below < self.due_count and precedes(self.heap[below + 1], self.heap[below]):
+            if below < self.heap_count and precedes(self.heap[below + 1], self.heap[below]):
                 below += 1
-            if below > self.due_count or not precedes(self.heap[below], due):
+            if below > self.heap_count or not precedes(self.heap[below], expiry):
                 break
-            self.heap[place] = self.heap[below]
-            self.heap[place].place = place
-            place = below
-        self.heap[place] = due
-        due.place = place
+            self.heap[position] = self.heap[below]
+            self.heap[position].position = position
+            position = below
+        self.heap[position] = expiry
+        expiry.position = position
 
     # -- the Python face ---------------------------------------------------------------------------------------------
 
     @property
     def earliest_ms(self):
         """The earliest deadline, or None."""
-        return self.heap[1].deadline if self.due_count else None
+        return self.heap[1].deadline if self.heap_count else None
 
-    def listed(self):
+    def list_leases(self):
         """Every lease as (id, ttl in ms, deadline, how many keys it holds), by id."""
         cdef Lease* lease
         cdef size_t bucket
@@ -368,14 +368,14 @@ cdef class Leases:
         for bucket in range(self.lease_buckets):
             lease = self.leases[bucket]
             while lease != NULL:
-                found.append((lease.lease_id, lease.ttl_ms, lease.due.deadline, lease.count))
+                found.append((lease.lease_id, lease.ttl_ms, lease.expiry.deadline, lease.count))
                 lease = lease.chained
         return sorted(found)
 
-    def shown(self, uint64_t lease_id):
+    def describe_lease(self, uint64_t lease_id):
         """(ttl in ms, deadline, its keys in order) of a lease, or None where there is none."""
         cdef Lease* lease = self.find(lease_id)
-        return None if lease == NULL else (lease.ttl_ms, lease.due.deadline, self.keys_of(lease))
+        return None if lease == NULL else (lease.ttl_ms, lease.expiry.deadline, self.keys_of(lease))
 
     def owner_of(self, uint64_t lease_id):
         """Return the id of the user who granted a lease; 0 if the lease has no owner or does not exist."""
@@ -386,7 +386,7 @@ cdef class Leases:
 
     def records(self):
         """Every lease, and the time, as (key, record)."""
-        found = [record_of(self.find(lease_id)) for lease_id, _, _, _ in self.listed()]
+        found = [record_of(self.find(lease_id)) for lease_id, _, _, _ in self.list_leases()]
         return [*found, (b"T", self.time_ms.to_bytes(8, "little"))] if self.time_ms else found
 
     def take_changes(self):
@@ -425,16 +425,16 @@ cdef class Leases:
             else:
                 raise ValueError(f"{len(record)} bytes under a key of {len(key)} are no lease")
 
-    def load_keys(self, held):
+    def load_keys(self, pairs):
         """Take the keys that end, as (key, lease field of its record)."""
         cdef bytes key
         cdef uint64_t lease
-        for key, lease in held:
-            self.hold(<const uint8_t*><const char*>key, len(key), lease)
+        for key, lease in pairs:
+            self.attach(<const uint8_t*><const char*>key, len(key), lease)
 
 
 cdef tuple record_of(const Lease* lease):
-    cdef bytes record = lease.ttl_ms.to_bytes(8, "little") + lease.due.deadline.to_bytes(8, "little")
+    cdef bytes record = lease.ttl_ms.to_bytes(8, "little") + lease.expiry.deadline.to_bytes(8, "little")
     if lease.owner:
         record += lease.owner.to_bytes(8, "little")
     return b"L" + lease.lease_id.to_bytes(8, "big"), record

@@ -18,7 +18,7 @@ from posix.time cimport clock_gettime, timespec
 import mmap
 
 from fastkv._core.cursor cimport load_u16, load_u64
-from fastkv._core.state.store_lookup cimport FOUND, NO_RECORD, ON_DISK, Finder
+from fastkv._core.state.store_lookup cimport FOUND, NO_RECORD, ON_DISK, StoreLookup
 
 cdef extern from "<sys/mman.h>" nogil:
     int mincore(void* at, size_t nbytes, unsigned char* pages)
@@ -38,10 +38,10 @@ cdef enum:
     BRANCH = 0x01
     LEAF = 0x02
     BIG = 0x01                      # of a node: its value is on overflow pages
-    WRONG = -1                      # beside what a search answers
+    CORRUPT = -1                      # beside what a search answers
     READ_BEYOND = 2                 # records behind a span that its reader looks at, to know whether there are more
-    AT_ONCE = 512                   # kernel pages in one call of `mincore`
-    TRUSTED_S = 8                   # for so long a page that was in memory is taken to be there still
+    MINCORE_PAGES = 512                   # kernel pages in one call of `mincore`
+    RESIDENCY_TTL_S = 8                   # for so long a page that was in memory is taken to be there still
 
 cdef uint64_t NO_PAGE = <uint64_t>-1
 # A store keeps the page size of the machine that created it, so its pages may be larger or smaller than these.
@@ -57,20 +57,20 @@ cdef struct Walk:
     bint reverse
     Py_ssize_t left                 # records
     Py_ssize_t left_bytes
-    uint8_t now                     # see `moment`; 0 for who waits for the disk
+    uint8_t now                     # see `current_epoch`; 0 for who waits for the disk
 
 
-cdef class LmdbSearch(Finder):
-    """Finds the records of one tree, as of one transaction: see `turn_to`. Before that there are none."""
+cdef class LmdbSearch(StoreLookup):
+    """Finds the records of one tree, as of one transaction: see `set_tree`. Before that there are none."""
 
     cdef const uint8_t* map
     cdef size_t page_bytes
     cdef uint64_t pages
     cdef uint64_t root
     cdef int depth
-    cdef uint8_t* seen              # of each page: when it was in memory, by `moment`
+    cdef uint8_t* seen              # of each page: when it was in memory, by `current_epoch`
     cdef uint64_t seen_pages
-    cdef uint64_t wrong_page
+    cdef uint64_t corrupt_page
 
     def __cinit__(self):
         self.map = self.seen = NULL
@@ -81,7 +81,7 @@ cdef class LmdbSearch(Finder):
     def __dealloc__(self):
         free(self.seen)
 
-    def turn_to(self, uintptr_t address, size_t page_bytes, uint64_t pages, uint64_t root, int depth):
+    def set_tree(self, uintptr_t address, size_t page_bytes, uint64_t pages, uint64_t root, int depth):
         """Look at the tree of `depth` levels below page `root` from now on, in a file of so many pages.
 
         The file is mapped at that address until `close`.
@@ -131,13 +131,13 @@ cdef class LmdbSearch(Finder):
         cdef uint64_t page
         if self.locate(key, key_len, &record, &nbytes, True, True) == FOUND and nbytes:
             page = <size_t>(record - self.map) // self.page_bytes
-            self.reach(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
+            self.check_pages(page, <size_t>(record + nbytes - 1 - self.map) // self.page_bytes + 1 - page, 0)
 
     # -- spans -------------------------------------------------------------------------------------------------------
 
     def is_warm(self, span):
         """Whether the records of a `Span` can be read without waiting for the disk."""
-        return self.walk(span, moment()) != ON_DISK
+        return self.walk(span, current_epoch()) != ON_DISK
 
     cdef int walk(self, span, uint8_t now) except -2:
         cdef bytes start = span.start, end = span.end
@@ -156,29 +156,29 @@ cdef class LmdbSearch(Finder):
         cdef const uint8_t* node
         cdef const uint8_t* first = NULL
         cdef Py_ssize_t i, count
-        cdef int found = self.reach(page, 1, walk.now)
+        cdef int found = self.check_pages(page, 1, walk.now)
         if found != FOUND:
             return found
         at = self.map + page * self.page_bytes
         count = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2
         if load_u16(at + 10) != (BRANCH if is_branch else LEAF) or load_u16(at + 12) > self.page_bytes:
-            return WRONG
+            return CORRUPT
         if not walk.reverse:
-            first = self.place_of(at, walk.start, walk.start_len, is_branch, &equal)
+            first = self.search_page(at, walk.start, walk.start_len, is_branch, &equal)
         elif walk.end_len:
-            first = self.place_of(at, walk.end, walk.end_len, is_branch, &equal)
+            first = self.search_page(at, walk.end, walk.end_len, is_branch, &equal)
         for i in range(count):
             node = self.node_at(at, count - 1 - i if walk.reverse else i)
             if node == NULL:
-                return WRONG
+                return CORRUPT
             if first == NULL or node == first:
                 first = NULL
-                found = self.visit(walk, child_of(node), levels - 1) if is_branch else self.pass_by(walk, at, node)
+                found = self.visit(walk, child_of(node), levels - 1) if is_branch else self.visit_record(walk, at, node)
                 if found != FOUND:
                     return found
         return FOUND
 
-    cdef int pass_by(self, Walk* walk, const uint8_t* leaf, const uint8_t* node) noexcept nogil:
+    cdef int visit_record(self, Walk* walk, const uint8_t* leaf, const uint8_t* node) noexcept nogil:
         """Count one record, and answer as `visit`. The first one beyond the range is read, too."""
         cdef Py_ssize_t nbytes = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
         cdef const uint8_t* value = node + NODE_HEADER + load_u16(node + 6)
@@ -189,8 +189,8 @@ cdef class LmdbSearch(Finder):
             return FOUND
         if load_u16(node + 4) & BIG:
             if value + 8 > leaf + self.page_bytes:
-                return WRONG
-            found = self.reach(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
+                return CORRUPT
+            found = self.check_pages(load_u64(value), (PAGE_HEADER + nbytes - 1) // self.page_bytes + 1, walk.now)
             if found != FOUND:
                 return found
         walk.left -= 1
@@ -199,13 +199,13 @@ cdef class LmdbSearch(Finder):
             walk.left = min(walk.left, <Py_ssize_t>READ_BEYOND)
         return NO_RECORD if below or above or walk.left <= 0 else FOUND
 
-    cdef int reach(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
+    cdef int check_pages(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Whether so many pages are in memory `now`: FOUND, ON_DISK or WRONG. With 0, it has them read."""
         cdef size_t offset = page * self.page_bytes
         if page >= self.pages or count > self.pages - page:
-            return WRONG
+            return CORRUPT
         if now:
-            return FOUND if self.is_here(page, count, now) else ON_DISK
+            return FOUND if self.pages_resident(page, count, now) else ON_DISK
         while offset < (page + count) * self.page_bytes:
             read_byte(self.map + offset)
             offset += min(self.page_bytes, KERNEL_PAGE_BYTES)
@@ -217,16 +217,16 @@ cdef class LmdbSearch(Finder):
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
     ) except -1 nogil:
         cdef int found = self.locate(key, key_len, record, nbytes, wait, False)
-        if found == WRONG:
+        if found == CORRUPT:
             with gil:
-                raise AssertionError(f"page {self.wrong_page} of the store is damaged, or leads to one that is")
+                raise AssertionError(f"page {self.corrupt_page} of the store is damaged, or leads to one that is")
         return found
 
     cdef int locate(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
         bint load_pages,
     ) noexcept nogil:
-        """As `find`; WRONG where the file is, and `wrong_page` says where.
+        """As `find`; WRONG where the file is, and `corrupt_page` says where.
 
         With `load_pages`, read all of each page on the path: a search alone may skip some of its kernel pages.
         """
@@ -235,23 +235,23 @@ cdef class LmdbSearch(Finder):
         cdef const uint8_t* node
         cdef bint equal = False, is_branch
         cdef int level
-        cdef uint8_t now = 0 if wait else moment()
+        cdef uint8_t now = 0 if wait else current_epoch()
         if page == NO_PAGE:
             return NO_RECORD
         for level in range(self.depth):
             is_branch = level + 1 < self.depth
             if page >= self.pages:
-                return self.stray(page)
-            if not wait and self.seen[page] != now and not self.is_here(page, 1, now):
+                return self.report_corrupt(page)
+            if not wait and self.seen[page] != now and not self.pages_resident(page, 1, now):
                 return ON_DISK
             if load_pages:
-                self.reach(page, 1, 0)
+                self.check_pages(page, 1, 0)
             at = self.map + page * self.page_bytes
             if load_u64(at) != page or load_u16(at + 10) != (BRANCH if is_branch else LEAF):
-                return self.stray(page)
-            node = self.place_of(at, key, key_len, is_branch, &equal)
+                return self.report_corrupt(page)
+            node = self.search_page(at, key, key_len, is_branch, &equal)
             if node == NULL:
-                return self.stray(page)
+                return self.report_corrupt(page)
             if is_branch:
                 page = child_of(node)
         if not equal:
@@ -261,32 +261,32 @@ cdef class LmdbSearch(Finder):
         if load_u16(node + 4) & BIG:
             page = load_u64(record[0])
             if page >= self.pages or PAGE_HEADER + nbytes[0] > <Py_ssize_t>((self.pages - page) * self.page_bytes):
-                return self.stray(page)
-            if not wait and not self.is_here(page, (PAGE_HEADER + nbytes[0] - 1) // self.page_bytes + 1, now):
+                return self.report_corrupt(page)
+            if not wait and not self.pages_resident(page, (PAGE_HEADER + nbytes[0] - 1) // self.page_bytes + 1, now):
                 return ON_DISK
             record[0] = self.map + page * self.page_bytes + PAGE_HEADER
         elif record[0] + nbytes[0] > at + self.page_bytes:
-            return self.stray(page)
+            return self.report_corrupt(page)
         return FOUND
 
-    cdef int stray(self, uint64_t page) noexcept nogil:
-        self.wrong_page = page
-        return WRONG
+    cdef int report_corrupt(self, uint64_t page) noexcept nogil:
+        self.corrupt_page = page
+        return CORRUPT
 
-    cdef bint is_here(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
+    cdef bint pages_resident(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
         """Whether so many pages are in memory, so that to read them is not to wait."""
-        cdef uint64_t asked
+        cdef uint64_t chunk
         while count:
-            asked = min(count, <uint64_t>AT_ONCE)
-            if self.seen[page] != now or self.seen[page + asked - 1] != now:
-                if not is_resident(self.map + page * self.page_bytes, asked * self.page_bytes):
+            chunk = min(count, <uint64_t>MINCORE_PAGES)
+            if self.seen[page] != now or self.seen[page + chunk - 1] != now:
+                if not is_resident(self.map + page * self.page_bytes, chunk * self.page_bytes):
                     return False
-                memset(self.seen + page, now, asked)
-            page += asked
-            count -= asked
+                memset(self.seen + page, now, chunk)
+            page += chunk
+            count -= chunk
         return True
 
-    cdef const uint8_t* place_of(
+    cdef const uint8_t* search_page(
         self, const uint8_t* at, const uint8_t* key, Py_ssize_t key_len, bint is_branch, bint* equal,
     ) noexcept nogil:
         """The last node whose key is not above this one, and whether it is equal; the first where there is none.
@@ -314,9 +314,9 @@ cdef class LmdbSearch(Finder):
                 high = middle
         return self.node_at(at, max(low - 1, 0))
 
-    cdef const uint8_t* node_at(self, const uint8_t* at, Py_ssize_t place) noexcept nogil:
+    cdef const uint8_t* node_at(self, const uint8_t* at, Py_ssize_t position) noexcept nogil:
         """A node of a page; NULL where its key does not lie within the page."""
-        cdef size_t offset = load_u16(at + PAGE_HEADER + 2 * place)
+        cdef size_t offset = load_u16(at + PAGE_HEADER + 2 * position)
         if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
             return NULL
         return at + offset
@@ -324,11 +324,11 @@ cdef class LmdbSearch(Finder):
 
 cdef bint is_resident(const uint8_t* start, size_t nbytes) noexcept nogil:
     """Return whether every kernel page that overlaps these bytes is in memory."""
-    cdef unsigned char[AT_ONCE] resident
+    cdef unsigned char[MINCORE_PAGES] resident
     cdef uintptr_t at = <uintptr_t>start - <uintptr_t>start % KERNEL_PAGE_BYTES, end = <uintptr_t>start + nbytes
     cdef size_t count, i
     while at < end:
-        count = min(<size_t>((end - at - 1) // KERNEL_PAGE_BYTES + 1), <size_t>AT_ONCE)
+        count = min(<size_t>((end - at - 1) // KERNEL_PAGE_BYTES + 1), <size_t>MINCORE_PAGES)
         if mincore(<void*>at, count * KERNEL_PAGE_BYTES, resident):
             return True         # unknown: the caller reads, and may block
         for i in range(count):
@@ -348,8 +348,8 @@ cdef inline int order_of(const uint8_t* node, const uint8_t* key, Py_ssize_t key
     return order if order else (load_u16(node + 6) > key_len) - (load_u16(node + 6) < key_len)
 
 
-cdef uint8_t moment() noexcept nogil:
-    """The time in steps of TRUSTED_S, and never 0. It comes again after half an hour; a page is then trusted once."""
+cdef uint8_t current_epoch() noexcept nogil:
+    """The time in steps of RESIDENCY_TTL_S, and never 0. It comes again after half an hour; a page is then trusted once."""
     cdef timespec now
     clock_gettime(CLOCK_MONOTONIC_COARSE, &now)
-    return <uint8_t>(now.tv_sec // TRUSTED_S % 255 + 1)
+    return <uint8_t>(now.tv_sec // RESIDENCY_TTL_S % 255 + 1)

@@ -21,13 +21,13 @@ from libc.string cimport memcmp, memset
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.state.digest cimport digest_record
-from fastkv._core.state.page_reader cimport BEYOND, BRANCHES, LEAVES, VALUES, Kind, PageReader
+from fastkv._core.state.page_reader cimport END_OF_FILE, BRANCHES, LEAVES, VALUES, Kind, PageReader
 
 cdef enum:
     PAGE_HEADER = 16
     NODE_HEADER = 8
     LEVELS = 32                     # of a tree: LMDB's own limit
-    KEPT_DAMAGES = 64
+    MAX_REPORTED = 64
     VALUE_LIMIT = 1 << 26           # far above any record, and any list of free pages
     LEASE_AT = 24                   # in a record
     LEASED_HEADER = 10              # of a key with a lease: `u64 lease field | u16 key bytes`
@@ -37,37 +37,37 @@ cdef enum:
     OVERFLOW = 0x04
     BIG = 0x01                      # of a node: its value is on overflow pages
 
-cdef enum Wrong:
+cdef enum Problem:
     BEYOND_END
     UNREADABLE
-    OTHER_NUMBER
-    OTHER_KIND
-    NO_BOUNDS
-    NO_NODE
-    NO_ORDER
+    WRONG_NUMBER
+    WRONG_KIND
+    BAD_BOUNDS
+    BAD_NODE
+    BAD_ORDER
     OUT_OF_BOUNDS
     USED_TWICE
-    NO_VALUE
-    OTHER_DEPTH
+    BAD_VALUE
+    WRONG_DEPTH
 
-TEXTS = {
+PROBLEM_MESSAGES = {
     BEYOND_END: "lies beyond the end of the file",
     UNREADABLE: "cannot be read: error {}",
-    OTHER_NUMBER: "says that it is page {}",
-    OTHER_KIND: "is of another kind than what leads to it says (flags {:#x})",
-    NO_BOUNDS: "says that its nodes are where none can be",
-    NO_NODE: "has a node {} that does not fit into it, or is none",
-    NO_ORDER: "has keys that are not in order, at node {}",
+    WRONG_NUMBER: "says that it is page {}",
+    WRONG_KIND: "is of another kind than what leads to it says (flags {:#x})",
+    BAD_BOUNDS: "says that its nodes are where none can be",
+    BAD_NODE: "has a node {} that does not fit into it, or is none",
+    BAD_ORDER: "has keys that are not in order, at node {}",
     OUT_OF_BOUNDS: "has a key that does not belong under its parent, at node {}",
     USED_TWICE: "is used twice",
-    NO_VALUE: "holds a value of an impossible length, {}",
-    OTHER_DEPTH: "is at another depth than the tree has",
+    BAD_VALUE: "holds a value of an impossible length, {}",
+    WRONG_DEPTH: "is at another depth than the tree has",
 }
 
 
-cdef struct Damage:
+cdef struct Corruption:
     uint64_t page
-    Wrong wrong
+    Problem problem
     uint64_t detail
 
 
@@ -89,9 +89,9 @@ cdef class PageWalk:
     cdef uint8_t* used
     cdef uint8_t* levels[LEVELS]
     cdef uint8_t* value
-    cdef size_t value_room
-    cdef Damage[KEPT_DAMAGES] kept
-    cdef readonly uint64_t damage_count
+    cdef size_t value_capacity
+    cdef Corruption[MAX_REPORTED] kept
+    cdef readonly uint64_t corruption_count
     cdef readonly uint64_t used_count
     # Of the walk under way.
     cdef int depth
@@ -103,8 +103,8 @@ cdef class PageWalk:
 
     def __cinit__(self):
         self.used = self.value = NULL
-        self.value_room = 0
-        self.pages = self.damage_count = self.used_count = 0
+        self.value_capacity = 0
+        self.pages = self.corruption_count = self.used_count = 0
         memset(self.levels, 0, sizeof(self.levels))
 
     def __init__(self, int fd, size_t page_bytes, uint64_t pages, *, size_t window_bytes=0):
@@ -139,7 +139,7 @@ cdef class PageWalk:
         self.depth, self.numbers, self.content, self.items, self.leased = depth, numbers, content, items, leased
         self.branches = self.leaves = self.overflows = self.entries = self.digest = 0
         if not 0 < depth <= LEVELS:
-            self.note(root, OTHER_DEPTH, 0)
+            self.report(root, WRONG_DEPTH, 0)
             return 0, 0, 0, 0, 0
         with nogil:
             self.visit(root, 0, none, none)
@@ -148,31 +148,31 @@ cdef class PageWalk:
 
     def mark(self, uint64_t page):
         """Note that something else uses a page. False if it was used already, or is not in the file."""
-        return page < self.pages and self.take(page, 1)
+        return page < self.pages and self.mark_used(page, 1)
 
     def is_used(self, uint64_t page):
         """Whether a walk or `mark` has found that page used."""
         return page < self.pages and bool(self.used[page >> 3] & (1 << (page & 7)))
 
-    def damages(self):
+    def corruptions(self):
         """(page, what is wrong) of each damage that was found, in the order of the trees; at most the first 64."""
-        cdef Damage damage
+        cdef Corruption corruption
         cdef int i
         cdef list found = []
-        for i in range(min(self.damage_count, <uint64_t>KEPT_DAMAGES)):
-            damage = self.kept[i]
-            found.append((damage.page, TEXTS[damage.wrong].format(damage.detail)))
+        for i in range(min(self.corruption_count, <uint64_t>MAX_REPORTED)):
+            corruption = self.kept[i]
+            found.append((corruption.page, PROBLEM_MESSAGES[corruption.problem].format(corruption.detail)))
         return found
 
     # -- one page ----------------------------------------------------------------------------------------------------
 
-    cdef int note(self, uint64_t page, Wrong wrong, uint64_t detail) noexcept nogil:
-        if self.damage_count < KEPT_DAMAGES:
-            self.kept[self.damage_count] = Damage(page, wrong, detail)
-        self.damage_count += 1
+    cdef int report(self, uint64_t page, Problem problem, uint64_t detail) noexcept nogil:
+        if self.corruption_count < MAX_REPORTED:
+            self.kept[self.corruption_count] = Corruption(page, problem, detail)
+        self.corruption_count += 1
         return 0
 
-    cdef bint take(self, uint64_t page, uint64_t count) noexcept nogil:
+    cdef bint mark_used(self, uint64_t page, uint64_t count) noexcept nogil:
         """Mark pages as used. False, and none is marked, where one is."""
         cdef uint64_t i
         for i in range(page, page + count):
@@ -186,17 +186,17 @@ cdef class PageWalk:
     cdef bint read(self, Kind kind, uint64_t page, uint8_t* into, size_t nbytes) noexcept nogil:
         """The first bytes of a page, and of those behind it. False, and noted, where they cannot be read."""
         cdef int error = self.reader.read(kind, page, into, nbytes)
-        if error == BEYOND:
-            self.note(page, BEYOND_END, 0)
+        if error == END_OF_FILE:
+            self.report(page, BEYOND_END, 0)
         elif error:
-            self.note(page, UNREADABLE, error)
+            self.report(page, UNREADABLE, error)
         return error == 0
 
     cdef bint is_page(self, uint64_t page, const uint8_t* at, uint16_t kind) noexcept nogil:
         if load_u64(at) != page:
-            self.note(page, OTHER_NUMBER, load_u64(at))
+            self.report(page, WRONG_NUMBER, load_u64(at))
         elif load_u16(at + 10) != kind:
-            self.note(page, OTHER_KIND, load_u16(at + 10))
+            self.report(page, WRONG_KIND, load_u16(at + 10))
         else:
             return True
         return False
@@ -206,13 +206,13 @@ cdef class PageWalk:
         cdef bint is_leaf = level + 1 == self.depth
         cdef uint8_t* at
         if page >= self.pages:
-            return self.note(page, BEYOND_END, 0)
-        if not self.take(page, 1):
-            return self.note(page, USED_TWICE, 0)
+            return self.report(page, BEYOND_END, 0)
+        if not self.mark_used(page, 1):
+            return self.report(page, USED_TWICE, 0)
         if self.levels[level] == NULL:
             self.levels[level] = <uint8_t*>malloc(self.page_bytes)
             if self.levels[level] == NULL:
-                return self.note(page, UNREADABLE, ENOMEM)
+                return self.report(page, UNREADABLE, ENOMEM)
         at = self.levels[level]
         if not self.read(LEAVES if is_leaf else BRANCHES, page, at, self.page_bytes):
             return 0
@@ -221,7 +221,7 @@ cdef class PageWalk:
         if self.check_nodes(page, at, is_leaf, low, high):
             if is_leaf:
                 self.leaves += 1
-                self.take_leaf(page, at)
+                self.visit_leaf(page, at)
             else:
                 self.branches += 1
                 self.descend(at, level, low, high)
@@ -261,12 +261,12 @@ cdef class PageWalk:
         if upper == 0 and self.page_bytes == 1 << 16:
             upper = self.page_bytes
         if lower < PAGE_HEADER + 2 or lower & 1 or lower > upper or upper > self.page_bytes:
-            self.note(page, NO_BOUNDS, 0)
+            self.report(page, BAD_BOUNDS, 0)
             return False
         for i in range(self.count_of(at)):
             offset = load_u16(at + PAGE_HEADER + 2 * i)
             if offset < upper or offset & 1 or offset + NODE_HEADER > self.page_bytes:
-                self.note(page, NO_NODE, i)
+                self.report(page, BAD_NODE, i)
                 return False
             node = at + offset
             key = self.key_of(node)
@@ -275,21 +275,21 @@ cdef class PageWalk:
                 nbytes += 8 if load_u16(node + 4) & BIG else self.value_bytes(node)
             taken += (nbytes + 1) & ~<size_t>1
             if offset + nbytes > self.page_bytes or (self.numbers and key.nbytes != 8 and (is_leaf or i)):
-                self.note(page, NO_NODE, i)
+                self.report(page, BAD_NODE, i)
                 return False
             if i == 0 and not is_leaf:
                 continue                    # the first key of a branch means nothing
             # The first key of a page may be its lower bound; every other one is above the one before it.
             bounded = before.at != NULL
             if bounded and (self.compare(key, before) < (0 if i == 0 or (i == 1 and not is_leaf) else 1)):
-                self.note(page, OUT_OF_BOUNDS if before.at == low.at else NO_ORDER, i)
+                self.report(page, OUT_OF_BOUNDS if before.at == low.at else BAD_ORDER, i)
                 return False
             if high.at != NULL and self.compare(key, high) >= 0:
-                self.note(page, OUT_OF_BOUNDS, i)
+                self.report(page, OUT_OF_BOUNDS, i)
                 return False
             before = key
         if taken != self.page_bytes - upper:
-            self.note(page, NO_BOUNDS, 0)
+            self.report(page, BAD_BOUNDS, 0)
             return False
         return True
 
@@ -309,20 +309,20 @@ cdef class PageWalk:
 
     # -- entries -----------------------------------------------------------------------------------------------------
 
-    cdef int take_leaf(self, uint64_t page, const uint8_t* at) noexcept nogil:
+    cdef int visit_leaf(self, uint64_t page, const uint8_t* at) noexcept nogil:
         cdef size_t i
         for i in range(self.count_of(at)):
-            self.take_entry(page, self.node_of(at, i))
+            self.visit_entry(page, self.node_of(at, i))
         return 0
 
-    cdef int take_entry(self, uint64_t page, const uint8_t* node) noexcept nogil:
+    cdef int visit_entry(self, uint64_t page, const uint8_t* node) noexcept nogil:
         cdef Key key = self.key_of(node)
         cdef size_t nbytes = self.value_bytes(node)
         cdef const uint8_t* value = key.at + key.nbytes
         cdef bint wanted = self.content or self.items is not None or self.leased is not None
         self.entries += 1
         if load_u16(node + 4) & BIG:
-            if not self.take_overflow(load_u64(value), nbytes, wanted):
+            if not self.visit_overflow(load_u64(value), nbytes, wanted):
                 return 0
             value = self.value + PAGE_HEADER
         if self.content:
@@ -340,37 +340,37 @@ cdef class PageWalk:
                     PyBytes_FromStringAndSize(<const char*>value, nbytes)))
         return 0
 
-    cdef bint take_overflow(self, uint64_t page, size_t nbytes, bint wanted) noexcept nogil:
+    cdef bint visit_overflow(self, uint64_t page, size_t nbytes, bint wanted) noexcept nogil:
         """Check a value's overflow pages; into `value`, behind their header, where it is wanted."""
         cdef uint8_t[PAGE_HEADER] header
         cdef uint64_t count
-        cdef size_t whole = PAGE_HEADER + nbytes
-        cdef uint8_t* room
+        cdef size_t total_bytes = PAGE_HEADER + nbytes
+        cdef uint8_t* grown
         if page >= self.pages:
-            self.note(page, BEYOND_END, 0)
+            self.report(page, BEYOND_END, 0)
             return False
         if not self.read(VALUES, page, header, PAGE_HEADER) or not self.is_page(page, header, OVERFLOW):
             return False
         count = load_u32(header + 12)
-        if nbytes > VALUE_LIMIT or count * self.page_bytes < whole:
-            self.note(page, NO_VALUE, nbytes)
+        if nbytes > VALUE_LIMIT or count * self.page_bytes < total_bytes:
+            self.report(page, BAD_VALUE, nbytes)
             return False
         if count > self.pages - page:
-            self.note(page, BEYOND_END, 0)
+            self.report(page, BEYOND_END, 0)
             return False
-        if not self.take(page, count):
-            self.note(page, USED_TWICE, 0)
+        if not self.mark_used(page, count):
+            self.report(page, USED_TWICE, 0)
             return False
         self.overflows += count
         if not wanted:
             return True
-        if whole > self.value_room:
-            room = <uint8_t*>realloc(self.value, whole)
-            if room == NULL:
-                self.note(page, UNREADABLE, ENOMEM)
+        if total_bytes > self.value_capacity:
+            grown = <uint8_t*>realloc(self.value, total_bytes)
+            if grown == NULL:
+                self.report(page, UNREADABLE, ENOMEM)
                 return False
-            self.value, self.value_room = room, whole
-        return self.read(VALUES, page, self.value, whole)
+            self.value, self.value_capacity = grown, total_bytes
+        return self.read(VALUES, page, self.value, total_bytes)
 
 
 def each_leased(bytes packed not None):

@@ -52,7 +52,7 @@ cdef inline uint8_t* slot_key(Slot* slot) noexcept nogil:
 
 cdef enum:
     FANOUT = 32
-    APPROACHED = 16             # keys that are looked up together: about as many as memory serves at a time
+    PREFETCH_BATCH = 16             # keys that are looked up together: about as many as memory serves at a time
 
 
 cdef struct Node:
@@ -88,7 +88,7 @@ cdef struct Part:
 
 
 # A place in the order of keys. `leaf` is NULL behind the last and before the first.
-cdef struct Place:
+cdef struct TreePosition:
     Node* leaf
     int at
 
@@ -97,21 +97,21 @@ cdef class Memtable(Arena):
     cdef Node* root
     cdef Part[PARTS] parts              # of the index
     cdef readonly Py_ssize_t count      # keys, deleted ones included
-    cdef Slot* unordered[APPROACHED]    # in the index, and not in the tree yet
+    cdef Slot* unordered[PREFETCH_BATCH]    # in the index, and not in the tree yet
     cdef int unordered_count
 
     cdef Node* new_node(self, bint leaf) except NULL
     cdef Slot* find_slot(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # A slot for a key that has none.
     cdef Slot* add_slot(self, const uint8_t* key, Py_ssize_t key_len) except NULL
-    cdef int order(self) except -1
+    cdef int insert_pending(self) except -1
     cdef int insert(self, Slot* slot) except -1
     cdef int index_slot(self, Slot* slot) except -1
     cdef int grow(self, Part* part) except -1
     cdef int split_child(self, Node* parent, int at) except -1
 
     # Approach the keys of up to APPROACHED hashes. It changes nothing, and what it guesses wrongly costs nothing.
-    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil
+    cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 
     # The newest record of a key, or NULL.
     cdef Record* find(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
@@ -120,15 +120,15 @@ cdef class Memtable(Arena):
     cdef Record* put(self, Slot* slot, Py_ssize_t nbytes, bint deleted, uint64_t newest_view) except NULL
 
     # The first key not below `key`; and the last key below it.
-    cdef Place seek(self, const uint8_t* key, Py_ssize_t key_len) except *
-    cdef Place seek_before(self, const uint8_t* key, Py_ssize_t key_len) except *
-    cdef Place first(self) except *
-    cdef Place last(self) except *
+    cdef TreePosition seek(self, const uint8_t* key, Py_ssize_t key_len) except *
+    cdef TreePosition seek_before(self, const uint8_t* key, Py_ssize_t key_len) except *
+    cdef TreePosition first(self) except *
+    cdef TreePosition last(self) except *
 
 
 # The same for all memtables of this process.
-cdef uint32_t hash_of(const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-cdef void step_forward(Place* place) noexcept nogil
-cdef void step_back(Place* place) noexcept nogil
+cdef uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept nogil
+cdef void step_forward(TreePosition* position) noexcept nogil
+cdef void step_back(TreePosition* position) noexcept nogil
 cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil
 cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil

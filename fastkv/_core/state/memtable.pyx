@@ -32,7 +32,7 @@ cdef extern from *:
 cdef enum:
     RECORD_LINES = 4                # of the cache: as far as a small record reaches, with a slot before it
     SEARCHED_LINES = 5              # of a node
-    SLOTS_A_LINE = 8
+    SLOTS_PER_LINE = 8
 
 
 cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_ssize_t b_len) noexcept nogil:
@@ -42,7 +42,7 @@ cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_s
     return (a_len > b_len) - (a_len < b_len)
 
 
-cdef uint32_t hash_of(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
+cdef uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
     """Spreads keys over the index, so that nobody outside can choose keys that fall on one place.
 
     Each step folds the upper half of a product with a secret factor into the lower half (as in Wang Yi's wyhash). A
@@ -57,19 +57,19 @@ cdef uint32_t hash_of(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
     return <uint32_t>folded_product(mixed ^ rest, HASH_FACTOR)
 
 
-cdef void step_forward(Place* place) noexcept nogil:
-    place.at += 1
-    if place.at >= place.leaf.count:
-        place.leaf = place.leaf.next
-        place.at = 0
+cdef void step_forward(TreePosition* position) noexcept nogil:
+    position.at += 1
+    if position.at >= position.leaf.count:
+        position.leaf = position.leaf.next
+        position.at = 0
 
 
-cdef void step_back(Place* place) noexcept nogil:
-    place.at -= 1
-    if place.at < 0:
-        place.leaf = place.leaf.previous
-        if place.leaf != NULL:
-            place.at = place.leaf.count - 1
+cdef void step_back(TreePosition* position) noexcept nogil:
+    position.at -= 1
+    if position.at < 0:
+        position.leaf = position.leaf.previous
+        if position.leaf != NULL:
+            position.at = position.leaf.count - 1
 
 
 cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil:
@@ -80,7 +80,7 @@ cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil:
     return record
 
 
-cdef void take_cell(Part* part, Cell cell) noexcept nogil:
+cdef void insert_cell(Part* part, Cell cell) noexcept nogil:
     """Fill the first free cell for a hash."""
     cdef size_t at = cell.hash & part.mask
     while part.cells[at].slot != NULL:
@@ -114,7 +114,7 @@ cdef class Memtable(Arena):
     # -- the tree ----------------------------------------------------------------------------------------------------
 
     cdef Slot* find_slot(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        cdef uint32_t hashed = hash_of(key, key_len)
+        cdef uint32_t hashed = hash_key(key, key_len)
         cdef Part* part = &self.parts[hashed >> PART_SHIFT]
         cdef Cell* cell
         if not part.count:
@@ -124,9 +124,9 @@ cdef class Memtable(Arena):
             cell = next_candidate(part, hashed, cell - part.cells + 1)
         return cell.slot
 
-    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
-        cdef Slot* slots[APPROACHED]
-        cdef Record* records[APPROACHED]
+    cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil:
+        cdef Slot* slots[PREFETCH_BATCH]
+        cdef Record* records[PREFETCH_BATCH]
         cdef Part* part
         cdef int i, found = 0
         if not self.count:
@@ -149,7 +149,7 @@ cdef class Memtable(Arena):
         part.count += 1
         if part.count * 2 > part.mask:
             self.grow(part)
-        take_cell(part, Cell(slot, slot.hash))
+        insert_cell(part, Cell(slot, slot.hash))
         return 0
 
     cdef int grow(self, Part* part) except -1:
@@ -161,17 +161,17 @@ cdef class Memtable(Arena):
         part.mask = grown - 1
         for i in range(cells):
             if before[i].slot != NULL:
-                take_cell(part, before[i])
+                insert_cell(part, before[i])
         return 0
 
     cdef Slot* add_slot(self, const uint8_t* key, Py_ssize_t key_len) except NULL:
         cdef Slot* slot = <Slot*>self.allocate(sizeof(Slot) + key_len)
         slot.newest = NULL
-        slot.hash = hash_of(key, key_len)
+        slot.hash = hash_key(key, key_len)
         slot.key_len = <uint16_t>key_len
         memcpy(slot_key(slot), key, key_len)
-        if self.unordered_count == APPROACHED:
-            self.order()
+        if self.unordered_count == PREFETCH_BATCH:
+            self.insert_pending()
         self.unordered[self.unordered_count] = slot
         self.unordered_count += 1
         self.index_slot(slot)
@@ -179,26 +179,26 @@ cdef class Memtable(Arena):
         self.is_large = self.count >= MANY_KEYS
         return slot
 
-    cdef int order(self) except -1:
+    cdef int insert_pending(self) except -1:
         """Put the new slots into the tree. They go down level by level, and wait for each together."""
-        cdef Node* nodes[APPROACHED]
-        cdef Node* siblings[APPROACHED]
-        cdef int[APPROACHED] places
+        cdef Node* nodes[PREFETCH_BATCH]
+        cdef Node* siblings[PREFETCH_BATCH]
+        cdef int[PREFETCH_BATCH] positions
         cdef int i, line, count = self.unordered_count
         self.unordered_count = 0
         for i in range(count):
             nodes[i] = self.root
         while count and not nodes[0].leaf:
             for i in range(count):
-                places[i] = child_for(nodes[i], self.unordered[i])
-                prefetch(&nodes[i].children[places[i]])
+                positions[i] = child_for(nodes[i], self.unordered[i])
+                prefetch(&nodes[i].children[positions[i]])
             for i in range(count):
-                nodes[i] = nodes[i].children[places[i]]
+                nodes[i] = nodes[i].children[positions[i]]
             prefetch_all(nodes, count, SEARCHED_LINES)
         for i in range(count):
             siblings[i] = nodes[i].next
-            for line in range(nodes[i].count // SLOTS_A_LINE + 1):
-                prefetch(nodes[i].slots + line * SLOTS_A_LINE)
+            for line in range(nodes[i].count // SLOTS_PER_LINE + 1):
+                prefetch(nodes[i].slots + line * SLOTS_PER_LINE)
         for i in range(count):
             if nodes[i].count < FANOUT and nodes[i].next == siblings[i]:        # else it is split, or was since
                 insert_into_leaf(nodes[i], self.unordered[i])
@@ -285,36 +285,36 @@ cdef class Memtable(Arena):
 
     # -- order -------------------------------------------------------------------------------------------------------
 
-    cdef Place first(self) except *:
-        self.order()
+    cdef TreePosition first(self) except *:
+        self.insert_pending()
         cdef Node* node = self.root
         while not node.leaf:
             node = node.children[0]
         if not node.count:
             node = NULL
-        return Place(node, 0)
+        return TreePosition(node, 0)
 
-    cdef Place last(self) except *:
-        self.order()
+    cdef TreePosition last(self) except *:
+        self.insert_pending()
         cdef Node* node = self.root
         while not node.leaf:
             node = node.children[node.count - 1]
         if not node.count:
-            return Place(NULL, 0)
-        return Place(node, node.count - 1)
+            return TreePosition(NULL, 0)
+        return TreePosition(node, node.count - 1)
 
-    cdef Place seek_before(self, const uint8_t* key, Py_ssize_t key_len) except *:
-        cdef Place place = self.seek(key, key_len)
-        if place.leaf == NULL:
+    cdef TreePosition seek_before(self, const uint8_t* key, Py_ssize_t key_len) except *:
+        cdef TreePosition position = self.seek(key, key_len)
+        if position.leaf == NULL:
             return self.last()
-        step_back(&place)
-        return place
+        step_back(&position)
+        return position
 
-    cdef Place seek(self, const uint8_t* key, Py_ssize_t key_len) except *:
-        self.order()
+    cdef TreePosition seek(self, const uint8_t* key, Py_ssize_t key_len) except *:
+        self.insert_pending()
         cdef Node* node = self.root
         cdef Slot* slot
-        cdef Place place
+        cdef TreePosition position
         cdef int at
         while not node.leaf:
             at = count_not_above(node, key, key_len)
@@ -323,11 +323,11 @@ cdef class Memtable(Arena):
         if at:
             slot = node.slots[at - 1]
             if slot.key_len == key_len and memcmp(slot_key(slot), key, key_len) == 0:
-                return Place(node, at - 1)
-        place = Place(node, at)
+                return TreePosition(node, at - 1)
+        position = TreePosition(node, at)
         if at >= node.count:
-            place = Place(node.next, 0)
-        return place
+            position = TreePosition(node.next, 0)
+        return position
 
     # -- the Python face: checkpoints, tests ---------------------------------------------------------------------------
 
@@ -372,12 +372,12 @@ cdef class MemtableItems:
     """Iterates over a frozen memtable, from any thread."""
 
     cdef Memtable table
-    cdef Place place
+    cdef TreePosition position
     cdef Py_ssize_t left
 
     def __init__(self, Memtable table not None):
         self.table = table
-        self.place = table.first()
+        self.position = table.first()
         self.left = table.count
 
     def __length_hint__(self):
@@ -388,11 +388,11 @@ cdef class MemtableItems:
 
     def __next__(self):
         cdef Slot* slot
-        if self.place.leaf == NULL:
+        if self.position.leaf == NULL:
             raise StopIteration
-        if not self.place.at and self.place.leaf.next != NULL:      # a first record lies behind its slot
-            prefetch_all(self.place.leaf.next.slots, self.place.leaf.next.count, RECORD_LINES)
-        slot = self.place.leaf.slots[self.place.at]
-        step_forward(&self.place)
+        if not self.position.at and self.position.leaf.next != NULL:      # a first record lies behind its slot
+            prefetch_all(self.position.leaf.next.slots, self.position.leaf.next.count, RECORD_LINES)
+        slot = self.position.leaf.slots[self.position.at]
+        step_forward(&self.position)
         self.left -= 1
         return PyBytes_FromStringAndSize(<const char*>slot_key(slot), slot.key_len), record_object(slot.newest)

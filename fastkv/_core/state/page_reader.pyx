@@ -43,7 +43,7 @@ cdef class PageReader:
         if posix_memalign(<void**>&window.at, ALIGNMENT, nbytes):
             window.at = NULL
             raise MemoryError(f"no memory for a window of {nbytes} bytes")
-        window.room = nbytes
+        window.capacity = nbytes
         return 0
 
     def __dealloc__(self):
@@ -54,36 +54,36 @@ cdef class PageReader:
     cdef int read(self, Kind kind, uint64_t page, uint8_t* into, size_t nbytes) noexcept nogil:
         """The first bytes of a page, and of those behind it. 0, an error number, or BEYOND where the file has ended."""
         cdef uint64_t offset = page * self.page_bytes
-        cdef size_t had
+        cdef size_t nread
         cdef Window* window = &self.windows[<int>kind]
         cdef int error
         if not self.ordered:
-            return self.fetch(offset, into, nbytes, nbytes, &had)
+            return self.fetch(offset, into, nbytes, nbytes, &nread)
         while nbytes:
             if not window.offset <= offset < window.offset + window.nbytes:
                 window.nbytes = 0
                 window.offset = offset - offset % self.page_bytes
-                error = self.fetch(window.offset, window.at, window.room, offset - window.offset + 1, &window.nbytes)
+                error = self.fetch(window.offset, window.at, window.capacity, offset - window.offset + 1, &window.nbytes)
                 if error:
                     return error
-            had = min(nbytes, <size_t>(window.offset + window.nbytes - offset))
-            memcpy(into, window.at + (offset - window.offset), had)
-            into += had
-            offset += had
-            nbytes -= had
+            nread = min(nbytes, <size_t>(window.offset + window.nbytes - offset))
+            memcpy(into, window.at + (offset - window.offset), nread)
+            into += nread
+            offset += nread
+            nbytes -= nread
         return 0
 
-    cdef int fetch(self, uint64_t offset, uint8_t* into, size_t room, size_t least, size_t* had) noexcept nogil:
-        """Read up to `room` bytes, and `least` of them. How many stands in `had`."""
+    cdef int fetch(self, uint64_t offset, uint8_t* into, size_t capacity, size_t min_bytes, size_t* nread) noexcept nogil:
+        """Read up to `capacity` bytes, and `min_bytes` of them. How many stands in `nread`."""
         cdef ssize_t got
-        had[0] = 0
-        while had[0] < least:
-            got = pread(self.fd, into + had[0], room - had[0], <long>(offset + had[0]))
+        nread[0] = 0
+        while nread[0] < min_bytes:
+            got = pread(self.fd, into + nread[0], capacity - nread[0], <long>(offset + nread[0]))
             if got < 0 and errno == EINTR:
                 continue
             if got < 0:
                 return errno
             if got == 0:
-                return BEYOND
-            had[0] += got
+                return END_OF_FILE
+            nread[0] += got
         return 0

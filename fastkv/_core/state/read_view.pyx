@@ -6,7 +6,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport RECORD_HEADER_BYTES
 from fastkv._core.state.memtable cimport (
-    Memtable, Place, Record, Slot, compare_keys, record_bytes, slot_key, step_back, step_forward, visible,
+    Memtable, TreePosition, Record, Slot, compare_keys, record_bytes, slot_key, step_back, step_forward, visible,
 )
 
 
@@ -169,7 +169,7 @@ cdef class Overlay:
 
     cdef Memtable table
     cdef uint64_t revision
-    cdef Place place
+    cdef TreePosition position
     cdef bytes bound
     cdef bint reverse
     cdef object key
@@ -182,33 +182,33 @@ cdef class Overlay:
         self.bound = start if reverse else end
         self.key = self.record = None
         if table is None:
-            self.place.leaf = NULL
+            self.position.leaf = NULL
         elif not reverse:
-            self.place = table.seek(<const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start))
+            self.position = table.seek(<const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start))
         elif end:
-            self.place = table.seek_before(<const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
+            self.position = table.seek_before(<const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))
         else:
-            self.place = table.last()
-        self.settle()
+            self.position = table.last()
+        self.load_visible()
 
     cdef int advance(self) except -1:
         self.step()
-        return self.settle()
+        return self.load_visible()
 
     cdef int step(self) except -1:
         if self.reverse:
-            step_back(&self.place)
+            step_back(&self.position)
         else:
-            step_forward(&self.place)
+            step_forward(&self.position)
         return 0
 
-    cdef int settle(self) except -1:
+    cdef int load_visible(self) except -1:
         """Go on to the first key from here that the revision sees, and take it."""
         cdef Slot* slot
         cdef Record* record
         self.key = self.record = None
-        while self.place.leaf != NULL:
-            slot = self.place.leaf.slots[self.place.at]
+        while self.position.leaf != NULL:
+            slot = self.position.leaf.slots[self.position.at]
             if self.beyond(slot):
                 return 0
             record = visible(slot, self.revision)

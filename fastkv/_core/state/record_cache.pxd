@@ -11,7 +11,7 @@
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
 
-from fastkv._core.state.memtable cimport Place
+from fastkv._core.state.memtable cimport TreePosition
 
 
 cdef struct Entry:
@@ -23,7 +23,7 @@ cdef struct Entry:
 
 cdef struct Cell:
     uint32_t hash
-    uint32_t where              # 0: the cell is free
+    uint32_t address              # 0: the cell is free
 
 
 cdef struct Shard:
@@ -48,7 +48,7 @@ cdef class RecordCache:
     cdef size_t slab_units      # a power of two
     cdef int slab_shift
     cdef size_t slab_count
-    cdef size_t most_slabs      # 0: nothing is kept
+    cdef size_t max_slabs      # 0: nothing is kept
     cdef size_t open_slab
     cdef size_t filled          # units of the open slab
     cdef readonly Py_ssize_t count
@@ -58,16 +58,16 @@ cdef class RecordCache:
     # What a key has now. What is too long to be kept is only forgotten.
     cdef int write(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1
     cdef void remove(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    # `write`, or `remove`, what a frozen memtable has from a place on: about `most` keys. Moves the place behind them.
-    cdef int take_over(self, Place* place, Py_ssize_t most) except -1
+    # `write`, or `remove`, what a frozen memtable has from a place on: about `limit` keys. Moves the place behind them.
+    cdef int copy_from_memtable(self, TreePosition* position, Py_ssize_t limit) except -1
     # Approach the keys of these hashes: see the memtable's page.
-    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil
+    cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 
-    cdef Entry* entry_at(self, uint32_t where) noexcept nogil
+    cdef Entry* entry_at(self, uint32_t address) noexcept nogil
     cdef Cell* cell_of(self, uint32_t hashed, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    cdef int add_cell(self, uint32_t hashed, uint32_t where) except -1
+    cdef int add_cell(self, uint32_t hashed, uint32_t address) except -1
     cdef void free_cell(self, Cell* cell) noexcept nogil
     cdef int grow(self, Shard* shard) except -1
-    cdef int take_room(self, size_t units) except -1
+    cdef int reserve(self, size_t units) except -1
     cdef void end_slab(self) noexcept nogil
-    cdef void empty(self, size_t slab) noexcept nogil
+    cdef void evict_slab(self, size_t slab) noexcept nogil

@@ -4,7 +4,7 @@ The kernel's page cache has whole pages of the store, and gives them up when it 
 search through the levels of a tree, whose steps wait for memory one after the other; here it takes two, and those of
 several keys at a time.
 
-What was written or read first is given up first. A record of more than `LONGEST` bytes has pages of its own in the
+What was written or read first is given up first. A record of more than `MAX_RECORD_BYTES` bytes has pages of its own in the
 store, where it is found as well.
 """
 
@@ -13,9 +13,9 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy
 
-from fastkv._core.state.huge_pages cimport LARGE_PAGE_BYTES, wish_large_pages
+from fastkv._core.state.huge_pages cimport HUGE_PAGE_BYTES, advise_huge_pages
 from fastkv._core.state.memtable cimport (
-    APPROACHED, Place, Record, Slot, hash_of, record_bytes, slot_key, step_forward)
+    PREFETCH_BATCH, TreePosition, Record, Slot, hash_key, record_bytes, slot_key, step_forward)
 from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 
 cdef extern from *:
@@ -26,36 +26,36 @@ cdef extern from "<stdlib.h>" nogil:
 
 cdef enum:
     UNIT_BYTES = 16
-    LONGEST = 2048
+    MAX_RECORD_BYTES = 2048
     ENTRY_LINES = 4             # as far as a small record reaches
     SHARD_BITS = 10
     FIRST_CELLS = 8
-    SLABS = 8                   # at least so many, so that not too much is given up at a time
+    MIN_SLABS = 8                   # at least so many, so that not too much is given up at a time
     SMALLEST_SLAB_BYTES = 1 << 12
-cdef size_t MOST_UNITS = <size_t>1 << 32
+cdef size_t MAX_UNITS = <size_t>1 << 32
 
 
 cdef class RecordCache:
     """Up to `limit_bytes` of keys with their records; none where that is less than 32 KiB. The index comes on top."""
 
     def __cinit__(self, size_t limit_bytes):
-        cdef size_t slab_bytes = LARGE_PAGE_BYTES
+        cdef size_t slab_bytes = HUGE_PAGE_BYTES
         self.slabs = NULL
         self.shards = NULL
-        self.slab_count = self.most_slabs = self.open_slab = self.filled = 0
+        self.slab_count = self.max_slabs = self.open_slab = self.filled = 0
         self.count = 0
-        limit_bytes = min(limit_bytes, MOST_UNITS * UNIT_BYTES)
-        while slab_bytes > SMALLEST_SLAB_BYTES and slab_bytes * SLABS > limit_bytes:
+        limit_bytes = min(limit_bytes, MAX_UNITS * UNIT_BYTES)
+        while slab_bytes > SMALLEST_SLAB_BYTES and slab_bytes * MIN_SLABS > limit_bytes:
             slab_bytes //= 2
-        if slab_bytes * SLABS > limit_bytes:
+        if slab_bytes * MIN_SLABS > limit_bytes:
             return
         self.slab_units = slab_bytes // UNIT_BYTES
         self.slab_shift = 0
         while <size_t>1 << self.slab_shift < self.slab_units:
             self.slab_shift += 1
-        self.most_slabs = limit_bytes // slab_bytes
+        self.max_slabs = limit_bytes // slab_bytes
         self.shards = <Shard*>calloc(1 << SHARD_BITS, sizeof(Shard))
-        self.slabs = <uint8_t**>calloc(self.most_slabs, sizeof(uint8_t*))
+        self.slabs = <uint8_t**>calloc(self.max_slabs, sizeof(uint8_t*))
         if self.shards == NULL or self.slabs == NULL:
             raise MemoryError("no memory for a cache")
 
@@ -70,8 +70,8 @@ cdef class RecordCache:
 
     # -- the index ---------------------------------------------------------------------------------------------------
 
-    cdef Entry* entry_at(self, uint32_t where) noexcept nogil:
-        return <Entry*>(self.slabs[where >> self.slab_shift] + (where & (self.slab_units - 1)) * UNIT_BYTES)
+    cdef Entry* entry_at(self, uint32_t address) noexcept nogil:
+        return <Entry*>(self.slabs[address >> self.slab_shift] + (address & (self.slab_units - 1)) * UNIT_BYTES)
 
     cdef Cell* cell_of(self, uint32_t hashed, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         """The cell of a key; NULL where it has not."""
@@ -80,23 +80,23 @@ cdef class RecordCache:
         cdef uint32_t at = hashed & shard.mask
         if not shard.count:
             return NULL
-        while shard.cells[at].where:
+        while shard.cells[at].address:
             if shard.cells[at].hash == hashed:
-                entry = self.entry_at(shard.cells[at].where)
+                entry = self.entry_at(shard.cells[at].address)
                 if entry.key_len == key_len and memcmp(entry + 1, key, key_len) == 0:
                     return &shard.cells[at]
             at = (at + 1) & shard.mask
         return NULL
 
-    cdef int add_cell(self, uint32_t hashed, uint32_t where) except -1:
+    cdef int add_cell(self, uint32_t hashed, uint32_t address) except -1:
         cdef Shard* shard = &self.shards[hashed >> (32 - SHARD_BITS)]
         cdef uint32_t at
         if shard.cells == NULL or 4 * <size_t>shard.count >= 3 * <size_t>shard.mask:
             self.grow(shard)
         at = hashed & shard.mask
-        while shard.cells[at].where:
+        while shard.cells[at].address:
             at = (at + 1) & shard.mask
-        shard.cells[at] = Cell(hashed, where)
+        shard.cells[at] = Cell(hashed, address)
         shard.count += 1
         self.count += 1
         return 0
@@ -109,12 +109,12 @@ cdef class RecordCache:
         self.count -= 1
         while True:
             at = (at + 1) & shard.mask
-            if not shard.cells[at].where:
+            if not shard.cells[at].address:
                 break
             if ((at - shard.cells[at].hash) & shard.mask) >= ((at - hole) & shard.mask):
                 shard.cells[hole] = shard.cells[at]
                 hole = at
-        shard.cells[hole].where = 0
+        shard.cells[hole].address = 0
 
     cdef int grow(self, Shard* shard) except -1:
         cdef Cell* before = shard.cells
@@ -125,14 +125,14 @@ cdef class RecordCache:
             block.cells = <Cell*>calloc(<size_t>grown << SHARD_BITS, sizeof(Cell))
             if block.cells == NULL:
                 raise MemoryError("no memory for the index of a cache")
-            wish_large_pages(block.cells, (<size_t>grown << SHARD_BITS) * sizeof(Cell))
+            advise_huge_pages(block.cells, (<size_t>grown << SHARD_BITS) * sizeof(Cell))
         shard.cells = block.cells + block.shards * grown
         block.shards += 1
         shard.mask = grown - 1
         for i in range(cells):
-            if before[i].where:
+            if before[i].address:
                 at = before[i].hash & shard.mask
-                while shard.cells[at].where:
+                while shard.cells[at].address:
                     at = (at + 1) & shard.mask
                 shard.cells[at] = before[i]
         if block.shards == 1 << SHARD_BITS:
@@ -141,10 +141,10 @@ cdef class RecordCache:
             block.cells = NULL
         return 0
 
-    cdef void approach(self, const uint32_t* hashes, int count) noexcept nogil:
+    cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil:
         cdef Shard* shard
         cdef Cell* cell
-        cdef Entry* entries[APPROACHED]
+        cdef Entry* entries[PREFETCH_BATCH]
         cdef int i, found = 0
         if not self.count:
             return
@@ -155,44 +155,44 @@ cdef class RecordCache:
             shard = &self.shards[hashes[i] >> (32 - SHARD_BITS)]
             if shard.count:
                 cell = &shard.cells[hashes[i] & shard.mask]
-                while cell.where and cell.hash != hashes[i]:
+                while cell.address and cell.hash != hashes[i]:
                     cell = &shard.cells[(cell - shard.cells + 1) & shard.mask]
-                if cell.where:
-                    entries[found] = self.entry_at(cell.where)
+                if cell.address:
+                    entries[found] = self.entry_at(cell.address)
                     found += 1
         prefetch_all(entries, found, ENTRY_LINES)
 
     # -- records -----------------------------------------------------------------------------------------------------
 
     cdef const uint8_t* find(self, const uint8_t* key, Py_ssize_t key_len, Py_ssize_t* nbytes) noexcept nogil:
-        cdef Cell* cell = self.cell_of(hash_of(key, key_len), key, key_len) if self.count else NULL
+        cdef Cell* cell = self.cell_of(hash_key(key, key_len), key, key_len) if self.count else NULL
         cdef Entry* entry
         if cell == NULL:
             return NULL
-        entry = self.entry_at(cell.where)
+        entry = self.entry_at(cell.address)
         nbytes[0] = entry.nbytes
         return <const uint8_t*>(entry + 1) + key_len
 
     cdef void remove(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        cdef Cell* cell = self.cell_of(hash_of(key, key_len), key, key_len) if self.count else NULL
+        cdef Cell* cell = self.cell_of(hash_key(key, key_len), key, key_len) if self.count else NULL
         if cell != NULL:
-            self.entry_at(cell.where).key_len = 0
+            self.entry_at(cell.address).key_len = 0
             self.free_cell(cell)
 
     cdef int write(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1:
-        cdef uint32_t hashed = hash_of(key, key_len)
+        cdef uint32_t hashed = hash_key(key, key_len)
         cdef size_t units = (<Py_ssize_t>sizeof(Entry) + key_len + nbytes + UNIT_BYTES - 1) // UNIT_BYTES
         cdef Cell* cell = self.cell_of(hashed, key, key_len) if self.count else NULL
         cdef Entry* entry
-        if cell != NULL and self.entry_at(cell.where).units >= units:
-            entry = self.entry_at(cell.where)
+        if cell != NULL and self.entry_at(cell.address).units >= units:
+            entry = self.entry_at(cell.address)
         else:
             if cell != NULL:
-                self.entry_at(cell.where).key_len = 0
+                self.entry_at(cell.address).key_len = 0
                 self.free_cell(cell)
-            if nbytes > LONGEST or not self.most_slabs:
+            if nbytes > MAX_RECORD_BYTES or not self.max_slabs:
                 return 0
-            self.take_room(units)
+            self.reserve(units)
             self.add_cell(hashed, <uint32_t>(self.open_slab << self.slab_shift | self.filled))
             entry = self.entry_at(<uint32_t>(self.open_slab << self.slab_shift | self.filled))
             entry.hash, entry.key_len, entry.units = hashed, <uint16_t>key_len, <uint16_t>units
@@ -202,34 +202,34 @@ cdef class RecordCache:
         memcpy(<uint8_t*>(entry + 1) + key_len, record, nbytes)
         return 0
 
-    cdef int take_over(self, Place* place, Py_ssize_t most) except -1:
-        cdef Slot* slots[APPROACHED]
-        cdef uint32_t[APPROACHED] hashes
+    cdef int copy_from_memtable(self, TreePosition* position, Py_ssize_t limit) except -1:
+        cdef Slot* slots[PREFETCH_BATCH]
+        cdef uint32_t[PREFETCH_BATCH] hashes
         cdef Slot* slot
         cdef Record* record
         cdef int i, count
-        while place.leaf != NULL and most > 0:
+        while position.leaf != NULL and limit > 0:
             count = 0
-            while place.leaf != NULL and count < APPROACHED:
-                slots[count] = place.leaf.slots[place.at]
+            while position.leaf != NULL and count < PREFETCH_BATCH:
+                slots[count] = position.leaf.slots[position.at]
                 count += 1
-                step_forward(place)
+                step_forward(position)
             prefetch_all(slots, count, ENTRY_LINES)     # a first record lies behind its slot
             for i in range(count):
                 hashes[i] = slots[i].hash
-            self.approach(hashes, count)
+            self.prefetch_keys(hashes, count)
             for i in range(count):
                 slot, record = slots[i], slots[i].newest
                 if record.deleted:
                     self.remove(slot_key(slot), slot.key_len)
                 else:
                     self.write(slot_key(slot), slot.key_len, record_bytes(record), record.nbytes)
-            most -= count
+            limit -= count
         return 0
 
     # -- slabs -------------------------------------------------------------------------------------------------------
 
-    cdef int take_room(self, size_t units) except -1:
+    cdef int reserve(self, size_t units) except -1:
         """Have room for a new entry in the open slab."""
         cdef size_t slab_bytes = self.slab_units * UNIT_BYTES
         cdef void* made = NULL
@@ -237,16 +237,16 @@ cdef class RecordCache:
             return 0
         if self.slab_count:
             self.end_slab()
-        if self.slab_count < self.most_slabs:
+        if self.slab_count < self.max_slabs:
             if posix_memalign(&made, slab_bytes, slab_bytes):
                 raise MemoryError("no memory for a cache as large as it may be")
-            wish_large_pages(made, slab_bytes)
+            advise_huge_pages(made, slab_bytes)
             self.slabs[self.slab_count] = <uint8_t*>made
             self.open_slab = self.slab_count
             self.slab_count += 1
         else:
             self.open_slab = (self.open_slab + 1) % self.slab_count
-            self.empty(self.open_slab)
+            self.evict_slab(self.open_slab)
         self.filled = 1
         return 0
 
@@ -255,7 +255,7 @@ cdef class RecordCache:
         if self.filled < self.slab_units:
             self.entry_at(<uint32_t>(self.open_slab << self.slab_shift | self.filled)).units = 0
 
-    cdef void empty(self, size_t slab) noexcept nogil:
+    cdef void evict_slab(self, size_t slab) noexcept nogil:
         """Give up all entries of a slab."""
         cdef size_t at = 1
         cdef Entry* entry

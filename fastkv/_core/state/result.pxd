@@ -13,60 +13,60 @@ from fastkv._core.state.digest cimport digest_bytes
 
 
 cdef enum:
-    LONGEST_REMEMBERED = 256
+    MAX_SAVED_PAYLOAD_BYTES = 256
 
 
 cdef struct Result:
     uint64_t revision
-    const uint8_t* answer           # good until the next command is applied
-    uint32_t answer_len
+    const uint8_t* payload           # good until the next command is applied
+    uint32_t payload_len
     uint16_t status
     uint8_t flags
 
 
-cdef struct Remembered:
+cdef struct SavedResult:
     uint64_t revision
-    uint8_t* answer                 # its own copy, or NULL
-    uint16_t answer_len
+    uint8_t* payload                 # its own copy, or NULL
+    uint16_t payload_len
     uint16_t status
     uint8_t flags
     uint8_t present
 
 
-# `u16 status | u8 reply flags | u8 0 | u32 answer length | u64 revision | answer`, RESULT_BYTES and the answer.
+# `u16 status | u8 reply flags | u8 0 | u32 payload length | u64 revision | payload`, RESULT_BYTES and the answer.
 cdef inline void write_result(const Result* result, uint8_t* at) noexcept nogil:
     store_u16(at, result.status)
     at[2] = result.flags
     at[3] = 0
-    store_u32(at + 4, result.answer_len)
+    store_u32(at + 4, result.payload_len)
     store_u64(at + 8, result.revision)
-    if result.answer_len:
-        memcpy(at + RESULT_BYTES, result.answer, result.answer_len)
+    if result.payload_len:
+        memcpy(at + RESULT_BYTES, result.payload, result.payload_len)
 
 
-cdef inline int remember_result(Remembered* out, const Result* result) except -1:
-    out[0] = Remembered(result.revision, NULL, 0, result.status, result.flags, True)
-    if result.answer_len > LONGEST_REMEMBERED:
-        out.flags |= <uint8_t>FrameFlag.UNTOLD
-    elif result.answer_len:
-        out.answer = <uint8_t*>malloc(result.answer_len)
-        if out.answer == NULL:
-            raise MemoryError(f"no memory to remember an answer of {result.answer_len} bytes")
-        memcpy(out.answer, result.answer, result.answer_len)
-        out.answer_len = <uint16_t>result.answer_len
+cdef inline int save_result(SavedResult* out, const Result* result) except -1:
+    out[0] = SavedResult(result.revision, NULL, 0, result.status, result.flags, True)
+    if result.payload_len > MAX_SAVED_PAYLOAD_BYTES:
+        out.flags |= <uint8_t>FrameFlag.RESULT_DROPPED
+    elif result.payload_len:
+        out.payload = <uint8_t*>malloc(result.payload_len)
+        if out.payload == NULL:
+            raise MemoryError(f"no memory to remember an answer of {result.payload_len} bytes")
+        memcpy(out.payload, result.payload, result.payload_len)
+        out.payload_len = <uint16_t>result.payload_len
     return 0
 
 
-cdef inline void recall_result(Result* out, const Remembered* known) noexcept nogil:
-    out[0] = Result(known.revision, known.answer, known.answer_len, known.status, known.flags)
+cdef inline void restore_result(Result* out, const SavedResult* known) noexcept nogil:
+    out[0] = Result(known.revision, known.payload, known.payload_len, known.status, known.flags)
 
 
-cdef inline void forget_result(Remembered* known) noexcept nogil:
-    free(known.answer)
-    known.answer = NULL
+cdef inline void free_result(SavedResult* known) noexcept nogil:
+    free(known.payload)
+    known.payload = NULL
     known.present = False
 
 
 # A digest of something with this result: as without an answer, where it has none.
-cdef inline uint64_t with_answer(uint64_t digest, const Remembered* known) noexcept nogil:
-    return digest_bytes(known.answer, known.answer_len, digest) if known.answer_len else digest
+cdef inline uint64_t digest_payload(uint64_t digest, const SavedResult* known) noexcept nogil:
+    return digest_bytes(known.payload, known.payload_len, digest) if known.payload_len else digest

@@ -12,7 +12,7 @@ When too many sessions are open, the one that was used longest ago goes. "Ago" i
 two nodes have the same clock.
 
 What a checkpoint keeps of a session, under its id as a big-endian u64:
-`u64 last used | u64 highest sequence | results`, and of each result, oldest first,
+`u64 last touch | u64 highest sequence | results`, and of each result, oldest first,
 `u16 how far its sequence is below the highest | u16 status | u8 reply flags | u8 0 | u16 answer length | u64 revision |
 answer`.
 """
@@ -27,7 +27,7 @@ from fastkv._core.codes cimport SESSION_WINDOW
 from fastkv._core.cursor cimport load_u16, load_u64, store_u16, store_u64
 from fastkv._core.state.digest cimport OF_SESSION, OF_SESSION_RESULT, digest_numbers
 from fastkv._core.state.result cimport (
-    Remembered, Result, forget_result, recall_result, remember_result, with_answer,
+    SavedResult, Result, free_result, restore_result, save_result, digest_payload,
 )
 
 cdef enum:
@@ -46,12 +46,12 @@ cdef inline uint64_t digest_of(Session* session) noexcept nogil:
     return digest_numbers(session.session_id, session.last_used, session.highest, 0, OF_SESSION)
 
 
-cdef inline uint64_t digest_result(Session* session, uint64_t sequence, Remembered* result) noexcept nogil:
-    cdef uint64_t told = result.status | <uint64_t>result.flags << 16
-    return with_answer(digest_numbers(session.session_id, sequence, result.revision, told, OF_SESSION_RESULT), result)
+cdef inline uint64_t digest_result(Session* session, uint64_t sequence, SavedResult* result) noexcept nogil:
+    cdef uint64_t status_flags = result.status | <uint64_t>result.flags << 16
+    return digest_payload(digest_numbers(session.session_id, sequence, result.revision, status_flags, OF_SESSION_RESULT), result)
 
 
-cdef inline Remembered* result_at(Session* session, uint64_t sequence) noexcept nogil:
+cdef inline SavedResult* result_at(Session* session, uint64_t sequence) noexcept nogil:
     return &session.results[sequence & (session.capacity - 1)]
 
 
@@ -70,12 +70,12 @@ cdef class Sessions:
     def __dealloc__(self):
         cdef Session* session = self.most_recent
         cdef Session* other
-        cdef uint64_t place
+        cdef uint64_t position
         while session != NULL:
             other = session
             session = session.less_recent
-            for place in range(other.capacity):
-                forget_result(&other.results[place])
+            for position in range(other.capacity):
+                free_result(&other.results[position])
             free(other.results)
             free(other)
         free(self.buckets)
@@ -91,59 +91,59 @@ cdef class Sessions:
             self.remove(same)
         while self.count and self.count >= <Py_ssize_t>limit:
             self.remove(self.least_recent)
-        self.used(self.insert(session_id, index), index)
+        self.touch(self.insert(session_id, index), index)
         return 0
 
-    cdef Recall recall(self, Session* session, uint64_t sequence, Result* result) noexcept nogil:
-        cdef Remembered* known
+    cdef SequenceState lookup(self, Session* session, uint64_t sequence, Result* result) noexcept nogil:
+        cdef SavedResult* known
         if session.highest >= SESSION_WINDOW and sequence <= session.highest - SESSION_WINDOW:
-            return FORGOTTEN
+            return TOO_OLD
         if sequence < session.lowest or sequence > session.highest:
             return NEW
         known = result_at(session, sequence)
         if not known.present:
             return NEW
-        recall_result(result, known)
+        restore_result(result, known)
         return SEEN
 
-    cdef int remember(self, Session* session, uint64_t sequence, const Result* result) except -1:
+    cdef int save(self, Session* session, uint64_t sequence, const Result* result) except -1:
         cdef uint64_t first = sequence, last = sequence
-        cdef Remembered* made
+        cdef SavedResult* made
         if session.highest:
             first = min(sequence, session.lowest)
             last = max(sequence, session.highest)
             if last - first >= SESSION_WINDOW:
                 first = last - SESSION_WINDOW + 1
-        self.make_room(session, first, last)
+        self.move_window(session, first, last)
         made = result_at(session, sequence)
-        remember_result(made, result)
+        save_result(made, result)
         self.digest += digest_result(session, sequence, made)
         return 0
 
-    cdef void used(self, Session* session, uint64_t index) noexcept nogil:
+    cdef void touch(self, Session* session, uint64_t index) noexcept nogil:
         session.last_used = index
         session.changed = True
         self.unlink(session)
         self.link(session)
-        self.settle(session)
+        self.update_digest(session)
 
-    cdef void settle(self, Session* session) noexcept nogil:
+    cdef void update_digest(self, Session* session) noexcept nogil:
         self.digest -= session.digest
         session.digest = digest_of(session)
         self.digest += session.digest
 
-    cdef int make_room(self, Session* session, uint64_t first, uint64_t last) except -1:
+    cdef int move_window(self, Session* session, uint64_t first, uint64_t last) except -1:
         """Have the ring reach from sequence `first` to `last`, at most SESSION_WINDOW; forget what is before."""
         cdef uint64_t capacity = FIRST_CAPACITY
         cdef uint64_t sequence
-        cdef Remembered* before
-        cdef Remembered* grown
+        cdef SavedResult* before
+        cdef SavedResult* grown
         for sequence in range(session.lowest, min(first, session.highest + 1)):
-            self.forget(session, sequence)
+            self.drop_result(session, sequence)
         if last - first >= session.capacity:
             while last - first >= capacity:
                 capacity *= 2
-            grown = <Remembered*>calloc(capacity, sizeof(Remembered))
+            grown = <SavedResult*>calloc(capacity, sizeof(SavedResult))
             if grown == NULL:
                 raise MemoryError(f"no memory for the results of {capacity} commands")
             for sequence in range(max(first, session.lowest), session.highest + 1):
@@ -156,11 +156,11 @@ cdef class Sessions:
         session.highest = last
         return 0
 
-    cdef void forget(self, Session* session, uint64_t sequence) noexcept nogil:
-        cdef Remembered* known = result_at(session, sequence)
+    cdef void drop_result(self, Session* session, uint64_t sequence) noexcept nogil:
+        cdef SavedResult* known = result_at(session, sequence)
         if known.present:
             self.digest -= digest_result(session, sequence, known)
-            forget_result(known)
+            free_result(known)
 
     # -- the table, and the order of use -----------------------------------------------------------------------------
 
@@ -195,7 +195,7 @@ cdef class Sessions:
         if session.saved:
             self.dropped.put_u64(session.session_id)
         for sequence in range(session.lowest, session.highest + 1):
-            self.forget(session, sequence)
+            self.drop_result(session, sequence)
         self.digest -= session.digest
         while bucket[0] != session:
             bucket = &bucket[0].chained
@@ -246,14 +246,14 @@ cdef class Sessions:
 
     cdef bytes encode(self, Session* session):
         cdef Py_ssize_t nbytes = RECORD_HEAD_BYTES
-        cdef Remembered* known
+        cdef SavedResult* known
         cdef uint64_t sequence
         cdef bytes record
         cdef uint8_t* begin
         cdef uint8_t* at
         for sequence in range(session.lowest, session.highest + 1):
             known = result_at(session, sequence)
-            nbytes += RECORD_RESULT_BYTES + known.answer_len if known.present else 0
+            nbytes += RECORD_RESULT_BYTES + known.payload_len if known.present else 0
         record = PyBytes_FromStringAndSize(NULL, nbytes)
         begin = <uint8_t*>PyBytes_AS_STRING(record)
         at = begin + RECORD_HEAD_BYTES
@@ -266,11 +266,11 @@ cdef class Sessions:
                 store_u16(at + 2, known.status)
                 at[4] = known.flags
                 at[5] = 0
-                store_u16(at + 6, known.answer_len)
+                store_u16(at + 6, known.payload_len)
                 store_u64(at + 8, known.revision)
-                if known.answer_len:
-                    memcpy(at + RECORD_RESULT_BYTES, known.answer, known.answer_len)
-                at += RECORD_RESULT_BYTES + known.answer_len
+                if known.payload_len:
+                    memcpy(at + RECORD_RESULT_BYTES, known.payload, known.payload_len)
+                at += RECORD_RESULT_BYTES + known.payload_len
         return record
 
     def records(self):
@@ -307,7 +307,7 @@ cdef class Sessions:
         """Take one session that was used later than all that are here."""
         cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(record)
         cdef const uint8_t* end = at + PyBytes_GET_SIZE(record)
-        cdef uint64_t highest, behind, above = SESSION_WINDOW
+        cdef uint64_t highest, distance, above = SESSION_WINDOW
         cdef Result result
         cdef Session* session
         if len(key) != 8 or len(record) < RECORD_HEAD_BYTES:
@@ -319,16 +319,16 @@ cdef class Sessions:
         while at < end:
             if end - at < RECORD_RESULT_BYTES or end - at < RECORD_RESULT_BYTES + load_u16(at + 6):
                 raise ValueError(f"a session that ends within a result, {end - at} bytes before the end")
-            behind = load_u16(at)
-            if behind >= above or behind >= highest:
-                raise ValueError(f"a session with a result {behind} below sequence {highest}")
-            above = behind
+            distance = load_u16(at)
+            if distance >= above or distance >= highest:
+                raise ValueError(f"a session with a result {distance} below sequence {highest}")
+            above = distance
             result = Result(load_u64(at + 8), at + RECORD_RESULT_BYTES, load_u16(at + 6), load_u16(at + 2), at[4])
-            self.remember(session, highest - behind, &result)
-            at += RECORD_RESULT_BYTES + result.answer_len
+            self.save(session, highest - distance, &result)
+            at += RECORD_RESULT_BYTES + result.payload_len
         if session.highest != highest:
             raise ValueError(f"a session without the result of its sequence {highest}")
-        self.settle(session)
+        self.update_digest(session)
 
 
 def last_used_of(pair):

@@ -10,13 +10,13 @@ from libc.string cimport memset
 
 from fastkv._core.state.digest cimport digest_record
 
-from fastkv._core.state.delete_revisions import KEY as _DELETIONS, Deletions
+from fastkv._core.state.delete_revisions import KEY as _DELETIONS, DeleteRevisions
 from fastkv._core.state.idempotency import IdempotencyKeys
 from fastkv._core.state.leases import Leases
-from fastkv._core.state.auth_state import KEY as _RULES, Rules
+from fastkv._core.state.auth_state import KEY as _AUTH, AuthState
 from fastkv._core.state.sessions import Sessions
 
-FIRST_OF_KEYS = bytes([0x80, 0, 0, 0, 0, 0, 0, 0])
+FIRST_IDEMPOTENCY_KEY = bytes([0x80, 0, 0, 0, 0, 0, 0, 0])
 
 cdef class HashPoints:
     """The hash after entries whose index is a multiple of 2^6, 2^12 or 2^18: the newest eight of each kind.
@@ -28,46 +28,46 @@ cdef class HashPoints:
     def __cinit__(self):
         memset(self.points, 0, sizeof(self.points))
 
-    cdef int note(self, uint64_t index, uint64_t state_hash) noexcept nogil:
+    cdef int record(self, uint64_t index, uint64_t state_hash) noexcept nogil:
         cdef uint64_t number = index // FINEST_STEP
         cdef int level
         for level in range(LEVELS):
-            self.points[level][number % KEPT] = HashPoint(index, state_hash)
+            self.points[level][number % POINTS_PER_LEVEL] = HashPoint(index, state_hash)
             if number % (1 << STEP_BITS):
                 break
             number >>= STEP_BITS
         return 0
 
-    def listed(self):
+    def to_list(self):
         """Every (index, hash) that is remembered, by index."""
         cdef int level, i
         cdef dict found = {}
         for level in range(LEVELS):
-            for i in range(KEPT):
+            for i in range(POINTS_PER_LEVEL):
                 if self.points[level][i].index:
                     found[self.points[level][i].index] = self.points[level][i].state_hash
         return sorted(found.items())
 
 
-def load_sessions(records):
+def load_system_state(records):
     """(Sessions, IdempotencyKeys, Leases, Rules, Deletions) from the store's (key, record) pairs of them, in any order.
 
     ValueError where they are none.
     """
-    sessions, keys, leases, rules, deletions = Sessions(), IdempotencyKeys(), Leases(), Rules(), Deletions()
+    sessions, idempotency_keys, leases, auth, deletions = Sessions(), IdempotencyKeys(), Leases(), AuthState(), DeleteRevisions()
     records = list(records)
-    rules.load([pair for pair in records if pair[0] == _RULES])
+    auth.load([pair for pair in records if pair[0] == _AUTH])
     deletions.load([pair for pair in records if pair[0] == _DELETIONS])
-    leases.load([pair for pair in records if len(pair[0]) != 8 and pair[0] not in (_RULES, _DELETIONS)])
-    keys.load([pair for pair in records if len(pair[0]) == 8 and pair[0] >= FIRST_OF_KEYS])
-    sessions.load([pair for pair in records if len(pair[0]) == 8 and pair[0] < FIRST_OF_KEYS])
-    return sessions, keys, leases, rules, deletions
+    leases.load([pair for pair in records if len(pair[0]) != 8 and pair[0] not in (_AUTH, _DELETIONS)])
+    idempotency_keys.load([pair for pair in records if len(pair[0]) == 8 and pair[0] >= FIRST_IDEMPOTENCY_KEY])
+    sessions.load([pair for pair in records if len(pair[0]) == 8 and pair[0] < FIRST_IDEMPOTENCY_KEY])
+    return sessions, idempotency_keys, leases, auth, deletions
 
 
-def hash_of(items, sessions=()):
+def hash_of(items, system_records=()):
     """The state hash of a whole state: every (key, record), and what is kept beside them, in any order.
 
-    ValueError where `sessions` are none.
+    ValueError where `system_records` are none.
     """
     cdef uint64_t total = 0
     cdef bytes key, record
@@ -75,6 +75,6 @@ def hash_of(items, sessions=()):
         total += digest_record(
             <const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key),
             <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record))
-    for part in load_sessions(sessions):
+    for part in load_system_state(system_records):
         total += <uint64_t>part.digest
     return total

@@ -9,7 +9,7 @@ cdef enum Search:
     ON_DISK = 2                     # there may be one: to know it, one has to wait for the disk
 
 
-cdef class Finder:
+cdef class StoreLookup:
     # Looks for a record: a `Search`, and where it is FOUND the bytes, which are good until the next search.
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,

@@ -7,7 +7,7 @@ class Span(NamedTuple):
     limit: int
     limit_bytes: int
 
-class WouldWait(Exception): ...
+class WouldBlock(Exception): ...
 
-class Finder:
+class StoreLookup:
     def __call__(self, key: bytes) -> bytes | None: ...

@@ -9,11 +9,11 @@ Span = namedtuple("Span", "start end reverse limit limit_bytes")
 Span.__doc__ = """The first records of [start, end), or the last: so many, or so many bytes. An empty `end` is none."""
 
 
-class WouldWait(Exception):
+class WouldBlock(Exception):
     """The record of this key, or one of this `Span`, is on the disk alone. Whoever cannot wait has it fetched."""
 
 
-cdef class Finder:
+cdef class StoreLookup:
     """Finds records by their keys. Subclasses implement `find`; called from Python, it answers a record or None."""
 
     cdef int find(

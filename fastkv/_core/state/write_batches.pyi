@@ -1,5 +1,5 @@
 from collections.abc import Iterator
 
-def take_burst(
-    items: Iterator[tuple[bytes, bytes | None]], most: int, most_bytes: int
+def take_batch(
+    items: Iterator[tuple[bytes, bytes | None]], limit: int, limit_bytes: int
 ) -> tuple[list[tuple[bytes, bytes]], list[bytes]]: ...

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from fastkv._core.codes import LeaseDeed, Opcode, Status
+from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.api.http.body_parser import json_of
 from fastkv.api.http.context import Context
 from fastkv.api.http.kv import write_error
@@ -30,7 +30,7 @@ def grant(context: Context, request: Request) -> None:
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(201, {"lease": int.from_bytes(payload, "little"), "ttl": ttl_ms / 1000})
 
-    _ask(context, request, encode_lease_argument(LeaseDeed.GRANT, ttl_ms=ttl_ms), done)
+    _ask(context, request, encode_lease_argument(LeaseOp.GRANT, ttl_ms=ttl_ms), done)
 
 
 def keep_alive(context: Context, request: Request) -> None:
@@ -40,7 +40,7 @@ def keep_alive(context: Context, request: Request) -> None:
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(200, {"lease": lease_id, "ttl": int.from_bytes(payload, "little") / 1000})
 
-    _ask(context, request, encode_lease_argument(LeaseDeed.KEEP_ALIVE, lease_id), done)
+    _ask(context, request, encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id), done)
 
 
 def revoke(context: Context, request: Request) -> None:
@@ -50,7 +50,7 @@ def revoke(context: Context, request: Request) -> None:
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(200, {"lease": lease_id, "revoked": True, "revision": revision})
 
-    _ask(context, request, encode_lease_argument(LeaseDeed.REVOKE, lease_id), done)
+    _ask(context, request, encode_lease_argument(LeaseOp.REVOKE, lease_id), done)
 
 
 def _ask(context: Context, request: Request, term: bytes, done: Callable[[int, bytes], None]) -> None:

@@ -13,7 +13,7 @@ from typing import NoReturn
 
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency
 from fastkv.api.http.responses import HttpError
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 
 MAX_REVISION = 2**64 - 1
 MAX_LEASE = 2**63 - 1
@@ -164,7 +164,7 @@ def ending(params: Params) -> int | None:
         return params.number("lease", 0, low=1, high=MAX_LEASE) if params.given("lease") else None
     if params.given("lease"):
         invalid("a key has a ttl of its own or a lease, not both")
-    return OWN_TIME | ttl_ms(params.seconds("ttl"))
+    return TTL_FLAG | ttl_ms(params.seconds("ttl"))
 
 
 def ttl_ms(seconds: float) -> int:

@@ -7,7 +7,7 @@ from typing import Any
 from fastkv.api.http.request import Surroundings
 from fastkv.api.http.responses import set_bytes
 from fastkv.wire.client import Record
-from fastkv.wire.transactions import OWN_TIME
+from fastkv.wire.transactions import TTL_FLAG
 
 
 def shown(key: bytes | None, record: Record, server: Surroundings, *, with_value: bool = True) -> dict[str, Any]:
@@ -26,6 +26,6 @@ def shown(key: bytes | None, record: Record, server: Surroundings, *, with_value
 
 def ending_of(lease: int, server: Surroundings) -> dict[str, float | int]:
     """When a key ends: `ttl`, the seconds that are left of its own time, or the `lease` that it shares with others."""
-    if lease & OWN_TIME:
-        return {"ttl": max(0, (lease ^ OWN_TIME) - server.cluster_ms) / 1000}
+    if lease & TTL_FLAG:
+        return {"ttl": max(0, (lease ^ TTL_FLAG) - server.cluster_ms) / 1000}
     return {"lease": lease}

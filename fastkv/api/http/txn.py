@@ -27,7 +27,7 @@ def transact(context: Context, request: Request) -> None:
             request.fail(HttpError(400, "WRITTEN_TWICE", message))
         elif status != Status.OK:
             request.fail(write_error(request, status, revision, payload))
-        elif flags & FrameFlag.UNTOLD:
+        elif flags & FrameFlag.RESULT_DROPPED:
             message = "the transaction was done before, and what it answered then is not known any more"
             request.fail(HttpError(410, "ANSWER_LOST", message, members={"revision": revision}))
         else:

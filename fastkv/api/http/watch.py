@@ -44,16 +44,16 @@ def watch(context: Context, request: Request) -> None:
     if params.given("key") and any(params.given(name) for name in ("prefix", "start", "end")):
         invalid("a watch has a key or a prefix, not both")
     key = params.text("key")
-    with_former = params.truth("prev") | params.truth("former")     # aliases; `|` validates both
+    with_prev = params.truth("prev") | params.truth("former")     # aliases; `|` validates both
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
-    wanted = Wanted(key, None, with_former) if key else Wanted(start, end, with_former)
+    wanted = Wanted(key, None, with_prev) if key else Wanted(start, end, with_prev)
     after = _begin(params, request)
     forms = EVENT_SOURCE if is_event_source(request.headers) else LINES if wants(request, NDJSON) else STREAM
     form = forms[params.truth("keys_only")]
     if request.method == b"HEAD":
         request.respond(200, b"", content_type=form.content_type)
         return
-    request.lasting = told = Telling(request, form, with_former)
+    request.lasting = told = Telling(request, form, with_prev)
     told.end = context.service.watch(request.caller, wanted, after, told.tell, lambda: request.unsent)
 
 
@@ -72,10 +72,10 @@ def _begin(params: Params, request: Request) -> int | None:
 class Telling:
     """One watch, while its client listens."""
 
-    def __init__(self, request: Request, form: Form, with_former: bool) -> None:
+    def __init__(self, request: Request, form: Form, with_prev: bool) -> None:
         self._request = request
         self._form = form
-        self._with_former = with_former
+        self._with_former = with_prev
         self._heard = 0
         self.end: Callable[[], None] = lambda: None
         """Ends the node's part."""
@@ -138,22 +138,22 @@ class Form:
         self._keys_only = keys_only
         self._latest: tuple[bytes, Surroundings | None, bytes] = b"", None, b""
 
-    def changes(self, events: bytes, with_former: bool, server: Surroundings) -> bytes:
+    def changes(self, events: bytes, with_prev: bool, server: Surroundings) -> bytes:
         """All changes of one or several revisions."""
         latest, its_server, text = self._latest
         if latest is not events or its_server is not server:
-            text = self._written(list(decode_events(events)), with_former, server)
+            text = self._written(list(decode_events(events)), with_prev, server)
             self._latest = events, server, text
         return text
 
-    def _written(self, events: list[Event], with_former: bool, server: Surroundings) -> bytes:
+    def _written(self, events: list[Event], with_prev: bool, server: Surroundings) -> bytes:
         parts = []
         for number, event in enumerate(events, start=1):
             last = number == len(events) or events[number].revision != event.revision
-            parts.append(self.change(self._members(event, with_former, last, server), event.revision if last else None))
+            parts.append(self.change(self._members(event, with_prev, last, server), event.revision if last else None))
         return b"".join(parts)
 
-    def _members(self, event: Event, with_former: bool, last: bool, server: Surroundings) -> dict[str, Any]:
+    def _members(self, event: Event, with_prev: bool, last: bool, server: Surroundings) -> dict[str, Any]:
         """What is said of a change; `more` if others of the same revision follow."""
         with_value = not self._keys_only
         members: dict[str, Any] = {"kind": _KINDS[event.cause]}
@@ -162,7 +162,7 @@ class Form:
         else:
             set_bytes(members, "key", event.key)
             members["revision"] = event.revision
-        if with_former:
+        if with_prev:
             former = event.prev
             members["prev"] = None if former is None else shown(None, former, server, with_value=with_value)
         return members if last else {**members, "more": True}

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-from fastkv._core.codes import MAX_KEY_BYTES, MAX_STEPS, Compared, Opcode, Relation
+from fastkv._core.codes import MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Opcode, Relation
 from fastkv.api.redis.replies import CommandError
 from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.snapshot_read import Records, read, records
@@ -80,11 +80,11 @@ class OptimisticTxnRunner:
     async def _commit(self, buffer: TxnBuffer, found: Records) -> Records | None:
         """Make it real, if all is still as it was found. If not: how it is now."""
         compares = [
-            Compare(key, Compared.MOD_REVISION_OF, Relation.EQUAL, revision)
+            Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, revision)
             for key, revision in buffer.read_revisions.items()
         ]
         compares += [
-            Compare(key, Compared.DELETION_OF, Relation.LESS, revision + 1)
+            Compare(key, CompareTarget.DELETION_OF, Relation.LESS, revision + 1)
             for key, revision in buffer.not_deleted.items()
         ]
         steps = [_step(key, value) for key, value in buffer.changes.items()]

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 
 from fastkv._core.log.command import prefix_end
-from fastkv._core.operations import Touch
+from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.command_table import Command
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.keyspace_notifications import NOTIFICATION_PREFIX, KeyspaceSubscription, watch_filter_for
@@ -20,9 +20,9 @@ from fastkv.api.redis.session import Session
 NO_PERMISSION = "NOPERM this user has no permissions to access one of the channels used as arguments"
 
 
-def _check_permission(session: Session, touches: int, start: bytes, end: bytes) -> None:
+def _check_permission(session: Session, access: int, start: bytes, end: bytes) -> None:
     grants = session.caller.grants
-    if grants is not None and not grants.covers(touches, start, end):
+    if grants is not None and not grants.covers(access, start, end):
         raise CommandError(NO_PERMISSION)
 
 
@@ -35,7 +35,7 @@ def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
     end = prefix_end(start) if by_pattern else name + b"\0"
     if start.startswith(NOTIFICATION_PREFIX) and (wanted := watch_filter_for(name, by_pattern=by_pattern)) is not None:
         start, end = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
-    return grants.covers(Touch.READS, start, end)
+    return grants.covers(KeyAccess.READS, start, end)
 
 
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -43,7 +43,7 @@ async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
     channel, message = arguments
     if not session.in_exec:     # EXEC confirms once for all its commands
         await session.confirm_permissions()
-    _check_permission(session, Touch.WRITES, channel, channel + b"\0")
+    _check_permission(session, KeyAccess.WRITES, channel, channel + b"\0")
     return session.clients.channels.publish(channel, message)
 
 
@@ -68,9 +68,9 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
                 await prepared[name].watch()
                 undo.callback(prepared[name].end)
             elif by_pattern:
-                _check_permission(session, Touch.READS, prefix, prefix_end(prefix) if prefix else b"")
+                _check_permission(session, KeyAccess.READS, prefix, prefix_end(prefix) if prefix else b"")
             else:
-                _check_permission(session, Touch.READS, name, name + b"\0")
+                _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if session.id not in session.clients.sessions:
             raise CommandError("ERR the connection was closed meanwhile")
         undo.pop_all()

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable
 from typing import Protocol
 
-from fastkv._core.operations import Touch
+from fastkv._core.operations import KeyAccess
 from fastkv.api.redis.globs import glob
 from fastkv.api.redis.replies import Push, encode
 from fastkv.service.principal import Caller
@@ -82,7 +82,7 @@ class PubSubRegistry:
 def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:
     """Whether it still may: the rules can have changed since it began to listen."""
     grants = subscriber.caller.grants
-    return grants is None or grants.covers(Touch.READS, channel, channel + b"\0")
+    return grants is None or grants.covers(KeyAccess.READS, channel, channel + b"\0")
 
 
 def _deliver(subscribers: Subscribers, channel: bytes, message: Push) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv._core.codes import KEYS_AT_ONCE, RECORD_HEADER_BYTES, Opcode, Status
+from fastkv._core.codes import MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES, Opcode, Status
 from fastkv.api.redis.command_table import Command, KeySpec
 from fastkv.api.redis.counters import parse_int64
 from fastkv.api.redis.replies import OK, SYNTAX_ERROR, CommandError, Reply
@@ -34,7 +34,7 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
     session.connection.wrote = True
     if not await _delete_atomically(session, FIRST_KEY, b""):
         try:
-            await _delete_in_batches(session, FIRST_KEY, b"", KEYS_AT_ONCE)
+            await _delete_in_batches(session, FIRST_KEY, b"", MAX_KEYS_PER_ENTRY)
         except CommandError as error:
             reason = str(error).partition(" ")[2]
             raise CommandError(f"UNCERTAIN only some keys may have been deleted: {reason}", error.code) from None

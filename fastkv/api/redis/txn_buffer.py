@@ -14,7 +14,7 @@ from fastkv._core.codes import MAX_KEY_BYTES
 from fastkv.api.redis.limits import LimitExceeded
 from fastkv.api.redis.replies import CommandError
 from fastkv.wire.client import Record
-from fastkv.wire.transactions import LAST_DEADLINE_MS, LONGEST_TTL_MS, OWN_TIME, UNTIL
+from fastkv.wire.transactions import ABSOLUTE_FLAG, LAST_DEADLINE_MS, LONGEST_TTL_MS, TTL_FLAG
 
 TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
@@ -45,12 +45,12 @@ class Value(NamedTuple):
 
 def encode_ttl(ttl_ms: int, now_ms: int) -> int:
     """The lease of a key that ends so long from now. The leader counts it from its own now: so it is never early."""
-    return OWN_TIME | ttl_ms if ttl_ms <= LONGEST_TTL_MS else encode_deadline(now_ms + ttl_ms)
+    return TTL_FLAG | ttl_ms if ttl_ms <= LONGEST_TTL_MS else encode_deadline(now_ms + ttl_ms)
 
 
 def encode_deadline(deadline_ms: int) -> int:
     """The lease of a key that ends at a time: milliseconds since 1970. Beyond the year 9999 it ends with that."""
-    return OWN_TIME | UNTIL | min(deadline_ms, LAST_DEADLINE_MS)
+    return TTL_FLAG | ABSOLUTE_FLAG | min(deadline_ms, LAST_DEADLINE_MS)
 
 
 def check_key(key: bytes) -> None:
@@ -122,11 +122,11 @@ class TxnBuffer:
         self.read_revisions[key] = record.mod_revision if record else 0
         if record is None:
             return None
-        if record.lease & OWN_TIME and record.lease ^ OWN_TIME <= self.now_ms:
+        if record.lease & TTL_FLAG and record.lease ^ TTL_FLAG <= self.now_ms:
             self.expired.add(key)
             self.changes[key] = None        # for everybody: what one has seen gone, no later read shows
             return None
-        return Value(record.value, record.lease | UNTIL if record.lease & OWN_TIME else record.lease)
+        return Value(record.value, record.lease | ABSOLUTE_FLAG if record.lease & TTL_FLAG else record.lease)
 
     def require(self, revisions: Mapping[bytes, int]) -> None:
         """Changed if one of these keys has another mod revision now."""
@@ -137,11 +137,11 @@ class TxnBuffer:
 
     def deadline_ms(self, value: Value) -> int | None:
         """When a value ends by its own deadline. None if it has none, or shares a lease."""
-        if not value.lease & OWN_TIME:
+        if not value.lease & TTL_FLAG:
             return None
-        if value.lease & UNTIL:
-            return value.lease ^ (OWN_TIME | UNTIL)
-        return self.now_ms + (value.lease ^ OWN_TIME)
+        if value.lease & ABSOLUTE_FLAG:
+            return value.lease ^ (TTL_FLAG | ABSOLUTE_FLAG)
+        return self.now_ms + (value.lease ^ TTL_FLAG)
 
     def put(self, key: bytes, data: bytes, lease: int = 0) -> None:
         """Store a value. `lease` as in `Value`: that of the former value keeps its deadline to the millisecond."""

@@ -17,7 +17,7 @@ from fastkv.client.recipes.lease import LeaseKeeper
 from fastkv.client.recipes.lease_holder import Acquired, Held, is_deletion, process_name, wait_for_change
 from fastkv.client.results import Item, Text
 from fastkv.client.transaction import Transaction
-from fastkv.codec import Compared, Relation
+from fastkv.codec import CompareTarget, Relation
 from fastkv.wire.transactions import Compare
 
 
@@ -46,7 +46,7 @@ class Lock(Held):
         while True:
             attempt = Transaction()
             attempt.require(place, exists=False)
-            attempt.compare(Compare(self._waiters_prefix, Compared.VERSION_OF, Relation.EQUAL, 0, end=ticket))
+            attempt.compare(Compare(self._waiters_prefix, CompareTarget.VERSION_OF, Relation.EQUAL, 0, end=ticket))
             attempt.put(place, self._holder, lease=lease.id)
             attempt.delete(ticket)
             if waits and not queued:

@@ -29,13 +29,13 @@ from fastkv._core.state.store_lookup import Span
 from fastkv.errors import StorageError, WrongDirectory
 from fastkv.kv.store import (
     Changes,
-    CheckpointCopy,
+    CheckpointMirror,
     SnapshotInfo,
     SnapshotRefused,
-    StoreAway,
     StoreFull,
     StoreMeta,
     StorePinned,
+    StoreUnavailable,
 )
 from fastkv.storage.fsync import is_disk_full
 from fastkv.storage.lmdb import startup_check
@@ -99,7 +99,7 @@ class LmdbStore:
         verify_bytes: int = 1 << 40,
         on_checkpoint: Callable[[float], None] = lambda seconds: None,
         throttle: Throttle | None = None,
-        mirror: CheckpointCopy | None = None,
+        mirror: CheckpointMirror | None = None,
     ) -> None:
         complete_install(path)      # an installation that a crash has interrupted; the log has restarted behind it by now
         path.mkdir(parents=True, exist_ok=True)
@@ -207,7 +207,7 @@ class LmdbStore:
         self._fetching = self._fetcher.submit(self.get.fetch, wanted)
         self._fetching.add_done_callback(lambda _: self._post_to_loop(done))
 
-    def sessions(self) -> list[tuple[bytes, bytes]]:
+    def system_records(self) -> list[tuple[bytes, bytes]]:
         """Every session, idempotency key and lease as of the last completed checkpoint."""
         with self._environment.begin(db=self._sessions_db) as transaction, transaction.cursor() as cursor:
             return list(cursor)
@@ -292,7 +292,7 @@ class LmdbStore:
 
         transaction = self._environment.begin(write=True)
         try:
-            for database, items in ((self.data, changes.data), (self._sessions_db, changes.sessions)):
+            for database, items in ((self.data, changes.data), (self._sessions_db, changes.system_records)):
                 with transaction.cursor(database) as cursor:
                     write_in_batches(cursor, items(), urgent, lambda: write_back(self._fd, self._throttle, urgent))
             transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
@@ -317,7 +317,7 @@ class LmdbStore:
             with (self._path / DATA_FILE).open("r+b") as file:
                 end = os.fstat(file.fileno()).st_size
                 # New pages for what is written, which may be half full, and for what had to be copied on the way.
-                sizes = [len(key) + len(record or b"") for key, record in chain(changes.data(), changes.sessions())]
+                sizes = [len(key) + len(record or b"") for key, record in chain(changes.data(), changes.system_records())]
                 new, copied = 2 * sum(sizes), min(end, read_page_bytes(file.fileno()) * len(sizes))
                 wanted = new + copied + SPARE_BYTES
                 if free_bytes < wanted:
@@ -333,7 +333,7 @@ class LmdbStore:
     def _on_checkpoint_done(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
             return          # posted just before `close`: durable or not, the next start will see
-        if (away := str(error) if isinstance(error, StoreAway) else "") != self._mirror_error:
+        if (away := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
             self._mirror_error = away
             log.warning("%s", f"checkpoints wait: {away}" if away else "checkpoints reach PostgreSQL again")
         if isinstance(error, lmdb.MapFullError):

@@ -27,7 +27,7 @@ from typing import NamedTuple
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv._core.state.lmdb_verify import PageWalk, each_leased
-from fastkv._core.state.state_hash import load_sessions
+from fastkv._core.state.state_hash import load_system_state
 from fastkv.errors import DamagedStore, NewerVersion, StorageError
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.direct_io import CHUNK_BYTES, open_for_reading
@@ -202,8 +202,8 @@ def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]
         data = Tree._make(_TREE.unpack(_items(walk, meta.main)[b"data"]))
         if data.root != NO_PAGE:
             walk.walk(data.root, data.depth, leased=found)
-        if walk.damage_count:
-            raise DamagedStore(corruption_message(path, [Corruption(page * meta.page_bytes, what) for page, what in walk.damages()]))
+        if walk.corruption_count:
+            raise DamagedStore(corruption_message(path, [Corruption(page * meta.page_bytes, what) for page, what in walk.corruptions()]))
     finally:
         os.close(fd)
     return each_leased(found.take())
@@ -215,9 +215,9 @@ def attach_search(search: LmdbSearch, fd: int, transaction: int) -> None:
     metas = read_metas(fd, nbytes, unconfirmed=True)
     (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
     address, pages = _map_address(fd), min(meta.last_page + 1, nbytes // meta.page_bytes)
-    search.turn_to(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
+    search.set_tree(address, meta.page_bytes, pages, meta.main.root, meta.main.depth)
     data = Tree._make(_TREE.unpack(search(b"data") or b""))
-    search.turn_to(address, meta.page_bytes, pages, data.root, data.depth)
+    search.set_tree(address, meta.page_bytes, pages, data.root, data.depth)
 
 
 def _map_address(fd: int) -> int:
@@ -349,10 +349,10 @@ class _StoreChecker:
             self._walk(walk, tree, f"the tree {name.decode()}", content=self._content and kept is None, items=kept)
             if name == b"data":
                 entries = tree.entries
-        for page, what in walk.damages():
+        for page, what in walk.corruptions():
             result.corruptions.append(Corruption(page * meta.page_bytes, f"page {page} {what}"))
-        if walk.damage_count > len(walk.damages()):
-            self._report(f"{walk.damage_count - len(walk.damages())} more pages are damaged")
+        if walk.corruption_count > len(walk.corruptions()):
+            self._report(f"{walk.corruption_count - len(walk.corruptions())} more pages are damaged")
         result.used_pages = walk.used_count
         result.compacted_pages = walk.used_count - list_pages
         result.page_bytes = meta.page_bytes
@@ -368,13 +368,13 @@ class _StoreChecker:
         items: list[tuple[bytes, int, bytes]] | None = None,
     ) -> None:
         said = (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
-        before = walk.damage_count
+        before = walk.corruption_count
         found = (0, 0, 0, 0)
         if tree.root != NO_PAGE:
             *counts, digest = walk.walk(tree.root, tree.depth, numbers=numbers, content=content, items=items)
             found = (counts[0], counts[1], counts[2], counts[3])
             self._digest = (self._digest + digest) & NO_PAGE
-        if found != said and walk.damage_count == before:
+        if found != said and walk.corruption_count == before:
             self._report(
                 f"{what} has {found[0]} branch, {found[1]} leaf, {found[2]} overflow pages and {found[3]} entries, and "
                 f"is said to have {said[0]}, {said[1]}, {said[2]} and {said[3]}"
@@ -416,7 +416,7 @@ class _StoreChecker:
             return                  # else it was made a moment ago, and a crash came before its first record
         try:
             result.meta = found = decode_meta(meta[META_KEY], self._path)
-            parts = load_sessions((key, value) for key, _, value in sessions)
+            parts = load_system_state((key, value) for key, _, value in sessions)
         except NewerVersion:
             raise
         except (StorageError, ValueError) as error:

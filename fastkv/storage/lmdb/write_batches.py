@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 
 import lmdb
 
-from fastkv._core.state.write_batches import take_burst
+from fastkv._core.state.write_batches import take_batch
 from fastkv.kv.store import Items
 
 BATCH_ITEMS = 64
@@ -48,7 +48,7 @@ def throttled_batches(items: Items, urgent: Callable[[], bool]) -> Iterator[tupl
     """
     rest = iter(items)
     began, used = time.monotonic(), time.thread_time()
-    while any(batch := take_burst(rest, BATCH_ITEMS, BATCH_BYTES)):
+    while any(batch := take_batch(rest, BATCH_ITEMS, BATCH_BYTES)):
         yield batch
         if (took_s := time.monotonic() - began) >= BATCH_S:
             if not urgent():

@@ -12,7 +12,7 @@ from psycopg import pq, sql
 
 from fastkv.config import OFF, PostgresSettings
 from fastkv.config.settings import AUTO
-from fastkv.kv.store import StoreAway
+from fastkv.kv.store import StoreUnavailable
 
 CONNECT_TIMEOUT_S = 5
 TCP_USER_TIMEOUT_MS = 10_000
@@ -54,7 +54,7 @@ def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
         )
     except (psycopg.ProgrammingError, UnicodeError):
         pass        # these errors quote their input, so the one below must not even be chained to them
-    raise StoreAway(
+    raise StoreUnavailable(
         f"PostgreSQL at {settings.place}: invalid connection parameters: check that the password is UTF-8 text "
         "without a NUL character, and check the PG* environment variables"
     )
@@ -87,11 +87,11 @@ def transaction(connection: psycopg.Connection, schema: str, *, snapshot: bool =
 
 @contextmanager
 def translate_errors(settings: PostgresSettings) -> Iterator[None]:
-    """Raise StoreAway for any error of the server or the network."""
+    """Raise StoreUnavailable for any error of the server or the network."""
     try:
         yield
     except (psycopg.Error, OSError) as error:
         text = str(error).strip().partition("\n")[0] or type(error).__name__
         if isinstance(error, psycopg.Error) and error.diag.message_hint:
             text += f" ({error.diag.message_hint})"     # only the hint mentions a full disk
-        raise StoreAway(f"PostgreSQL at {settings.place}: {text}") from error
+        raise StoreUnavailable(f"PostgreSQL at {settings.place}: {text}") from error

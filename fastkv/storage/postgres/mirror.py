@@ -19,7 +19,7 @@ import psycopg
 
 from fastkv.config import PostgresSettings
 from fastkv.errors import DataElsewhere
-from fastkv.kv.store import Changes, StoreAway, StoreMeta
+from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
 from fastkv.storage.lmdb.write_batches import throttled_batches
 from fastkv.storage.postgres.connection import connect, transaction, translate_errors
 from fastkv.storage.postgres.ownership import LocalNode, RowAction, decide, describe_conflict
@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 
 class PostgresMirror:
-    """One node's schema. Its methods block, are for one thread at a time, and raise StoreAway if the server fails.
+    """One node's schema. Its methods block, are for one thread at a time, and raise StoreUnavailable if the server fails.
 
     `disk` is the number of the node's data directory. `ownership` decides about rows that another directory wrote.
     """
@@ -56,7 +56,7 @@ class PostgresMirror:
                 about = tables.about() if tables else None
                 if tables and decide(tables, about, self._node, meta) is RowAction.REFUSE:
                     raise DataElsewhere(self._conflict(about))
-        except StoreAway:
+        except StoreUnavailable:
             self._check_pending = True      # the first checkpoint reports the cause
 
     def write(self, before: StoreMeta, full_state: Changes, changes: Changes, meta: StoreMeta) -> None:
@@ -77,7 +77,7 @@ class PostgresMirror:
             elif stored.applied_index > before.applied_index:
                 # A lease or a session that has begun and ended since `before` is not among the changes.
                 connection.execute("DELETE FROM state")
-                self._merge(connection, "state", "record", full_state.sessions())
+                self._merge(connection, "state", "record", full_state.system_records())
             self._apply_changes(connection, changes)
             connection.execute("DELETE FROM about")
             connection.execute(
@@ -152,9 +152,9 @@ class PostgresMirror:
         """Make sure that nobody else writes into the schema while this connection is open."""
         encoding = connection.info.parameter_status("server_encoding")
         if encoding != "UTF8":
-            raise StoreAway(f"the database {self._settings.place} has the encoding {encoding}: make one with UTF8")
+            raise StoreUnavailable(f"the database {self._settings.place} has the encoding {encoding}: make one with UTF8")
         if connection.execute("SELECT pg_try_advisory_lock(%s)", (advisory_lock_key(self._schema),)).fetchone() != (True,):
-            raise StoreAway(f"schema {self._schema} at {self._settings.place} is in use by another node")
+            raise StoreUnavailable(f"schema {self._schema} at {self._settings.place} is in use by another node")
         with transaction(connection, self._schema):
             migrate(connection, self._schema)
 
@@ -168,7 +168,7 @@ class PostgresMirror:
             raise self._other_node(about)
         if action is RowAction.REFUSE:
             # Once a node has passed the check, nothing that happens to the database stops it.
-            raise (DataElsewhere if self._check_pending else StoreAway)(self._conflict(about))
+            raise (DataElsewhere if self._check_pending else StoreUnavailable)(self._conflict(about))
         if action is not RowAction.WAIT:
             self._check_pending = False
             if self._node.last_index is not None:
@@ -185,8 +185,8 @@ class PostgresMirror:
             raise self._other_node(about)
         return about.meta if about is not None and about.disk == self._node.disk else None
 
-    def _other_node(self, about: AboutRow) -> StoreAway:
-        return StoreAway(
+    def _other_node(self, about: AboutRow) -> StoreUnavailable:
+        return StoreUnavailable(
             f"schema {self._schema} at {self._settings.place} has the data of {about.node_id} of cluster "
             f"{about.cluster!r}: set another storage.postgres.schema, or drop it"
         )
@@ -213,7 +213,7 @@ class PostgresMirror:
                 yield from (to_row(key, None) for key in deleted)
 
         self._merge(connection, "kv", "revision", rows())
-        self._merge(connection, "state", "record", changes.sessions())
+        self._merge(connection, "state", "record", changes.system_records())
 
     def _merge(self, connection: psycopg.Connection, table: str, never_null: str, rows: Any) -> None:
         """Write rows into a table, and delete those whose `never_null` column is null."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from fastkv.codec.record import OWN_TIME, Record, decode_record, encode_record
+from fastkv.codec.record import TTL_FLAG, Record, decode_record, encode_record
 
 HEX_PREFIX = "\\x"
 
@@ -54,7 +54,7 @@ def to_row(key: bytes, record: bytes | None) -> Row:
         return Row(as_text(key))
     found = decode_record(record)
     revision, created, version, lease = found.mod_revision, found.create_revision, found.version, found.lease
-    ends_at = to_datetime(lease & ~OWN_TIME) if lease & OWN_TIME else None
+    ends_at = to_datetime(lease & ~TTL_FLAG) if lease & TTL_FLAG else None
     value = as_text(found.value)
     return Row(as_text(key), value, revision, created, version, None if ends_at or not lease else lease, ends_at)
 
@@ -63,7 +63,7 @@ def from_row(row: Row) -> tuple[bytes, bytes]:
     """The key and the record of a row."""
     lease = row.lease or 0
     if row.ends_at is not None:
-        lease = OWN_TIME | (row.ends_at - _EPOCH) // _MILLISECOND
+        lease = TTL_FLAG | (row.ends_at - _EPOCH) // _MILLISECOND
     if row.revision is None or row.created_revision is None or row.version is None:
         raise ValueError(f"the row of {row.key!r} has no revision, created_revision or version")
     record = Record(row.revision, row.created_revision, row.version, lease, as_bytes(row.value or ""))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import psycopg
 from psycopg import sql
 
-from fastkv.kv.store import StoreAway
+from fastkv.kv.store import StoreUnavailable
 
 MIGRATIONS: tuple[str, ...] = (
     """
@@ -52,10 +52,10 @@ def stored_format(connection: psycopg.Connection, schema: str) -> int:
 
 
 def migrate(connection: psycopg.Connection, schema: str) -> None:
-    """Create or migrate the tables, within a `transaction` on the schema. Raises StoreAway for a newer format."""
+    """Create or migrate the tables, within a `transaction` on the schema. Raises StoreUnavailable for a newer format."""
     number = stored_format(connection, schema)
     if number > len(MIGRATIONS):
-        raise StoreAway(f"schema {schema} has format {number}, of a newer release; this one knows {len(MIGRATIONS)}")
+        raise StoreUnavailable(f"schema {schema} has format {number}, of a newer release; this one knows {len(MIGRATIONS)}")
     if number < len(MIGRATIONS):
         connection.execute(sql.SQL("CREATE SCHEMA IF NOT EXISTS {}").format(sql.Identifier(schema)))
         connection.execute("CREATE TABLE IF NOT EXISTS format (number integer NOT NULL)")

@@ -95,7 +95,7 @@ class Tables:
 
 @contextmanager
 def read_tables(settings: PostgresSettings, schema: str, node_id: str) -> Iterator[Tables | None]:
-    """Yield one consistent view of a schema, or None if it has no tables. Raises StoreAway if it cannot be read."""
+    """Yield one consistent view of a schema, or None if it has no tables. Raises StoreUnavailable if it cannot be read."""
     with (
         translate_errors(settings),
         connect(settings, node_id) as connection,

@@ -424,7 +424,7 @@ def test_prev_tells_what_was_there(face: Face) -> None:
 
 
 def test_a_former_value_that_is_not_known_any_more(face: Face) -> None:
-    face.service.forced.append((Status.OK, FrameFlag.UNTOLD, 7, b""))
+    face.service.forced.append((Status.OK, FrameFlag.RESULT_DROPPED, 7, b""))
     answer = face.request("PUT", "/kv/k?prev=true", b"1", headers={"Idempotency-Key": "a"})
     assert (answer.status, answer.json["code"], answer.json["revision"]) == (410, "ANSWER_LOST", 7)
 

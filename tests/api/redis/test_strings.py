@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from fastkv._core.codes import LeaseDeed, Opcode, Status
+from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.api.redis.replies import OK, CommandError
 from fastkv.service.principal import UNRESTRICTED
 from fastkv.wire.transactions import encode_lease_argument
@@ -69,7 +69,7 @@ def ask(say, *arguments, **options) -> bytes:
 
 def test_a_key_of_a_lease_keeps_it_until_it_is_stored_anew(say):
     """Redis has none; those who use one and the same key through both find what they expect."""
-    lease = int.from_bytes(ask(say, Opcode.LEASE, b"", encode_lease_argument(LeaseDeed.GRANT, ttl_ms=60_000)), "little")
+    lease = int.from_bytes(ask(say, Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=60_000)), "little")
     for key in (b"a", b"b"):
         ask(say, Opcode.PUT, key, b"1", lease=lease)
     assert (say("INCR a"), say("TTL a"), say("SET b 2")) == (2, -1, OK)
