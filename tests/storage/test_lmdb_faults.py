@@ -27,7 +27,7 @@ REPOSITORY = Path(__file__).parents[2]
 
 WRITER = """
 import queue, sys, pathlib, pickle
-from fastkv.kv.store import Changes, StoreAway, StoreMeta
+from fastkv.kv.store import Changes, StoreUnavailable, StoreMeta
 from fastkv.storage.lmdb.store import LmdbStore
 from tests.storage.stores import changes_of, meta_at
 
@@ -40,12 +40,12 @@ print("ready", flush=True)
 index = store.meta.applied_index
 while True:
     index += 1
-    answers = [StoreAway()]         # as long as PostgreSQL has not noticed that the writer before was killed
-    while isinstance(answers.pop(), StoreAway):
+    answers = [StoreUnavailable()]         # as long as PostgreSQL has not noticed that the writer before was killed
+    while isinstance(answers.pop(), StoreUnavailable):
         store.checkpoint(Changes(lambda: changes_of(index).items()), meta_at(index), answers.append)
         call = posted.get()
         call[0](*call[1:])
-        assert answers == [None] or isinstance(answers[0], StoreAway), answers
+        assert answers == [None] or isinstance(answers[0], StoreUnavailable), answers
     print(index, flush=True)
 """
 

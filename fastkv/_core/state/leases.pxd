@@ -14,16 +14,16 @@ from fastkv._core.buffer cimport WriteBuffer
 cdef extern from *:
     """
     /* The topmost bit of a lease field: the rest is a deadline; in a request, milliseconds from now. */
-    #define FASTKV_OWN_TIME (1ULL << 63)
-    /* In a request, beside OWN_TIME: the rest is the deadline itself. */
-    #define FASTKV_UNTIL (1ULL << 62)
-    #define FASTKV_LAST_DEADLINE_MS 253402300799999ULL  /* the end of the year 9999 */
-    #define FASTKV_LONGEST_TTL_MS 3162240000000ULL      /* a hundred years */
+    #define FASTKV_TTL_FLAG (1ULL << 63)
+    /* In a request, with TTL_FLAG: the rest is the deadline itself. */
+    #define FASTKV_ABSOLUTE_FLAG (1ULL << 62)
+    #define FASTKV_MAX_DEADLINE_MS 253402300799999ULL  /* the end of the year 9999 */
+    #define FASTKV_MAX_TTL_MS 3162240000000ULL      /* a hundred years */
     """
-    const uint64_t TTL_FLAG "FASTKV_OWN_TIME"
-    const uint64_t ABSOLUTE_FLAG "FASTKV_UNTIL"
-    const uint64_t MAX_DEADLINE_MS "FASTKV_LAST_DEADLINE_MS"
-    const uint64_t MAX_TTL_MS "FASTKV_LONGEST_TTL_MS"
+    const uint64_t TTL_FLAG "FASTKV_TTL_FLAG"
+    const uint64_t ABSOLUTE_FLAG "FASTKV_ABSOLUTE_FLAG"
+    const uint64_t MAX_DEADLINE_MS "FASTKV_MAX_DEADLINE_MS"
+    const uint64_t MAX_TTL_MS "FASTKV_MAX_TTL_MS"
 
 
 cpdef enum:

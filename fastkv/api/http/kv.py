@@ -35,7 +35,7 @@ from fastkv.wire.client import STALE_PREFIX_BYTES, decode_record, decode_stale_p
 # As plain integers: an IntEnum's members cost a lookup and a slow comparison each.
 _OK, _KEY_NOT_FOUND, _PRECONDITION_FAILED = map(int, (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED))
 _INVALID_REQUEST = int(Status.INVALID_REQUEST)
-_CREATED, _STALE, _UNTOLD = map(int, (FrameFlag.CREATED, FrameFlag.STALE, FrameFlag.RESULT_DROPPED))
+_CREATED, _STALE, _RESULT_DROPPED = map(int, (FrameFlag.CREATED, FrameFlag.STALE, FrameFlag.RESULT_DROPPED))
 _PUT, _DELETE = int(Opcode.PUT), int(Opcode.DELETE)
 _GET_AND_SET, _GET_AND_DELETE = int(Opcode.GET_AND_SET), int(Opcode.GET_AND_DELETE)
 _PREFIX_BYTES = len(b"/kv/")
@@ -64,7 +64,7 @@ def put(context: Context, request: Request) -> None:
 
 
 def _exchange_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    if flags & _UNTOLD:
+    if flags & _RESULT_DROPPED:
         request.fail(_former_lost(request.key, revision))
     else:
         _put_done(request, status, flags, revision, payload, {"prev": _former(request, status, payload)})
@@ -112,7 +112,7 @@ def delete(context: Context, request: Request) -> None:
 
 
 def _taken(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    if flags & _UNTOLD:
+    if flags & _RESULT_DROPPED:
         request.fail(_former_lost(request.key, revision))
     else:
         _delete_done(request, status, flags, revision, payload, {"prev": _former(request, status, payload)})
