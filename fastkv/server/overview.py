@@ -14,16 +14,16 @@ from itertools import zip_longest
 from typing import Any
 
 from fastkv._core.operations import OPERATIONS
-from fastkv.api.redis import counts
+from fastkv.api.redis import server as redis_server
 from fastkv.node import NodeStatus
 from fastkv.node.members import part_in
 from fastkv.raft import LEADER
 from fastkv.server.metrics import NodeStats
+from fastkv.service.node_service import ROLE_NAMES
 from fastkv.service.request_metrics import REQUEST_BOUNDS_S, Requests
-from fastkv.service.roles import ROLE_NAMES
 
-READ_OPS = frozenset({"get", "scan", *counts.READ_OPS})
-WRITE_OPS = frozenset({"delete_prefix", *(operation.name for operation in OPERATIONS), *counts.WRITE_OPS})
+READ_OPS = frozenset({"get", "scan", *redis_server.READ_OPS})
+WRITE_OPS = frozenset({"delete_prefix", *(operation.name for operation in OPERATIONS), *redis_server.WRITE_OPS})
 FAULTS = frozenset(
     {"NO_LEADER", "OVERLOADED", "NO_SPACE", "TIMEOUT", "OUTCOME_UNKNOWN", "CORRUPT_STATE", "INTERNAL_ERROR"}
 )

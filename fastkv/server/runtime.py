@@ -44,9 +44,8 @@ from fastkv.server.overview import Overview
 from fastkv.server.peer_link import PeerLinks
 from fastkv.server.scheduler import Scheduler
 from fastkv.service.authentication import login_example
-from fastkv.service.node_service import NodeService
+from fastkv.service.node_service import ROLE_NAMES, NodeService
 from fastkv.service.request_metrics import BinaryRequestMetrics, Distribution, Requests
-from fastkv.service.roles import ROLE_NAMES
 from fastkv.storage.directory import DataDirectory
 from fastkv.version import __version__
 

@@ -18,7 +18,7 @@ from fastkv.net.tls import Encryption
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.log_inspect import PAGE_BYTES, described, first_of_page
 from fastkv.node.watches import Tell, Wanted, Watch
-from fastkv.raft import LEADER
+from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import AuthCallback, Authenticator
 from fastkv.service.chunked import map_in_chunks
@@ -26,7 +26,6 @@ from fastkv.service.held_messages import HeldMessages
 from fastkv.service.interface import Deliver
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
-from fastkv.service.roles import ROLE_NAMES
 from fastkv.service.scan_forwarding import ScanForwarder, split_cursor, tag_cursor
 from fastkv.storage.archive import LogArchive
 from fastkv.version import __version__
@@ -40,6 +39,14 @@ log = logging.getLogger(__name__)
 
 PUBLISH_SINCE = 3
 """The version of the protocol that tells other nodes of messages."""
+ROLE_NAMES = {
+    FOLLOWER: "Follower",
+    PRE_CANDIDATE: "Candidate",
+    CANDIDATE: "Candidate",
+    LEADER: "Leader",
+    LEARNER: "Learner",
+}
+"""The display names of the Raft roles."""
 
 
 class NodeService:

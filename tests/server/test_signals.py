@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-ASK = "from fastkv.server.signals import *; ignore_needless_hangups(); print(*(one.name for one in stopping()))"
+ASK = "from fastkv.server.signals import *; ignore_sighup_without_terminal(); print(*(one.name for one in stop_signals()))"
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,7 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.redis_connection import RedisConnection
 from fastkv._core.frontend.resp import HTTP_NOT_SUPPORTED
 from fastkv.api.redis import multi, scripts
-from fastkv.api.redis.counts import op_of
-from fastkv.api.redis.dispatch import SCRIPTS, dispatch
+from fastkv.api.redis.dispatch import COMMANDS, SCRIPTS, dispatch
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.session import ClientRegistry, Session
@@ -33,6 +32,14 @@ INTERNAL_ERROR = "UNCERTAIN this node could not answer; the command may or may n
 TLS_REQUIRED_REPLY = (
     b"-ERR this node takes encrypted connections only: give the client the cluster's authority, as --tls --cacert\r\n"
 )
+
+OPS = {name: f"redis_{name.decode()}" for name in COMMANDS if b"|" not in name}
+"""The `op` metric label of each command, such as `redis_mget`: a small fixed set, whatever clients send.
+
+Fast-path commands are counted as ordinary requests instead: `get`, `put`, `delete`, `incr`, `ping`, and `txn` for MSET.
+"""
+READ_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].reads and not COMMANDS[name].writes)
+WRITE_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].writes or name == b"exec")
 
 
 class RedisServer:
@@ -183,7 +190,7 @@ class RedisServer:
             log.exception("a command of a Redis client failed")
             session.transaction_failed = session.queue is not None
             reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
-        self.requests.observe(op_of(arguments[0]), code, loop.time() - began)
+        self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, loop.time() - began)
         self._sync_session(connection, session)
         connection.finish_command(reply, session.close_after_reply)
 
