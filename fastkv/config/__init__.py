@@ -1,16 +1,18 @@
-"""The configuration of a node: what may be set, and how it is read.
+"""Node configuration: the settings, and how they are loaded.
 
-* `settings`: every setting as a frozen dataclass, with its unit, default and bounds; those of `security` beside it;
-* `fields`: how a setting is declared;
-* `values`: what a text means as a number, a size, a time, a path;
-* `document`: a YAML file that remembers its lines;
-* `loader`: file, environment and flags become one `NodeConfig`;
-* `validation`: rules about more than one setting.
+* `settings`: all settings as frozen dataclasses, with units, defaults and bounds;
+* `fields`: helpers that declare a setting;
+* `parsers`: parses numbers, sizes, durations and paths;
+* `yaml_source`: a YAML tree with line numbers;
+* `loader`: combines the file, the environment and flags into a `NodeConfig`;
+* `validation`: checks that involve several settings;
+* `postgres`: detects passwords in PostgreSQL settings.
 
-What people set is called `…Settings` in all of fastkv, and `NodeConfig` is the whole document. What a part is given in
-units of its own, such as ticks, is called `…Parameters`, and whoever assembles a node computes it from the settings.
+Throughout fastkv, user-facing options are named `…Settings`, and `NodeConfig` is the whole document. Values that a
+component receives in its own units, such as ticks, are named `…Parameters`, and are computed from the settings when the
+node is built.
 
-A leaf: it imports nothing of fastkv but the errors.
+This package is a leaf: from fastkv it imports only `errors`, `redaction` and `version`.
 """
 
 from fastkv.config.fields import OFF

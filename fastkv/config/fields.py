@@ -1,4 +1,4 @@
-"""How a setting is declared: a field of a frozen dataclass, with its default and its `Rule`."""
+"""Helpers that declare a setting: a field of a frozen dataclass, with a default and a `Rule`."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from typing import TypeVar
 from fastkv.config.parsers import Rule, read_path
 
 OFF = "off"
-"""Of a setting that is a path: there is none."""
+"""The value of a path setting that is disabled."""
 
 _T = TypeVar("_T")
 
 
 def setting(default: _T, rule: Rule) -> _T:
-    """A setting that a file may state."""
+    """Declare a setting that can appear in the configuration file."""
     return field(default=default, metadata={"rule": rule})
 
 
 def whole(default: int, unit: str, minimum: int, maximum: int, meaning: str, *, multiple: int = 1) -> int:
-    """A whole number in a unit."""
+    """Declare an integer setting with a unit and bounds."""
     return setting(default, Rule(int, meaning, unit, minimum, maximum, multiple))
 
 
 def file(meaning: str, *, secret: bool = False) -> str:
-    """A path that may be left out: then the setting is OFF."""
+    """Declare an optional path setting, which defaults to `OFF`."""
     off = dict.fromkeys(("off", "no", "false", "none"), OFF)
     return setting(OFF, Rule(str, meaning, read=read_path, words=off, secret=secret))
 
 
 def rules(section: type) -> dict[str, Rule]:
-    """The settings of a section that a file may state, by their keys."""
+    """Return the rules of a section's settings, by key."""
     return {f.name: f.metadata["rule"] for f in dataclasses.fields(section) if "rule" in f.metadata}

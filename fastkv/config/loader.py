@@ -1,8 +1,7 @@
-"""From a file, the environment and flags to one node's configuration. A flag wins over the environment, that over the
-file, and that over the default.
+"""Builds one node's configuration. In order of precedence: flags, environment variables, the file, defaults.
 
-Every error is a `ConfigError` that names the place (file and line, variable or flag), the key, the value, and what is
-allowed there.
+Every error is a `ConfigError` that names the source (file and line, variable or flag), the key, the value and what is
+allowed.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ ENVIRONMENT = {
     "log_level": "KV_LOG_LEVEL",
     "log_format": "KV_LOG_FORMAT",
 }
-"""Which environment variable stands for which flag (`data_dir` is `--data-dir`)."""
+"""The environment variable for each flag (`data_dir` is `--data-dir`)."""
 
 VARIABLES = {
     "KV_STORAGE_ENGINE": "storage.engine",
@@ -56,19 +55,20 @@ VARIABLES = {
     "KV_DB_SSLMODE": "storage.postgres.ssl_mode",
     "KV_DB_SCHEMA": "storage.postgres.schema",
 }
-"""Settings that a variable overrides, without a flag."""
+"""Environment variables that override a setting and have no flag."""
 LIBPQ_VARIABLES = {
     "PGHOST": "storage.postgres.host",
     "PGPORT": "storage.postgres.port",
     "PGDATABASE": "storage.postgres.database",
     "PGUSER": "storage.postgres.user",
 }
-"""Variables of libpq that take the place of a default. libpq reads its other variables itself."""
+"""libpq variables that replace a default. libpq reads its other variables itself."""
 PASSWORD = "KV_DB_PASSWORD"
 
 SERVICE_LINK = re.compile(r"(tcp|udp|sctp)://")
-"""How the address of a neighbour begins that Kubernetes (a Service called kv-http) or Docker (a link) puts into our
-environment, as KV_HTTP_PORT=tcp://10.0.0.1:80. It is no setting of this node."""
+"""Matches variables that Kubernetes (for a Service named kv-http) or Docker (for a link) injects, such as
+KV_HTTP_PORT=tcp://10.0.0.1:80. They are not settings of this node.
+"""
 
 NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 NODE_ID_ALLOWED = "1 to 64 letters, digits, dots, dashes or underscores, beginning with a letter or a digit"
@@ -82,7 +82,7 @@ SETS = {
     "log_level": "logging.level",
     "log_format": "logging.format",
 }
-"""Which setting each of them overrides."""
+"""The setting that each flag overrides."""
 
 PORT = Rule(int, "", minimum=1, maximum=65535)
 TEXT = Rule(str, "")
@@ -92,13 +92,13 @@ CLUSTER_NAME_LIMIT_BYTES = 128
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Override:
-    """A value from a flag or a variable, and where it came from."""
+    """A value from a flag or an environment variable, and its source."""
 
     value: str
     origin: str
 
     def checked(self, rule: Rule) -> Any:
-        """The value by its rule; ConfigError otherwise."""
+        """Parse the value with `rule`. Raise ConfigError if it is invalid."""
         try:
             return rule.parse(self.value)
         except ValueError as reason:
@@ -106,10 +106,10 @@ class Override:
 
 
 def load_config(path: Path | None, environ: Mapping[str, str], flags: Mapping[str, Any]) -> NodeConfig:
-    """The configuration of the one node that this process is to be.
+    """Load the configuration of this process's node. Raise ConfigError if it is invalid.
 
-    `flags` has the keys of `ENVIRONMENT`; a flag that was not given is missing or None. Without a file, here or in
-    KV_CONFIG, it is a single node on 127.0.0.1. ConfigError for whatever is wrong.
+    `flags` has the keys of `ENVIRONMENT`; an unset flag is missing or None. Without a file in `path` or KV_CONFIG, the
+    result is a single node on 127.0.0.1.
     """
     return load_with_origins(path, environ, flags)[0]
 
@@ -117,7 +117,7 @@ def load_config(path: Path | None, environ: Mapping[str, str], flags: Mapping[st
 def load_with_origins(
     path: Path | None, environ: Mapping[str, str], flags: Mapping[str, Any]
 ) -> tuple[NodeConfig, Origins]:
-    """Like `load_config`, and also the place where each setting came from."""
+    """Load the configuration like `load_config`, and also return the source of each setting."""
     overrides = _overrides(environ, flags)
     file = config_path(path, environ)
     base, origins = load_file(file)
@@ -125,7 +125,7 @@ def load_with_origins(
     node_id = _own_id(base, overrides.get("node_id"), origins)
     cluster = base.cluster
     if "cluster.nodes" not in origins:
-        # Without a cluster there is nothing that a name could contradict: the one node has the name it is given.
+        # Without cluster.nodes, any node ID is valid: it names the single node.
         address = next(iter(cluster.nodes.values()))
         cluster = dataclasses.replace(cluster, nodes={node_id: address}, bootstrap_id=node_id)
     address = _own_address(cluster.nodes[node_id], overrides, f"cluster.nodes.{node_id}" in origins.explicit_http)
@@ -143,7 +143,7 @@ def load_with_origins(
     )
     check_together(config, origins)
     if says_nothing and "node_id" in overrides and not config.cluster.join and not os.path.exists(config.data_dir):
-        # A file that was cut, or is yet to be written: a node that has a name has others.
+        # The file is probably truncated or not written yet: an explicit node ID suggests a multi-node cluster.
         raise ConfigError(
             f"{file}: nothing is set here, so {node_id} would found a cluster of its own: name cluster.nodes, or start "
             "a single node without a file"
@@ -153,18 +153,18 @@ def load_with_origins(
 
 
 def config_path(path: Path | None, environ: Mapping[str, str]) -> Path | None:
-    """The file to read: the flag's, or KV_CONFIG's, or none."""
+    """Return the configuration file from the flag or KV_CONFIG, or None."""
     text, origin = (str(path), "--config") if path else (environ.get("KV_CONFIG"), "KV_CONFIG")
     return Path(Override(text, origin).checked(PATH)) if text else None
 
 
 def given_data_dir(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
-    """The directory that --data-dir names, or KV_DATA_DIR, or none."""
+    """Return the data directory from --data-dir or KV_DATA_DIR, or None."""
     return _given_data_dir(_overrides(environ, {"data_dir": flag}))
 
 
 def load_file(path: Path | None) -> tuple[NodeConfig, Origins]:
-    """The configuration of a file, before one of its nodes is chosen; the defaults without a file."""
+    """Load a file without selecting one of its nodes. Return the defaults if `path` is None."""
     origins = Origins()
     root = read_document(path) if path else None
     if root is None:
@@ -199,7 +199,7 @@ def _value(element: Element, rule: Rule, origins: Origins) -> Any:
 
 
 def _data_dir(text: str, read: str, place: str) -> Path:
-    """The directory that a text means. ConfigError where data may be in one that has the text itself as its name."""
+    """Return the expanded path. Raise ConfigError if only the unexpanded `text` exists, because it may hold data."""
     path, literal = Path(read), Path(text)
     if path != literal and os.path.isdir(literal) and not os.path.exists(path):
         raise ConfigError(f"{place}: {text!r} means {path}, and there is a directory {text!r}: move that one to {path}")
@@ -283,7 +283,7 @@ def _host_port(element: Element) -> HostPort:
 
 
 def parse_host_port(text: str) -> HostPort | None:
-    """Read `host:port` or `[address]:port`; None for anything else."""
+    """Parse `host:port` or `[address]:port`. Return None for anything else."""
     host, colon, port = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
@@ -297,7 +297,7 @@ def parse_host_port(text: str) -> HostPort | None:
         return None
 
 
-# -- what is this node's own -----------------------------------------------------------------------------------------
+# -- overrides for this node -------------------------------------------------------------------------------------------
 
 
 def _overrides(environ: Mapping[str, str], flags: Mapping[str, Any]) -> dict[str, Override]:
@@ -355,7 +355,7 @@ def _own_server(
     elif "server.host" in origins:
         host = base.host
     else:
-        # As an address rather than a name, because localhost may also stand for ::1 on a machine without IPv6.
+        # Use the address, because localhost may also resolve to ::1 on a machine without IPv6.
         host = "127.0.0.1" if is_localhost(address.raft.host) else address.raft.host
         origins.places["server.host"] = "default"
     ports = {"raft_port": address.raft.port, "http_port": address.http.port}

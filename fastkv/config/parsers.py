@@ -1,7 +1,7 @@
-"""How a setting is read from text: one reader for files, the environment and flags.
+"""Parses settings from text, in the same way for files, environment variables and flags.
 
-A file's scalars are read as text too. YAML 1.1 would retype them first: `0300` is 192 there, `5:00` is 300, `off` is
-false. Here a number is decimal, and whatever else stands in the text means what the setting makes of it.
+Scalars in a file are also read as text, because YAML 1.1 would convert them first: `0300` to 192, `5:00` to 300, `off`
+to false. Here a leading zero does not mean octal, and each setting interprets its own text.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ SIZES = {
     "ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40,
     "kb": 10**3, "mb": 10**6, "gb": 10**9, "tb": 10**12,
 }  # fmt: skip
-"""In bytes. `64M` is not among them: to some it is 64 MB, to others 64 MiB."""
+"""Size units in bytes. `64M` is not accepted because it could mean 64 MB or 64 MiB."""
 TIMES = {"ms": 1, "s": 1000, "min": 60_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
-"""In milliseconds."""
+"""Time units in milliseconds."""
 FAMILIES = {
     "bytes": (SIZES, 1, "64MiB or 64MB"),
     "ms": (TIMES, TIMES["ms"], "500ms or 5s"),
     "s": (TIMES, TIMES["s"], "30s or 5min"),
 }
-"""The units that may be written after a number, by the setting's own; that one in them, and an example."""
+"""For each base unit of a setting: the accepted suffixes, the base unit's value in that table, and an example."""
 
 NAMED = ("port", "version")
-"""What stands before a number rather than after it."""
+"""Units that are not printed after a number."""
 
 TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
 QUOTES = "\"'`´“”„‟‘’‚‛«»‹›"
 PLAIN_QUOTES = "\"'"
 INVISIBLE = "\ufeff\u200b"
-"""What copied text may begin or end with beside spaces: a byte-order mark, a space without width."""
+"""Invisible characters that may surround pasted text: the byte-order mark and the zero-width space."""
 
 _NUMBER = re.compile(r"\+?([0-9][0-9_]{0,40}(?:\.[0-9]{1,20})?)\s*([A-Za-z]*)")
 _OTHER_BASE = re.compile(r"0[xXoObB][0-9A-Fa-f_]{1,40}")
@@ -47,10 +47,10 @@ _VARIABLE = re.compile(r"\$[A-Za-z_{(]")
 
 
 def plain(text: str) -> str:
-    """The text without what came along with it: outer spaces, a carriage return, a pair of quotes that no shell took.
+    """Strip surrounding whitespace, invisible characters and one pair of quotes that no shell removed.
 
-    ValueError for quotation marks that remain, and for control characters; its text goes on from the value, here and in
-    all that follows.
+    Raise ValueError for remaining quotation marks and for control characters. Like all errors in this module, the
+    message is worded to follow the quoted value.
     """
     text = text.strip().strip(INVISIBLE).strip()
     if len(text) > 1 and text[0] == text[-1] and text[0] in PLAIN_QUOTES:
@@ -64,14 +64,14 @@ def plain(text: str) -> str:
 
 
 def to_the_letter(text: str) -> str:
-    """The text as it stands: of a name that data directories were made with, where a zero byte ends it."""
+    """Return the text unchanged, for a name that is stored NUL-terminated in existing data directories."""
     if "\0" in text:
         raise ValueError("has a zero byte in it")
     return text
 
 
 def read_path(text: str) -> str:
-    """A path, with `~` as the home directory. ValueError where a variable in it was not replaced."""
+    """Parse a path and expand `~`. Raise ValueError if it contains an unexpanded variable."""
     text = plain(text)
     expanded = os.path.expanduser(text)
     if expanded.startswith("~"):
@@ -82,15 +82,15 @@ def read_path(text: str) -> str:
 
 
 def read_host(text: str) -> str:
-    """A host name or an address; an IPv6 address may stand in brackets. ValueError for a port alone."""
+    """Parse a host name or an address; IPv6 may be in brackets. Raise ValueError for a bare port number."""
     text = plain(text)
-    if text.isdigit():      # the system would take it for an address: 9001 is 0.0.35.41
+    if text.isdigit():      # the resolver would treat it as an address: 9001 is 0.0.35.41
         raise ValueError("is no host name or address; a port has a setting of its own")
     return text[1:-1] if text.startswith("[") and text.endswith("]") else text
 
 
 def measured(text: str, own_unit: str) -> Decimal | None:
-    """The number that a text spells in `own_unit`, which it may name or leave out; None where it is none."""
+    """Parse a number with an optional unit and convert it to `own_unit`. Return None if the text is invalid."""
     match = _NUMBER.fullmatch(text)
     if match is None:
         return None
@@ -103,7 +103,7 @@ def measured(text: str, own_unit: str) -> Decimal | None:
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """What one setting may be. `meaning` is a sentence for docs/configuration.md."""
+    """The type and allowed values of one setting. `description` appears in docs/configuration.md."""
 
     kind: type
     meaning: str
@@ -113,15 +113,15 @@ class Rule:
     multiple: int = 1
     choices: tuple[str, ...] = ()
     read: Callable[[str], str] = plain
-    """What is made of the text first."""
+    """Normalizes the text before it is parsed."""
     words: Mapping[str, str] = field(default_factory=dict)
-    """Other words for values, in lower case."""
+    """Lowercase aliases for values."""
     secret: bool = False
     """Whether it names a file with a secret. Users paste the secret itself by mistake, so errors omit the value."""
 
     @property
     def allowed(self) -> str:
-        """What a good value is, for error texts and the documentation."""
+        """A description of the allowed values, for error messages and the documentation."""
         if self.choices:
             return "one of " + ", ".join(self.choices)
         if self.kind is bool:
@@ -135,9 +135,9 @@ class Rule:
         return "a text that is not empty"
 
     def check(self, value: object) -> Any:
-        """The value, when it is a good one. ValueError otherwise, whose text is `allowed`."""
+        """Return the value if it is valid. Otherwise raise ValueError with `allowed` as the message."""
         good = (
-            type(value) is self.kind  # a bool is no int here
+            type(value) is self.kind  # a bool does not count as an int
             and (not isinstance(value, int) or self.kind is bool or self._fits(value))
             and (self.kind is not str or bool(value))
             and (not self.choices or value in self.choices)
@@ -150,7 +150,7 @@ class Rule:
         return self.minimum <= number <= self.maximum and number % self.multiple == 0
 
     def parse(self, text: str) -> Any:
-        """The value that a text spells. ValueError says what is wrong with the text, and what is allowed."""
+        """Parse and validate a text. Raise ValueError with the problem and the allowed values."""
         said = self.read(text)
         word = said.lower()
         value: object = self.words.get(word, said)
@@ -174,7 +174,7 @@ class Rule:
         return f"{quote(text)} {reason}"
 
     def _number(self, text: str) -> int | None:
-        """The number that a text spells, in the setting's own unit; None where it is none, or not a whole one."""
+        """Parse an integer in the setting's unit. Return None if the text is invalid or the result is fractional."""
         if _OTHER_BASE.fullmatch(text):
             try:
                 return int(text, 0)

@@ -12,9 +12,9 @@ _CREDENTIALS = re.compile(r"://|postgres(ql)?:|:.*@|(password|pwd)\s*=", re.IGNO
 
 
 def may_contain_password(key: str, text: str) -> bool:
-    """Return whether the value of the setting `storage.postgres.<key>` must be refused without being quoted.
+    """Return whether the value of `storage.postgres.<key>` must be rejected without being quoted.
 
-    Accepted values appear in logs, in `/health` and in the errors of libpq and of the server.
+    Accepted values appear in logs, in `/health`, and in errors from libpq and the server.
     """
     if key == "host" and "@" in text[1:] and not text.startswith("/"):
         return True

@@ -10,7 +10,7 @@ from fastkv.config.parsers import Rule
 
 @dataclass(frozen=True, slots=True)
 class SecuritySettings:
-    """Who may reach the node."""
+    """Protection against exposing an unsecured node."""
 
     insecure: bool = setting(
         False,
@@ -24,7 +24,7 @@ class SecuritySettings:
 
 @dataclass(frozen=True, slots=True)
 class PeerTlsSettings:
-    """Certificates that nodes show each other, where those are not the same as for clients."""
+    """Certificates for connections between nodes, if they differ from those for clients."""
 
     cert: str = file("This node's certificate for other nodes. `off`: that of `tls`.")
     key: str = file("Its key. `off`: in the same file.", secret=True)
@@ -33,7 +33,7 @@ class PeerTlsSettings:
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """Encryption of every connection, and who is believed to be who."""
+    """TLS encryption and certificate verification."""
 
     cert: str = file("This node's certificate, in PEM, with those between it and the authority. `off`: no TLS.")
     key: str = file("The certificate's key. `off`: it is in the same file.", secret=True)
@@ -59,13 +59,13 @@ class TlsSettings:
 
     @property
     def is_whole(self) -> bool:
-        """Whether nobody is served in clear text."""
+        """Whether TLS is enabled and plaintext connections are rejected."""
         return self.enabled and self.required
 
 
 @dataclass(frozen=True, slots=True)
 class AuthSettings:
-    """Who may ask this node."""
+    """Client authentication."""
 
     enabled: bool = setting(
         False,

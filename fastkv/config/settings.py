@@ -1,7 +1,7 @@
-"""Every setting of a node, with its unit, its default and its bounds. Frozen: a running node is never reconfigured.
+"""All settings of a node, with units, defaults and bounds. They are frozen: a running node is never reconfigured.
 
-A setting that a file may state carries a `Rule` (see `values`), which says what a value must be and how a person is
-told. The loader, the error texts and docs/configuration.md all come from it, so that they cannot disagree.
+Each setting that can appear in the file has a `Rule` (see `parsers`) with its allowed values and its description. The
+loader, the error messages and docs/configuration.md all use that rule, so they cannot disagree.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ MIB = 1024 * KIB
 GIB = 1024 * MIB
 
 HTTP_PORT_BELOW_RAFT = 920
-"""Where a node's HTTP port is not given, it is the raw-TCP port less this: 9001 goes with 8081."""
+"""The default HTTP port is the binary protocol port minus this offset: 9001 gives 8081."""
 
 APPENDS_A_TURN = 16
-"""So many of the longest APPENDs may be taken in one turn of the loop; more writes are refused as OVERLOADED."""
+"""One event-loop iteration accepts writes for this many full-size APPENDs; more are rejected as OVERLOADED."""
 
 AUTO = "auto"
-"""Of a setting that follows from others."""
+"""The value of a setting that is derived from others."""
 
 
 class HostPort(NamedTuple):
-    """Where to reach a socket: a host name or address, and a port."""
+    """A host name or address, and a port."""
 
     host: str
     port: int
@@ -44,7 +44,7 @@ class HostPort(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class NodeAddress:
-    """Where one node is: `raft` is the raw-TCP port, for peers and clients alike."""
+    """The addresses of one node. `raft` is the binary protocol port, used by both peers and clients."""
 
     raft: HostPort
     http: HostPort
@@ -52,7 +52,7 @@ class NodeAddress:
 
 @dataclass(frozen=True, slots=True)
 class ClusterSettings:
-    """Who belongs to the cluster."""
+    """The cluster's name and members."""
 
     name: str = setting(
         "fastkv",
@@ -81,7 +81,7 @@ class ClusterSettings:
         "`--protocol-version`, `KV_PROTOCOL_VERSION`.",
     )
     data_dir: Path = Path("data")
-    """Where the nodes keep their data: each in the directory `data_dir`/`node_id`."""
+    """The parent of the data directories: each node uses `data_dir`/`node_id`."""
     nodes: Mapping[str, NodeAddress] = field(
         default_factory=lambda: {"node-1": NodeAddress(HostPort("127.0.0.1", 9001), HostPort("127.0.0.1", 8081))}
     )
@@ -89,7 +89,7 @@ class ClusterSettings:
 
 @dataclass(frozen=True, slots=True)
 class ServerSettings:
-    """What this node listens on: in a loaded configuration, the ports as they are."""
+    """The address and ports that this node listens on. After loading, these are the effective values."""
 
     host: str = setting(
         "127.0.0.1",
@@ -122,7 +122,7 @@ class ServerSettings:
 
 @dataclass(frozen=True, slots=True)
 class RaftSettings:
-    """Consensus: time and flow control."""
+    """Raft timing and flow control."""
 
     election_timeout_ms: int = whole(
         100, "ms", 15, 600_000,
@@ -179,13 +179,13 @@ class RaftSettings:
 
     @property
     def open_limit_bytes(self) -> int:
-        """The most writes that a node gathers in one turn of the loop."""
+        """The maximum bytes of writes that a node batches in one event-loop iteration."""
         return APPENDS_A_TURN * self.max_append_bytes
 
 
 @dataclass(frozen=True, slots=True)
 class PostgresSettings:
-    """Where PostgreSQL is, for `storage.engine: postgres`."""
+    """The PostgreSQL connection, for `storage.engine: postgres`."""
 
     host: str = setting("localhost", Rule(str, "The server: a name, an address, or the directory of its socket."))
     port: int = whole(5432, "port", 1, 65_535, "The server's port.")
@@ -209,21 +209,21 @@ class PostgresSettings:
         Rule(str, "The schema that this node has for itself. `auto`: its id, with `_` for all but letters and digits."),
     )
     password: str = field(default="", repr=False)
-    """From `KV_DB_PASSWORD`; no file may state it, and nothing shows it."""
+    """From `KV_DB_PASSWORD`. It cannot be set in the file and is never displayed."""
 
     @property
     def place(self) -> str:
-        """Which database, for people."""
+        """`host:port/database`, for messages."""
         return f"{HostPort(self.host, self.port)}/{self.database}"
 
     def schema_of(self, node_id: str) -> str:
-        """The schema of a node."""
+        """Return the schema name for a node."""
         return re.sub(r"[^a-z0-9]", "_", node_id.lower()) if self.schema == AUTO else self.schema
 
 
 @dataclass(frozen=True, slots=True)
 class StorageSettings:
-    """The write-ahead log, the tables in memory, and the store under them."""
+    """The write-ahead log, the memtables and the store."""
 
     engine: str = setting(
         "lmdb",
@@ -269,7 +269,7 @@ class StorageSettings:
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What one request, one client and one node may use."""
+    """Resource limits per request, per client and per node."""
 
     value_bytes: int = whole(1 * MIB, "bytes", 1, 16 * MIB, "The longest value.")
     client_frame_bytes: int = whole(4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The longest frame that a client may send.")
@@ -333,7 +333,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class HistorySettings:
-    """Changes that each node keeps in memory, for watches that begin in the past and reads as of a revision."""
+    """The in-memory history of changes, used for historical reads and for watches from a past revision."""
 
     bytes: int = whole(64 * MIB, "bytes", 0, 64 * GIB, "How many bytes of changes are kept, former values included.")
     age_s: int = whole(600, "s", 1, 86_400 * 30, "How long a change is kept, if there is room.")
@@ -341,7 +341,7 @@ class HistorySettings:
 
 @dataclass(frozen=True, slots=True)
 class LoggingSettings:
-    """What is logged, to stderr."""
+    """Logging to stderr."""
 
     level: str = setting(
         "info",
@@ -359,7 +359,7 @@ class LoggingSettings:
 
 @dataclass(frozen=True, slots=True)
 class TracingSettings:
-    """Whether requests are traced."""
+    """Request tracing."""
 
     enabled: bool = setting(
         False,
@@ -372,7 +372,7 @@ class TracingSettings:
 
 @dataclass(frozen=True, slots=True)
 class ConsoleSettings:
-    """The page at `/console`."""
+    """The web console at `/console`."""
 
     enabled: bool = setting(True, Rule(bool, "Whether there is a console at `/console`."))
     writes: bool = setting(
@@ -387,7 +387,7 @@ class ConsoleSettings:
 
 @dataclass(frozen=True, slots=True)
 class BackupSettings:
-    """What is kept for restores to any moment, and how fast backups are sent."""
+    """Log archiving for point-in-time restore, and the backup rate limit."""
 
     archive_dir: str = file(
         "The directory, best on another disk, to which this node copies its log. With it and a backup, any state "
@@ -404,7 +404,7 @@ class BackupSettings:
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """Everything that one node has to know before it starts."""
+    """The complete configuration of one node."""
 
     node_id: str = "node-1"
     cluster: ClusterSettings = field(default_factory=ClusterSettings)
@@ -422,12 +422,12 @@ class NodeConfig:
     backup: BackupSettings = field(default_factory=BackupSettings)
 
     def section(self, name: str) -> Any:
-        """The settings of one of `SECTIONS`."""
+        """Return the settings of one of `SECTIONS`."""
         return attrgetter(name)(self)
 
     @property
     def data_dir(self) -> Path:
-        """This node's own directory."""
+        """This node's data directory."""
         return self.cluster.data_dir / self.node_id
 
 
@@ -448,4 +448,4 @@ SECTIONS: dict[str, type] = {
     "console": ConsoleSettings,
     "backup": BackupSettings,
 }
-"""The sections of a file, in the order in which docs/configuration.md shows them."""
+"""The sections of the configuration file, in the order of docs/configuration.md."""

@@ -1,4 +1,4 @@
-"""Rules about more than one setting, and the memory of where each setting came from."""
+"""Checks that involve several settings, and the record of each setting's source."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from fastkv.errors import ConfigError
 from fastkv.redaction import quote
 
 ELECTION_HEARTBEATS = 3
-"""An election timeout is at least so many heartbeats, so that one that is late or lost costs no leader."""
+"""The minimum election timeout in heartbeats, so that one late or lost heartbeat does not cause an election."""
 FRAME_SLACK_BYTES = 64 * KIB
-"""Headers, and the longest key, of whatever a frame carries."""
+"""Space in a frame for headers and the longest key."""
 
 
 class Origins:
-    """Where settings came from: a place in a file, a variable, a flag; nothing for a default."""
+    """The source of each setting: a file and line, a variable or a flag. Defaults have no entry."""
 
     def __init__(self) -> None:
         self.places: dict[str, str] = {}
         self.explicit_http: set[str] = set()
-        """Paths of the nodes whose HTTP address is written out."""
+        """Paths of the nodes that have an explicit HTTP address."""
 
     def note(self, element: Element) -> None:
-        """Remember where an element stands."""
+        """Record an element's file and line."""
         self.places[element.path] = element.place
 
     def place(self, path: str) -> str:
-        """Where a setting came from, for an error text."""
+        """Return the source of a setting, for an error message."""
         return self.places.get(path, "default")
 
     def __contains__(self, path: object) -> bool:
@@ -37,7 +37,7 @@ class Origins:
 
 
 def check_together(config: NodeConfig, origins: Origins) -> None:
-    """ConfigError where settings contradict each other."""
+    """Raise ConfigError if settings contradict each other."""
     raft, limits = config.raft, config.limits
     least_election_ms = ELECTION_HEARTBEATS * raft.heartbeat_timeout_ms
     if raft.election_timeout_ms < least_election_ms:
@@ -116,17 +116,17 @@ def _check_reach(config: NodeConfig, origins: Origins) -> None:
 
 
 def is_localhost(host: str) -> bool:
-    """Whether it is that name, in any spelling of it: names of hosts have no case, and may end with a dot."""
+    """Return whether `host` is "localhost". Host names are case-insensitive and may end with a dot."""
     return host.lower().removesuffix(".") == "localhost"
 
 
 def interfaces(host: str) -> list[str]:
-    """What to bind for `host`. `::` is every address of the machine, and a socket for it alone takes IPv6 only."""
+    """Return the addresses to bind for `host`. `::` means all addresses, but a socket bound to it is IPv6-only."""
     return ["0.0.0.0", "::"] if host == "::" else [host]
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches a socket that listens on `host`. A name other than localhost is not trusted."""
+    """Return whether `host` is reachable only from this machine. No name other than localhost is trusted."""
     if is_localhost(host):
         return True
     try:

@@ -1,7 +1,7 @@
-"""A configuration file as a tree that remembers its lines, so that an error can name the one that is wrong.
+"""A configuration file as a tree with line numbers, so that errors can name the line.
 
-The YAML is composed, not loaded: each node keeps its mark, duplicate keys are seen, and nothing but texts, lists and
-mappings can come out of it. What a text means is for `values` to say.
+The YAML is composed, not loaded: each node keeps its position, duplicate keys are detected, and the result contains
+only strings, lists and mappings. `parsers` interprets the strings.
 """
 
 from __future__ import annotations
@@ -20,19 +20,19 @@ from fastkv.redaction import HIDDEN, redact
 
 FILE_LIMIT_BYTES = 1 << 20
 NOTHING = ("", "~", "null", "Null", "NULL")
-"""How YAML writes that there is no value."""
+"""The YAML spellings of null."""
 
 NO_BREAK_SPACE = "\u00a0"
 
 _QUOTED_INPUT = re.compile(r"""(?:, but found|(?<=character)|(?<=alias)|(?<=handle)) (?!'<)(?:'.*'|".*")| byte 0x.*""")
-"""Where a message of PyYAML quotes the file, which may contain a password. `'<block end>'` is a token's name."""
+"""Matches the parts of a PyYAML message that quote the file, which may hold a password, but not `'<token>'` names."""
 _AFTER_KEY = re.compile(r"(?s)([\s:=]).+")
-"""What follows a key if the space after its colon is missing, or `=` is used instead: the value."""
+"""Matches the value that ends up in a key if the space after the colon is missing or `=` is used instead."""
 _SECRET_LINE = re.compile(rb"pass|secret|token|admin_file|@", re.IGNORECASE)
 
 
 class Element:
-    """One place in a file: what stands there, and where it is."""
+    """A YAML node and its position in the file."""
 
     __slots__ = ("_node", "file", "line", "path")
 
@@ -40,7 +40,7 @@ class Element:
         self._node = node
         self.file = file
         self.line = line
-        """Where its key stands, counted from 1."""
+        """The line number of the key, starting at 1."""
         self.path = path
         """The dotted key, such as `raft.election_timeout_ms`; empty for the whole file."""
 
@@ -50,7 +50,7 @@ class Element:
         return f"{self.file}:{self.line}"
 
     def error(self, problem: str) -> ConfigError:
-        """An error about this element, to be raised."""
+        """Return a ConfigError about this element."""
         key = f"{self.path}: " if self.path else ""
         return ConfigError(f"{self.place}: {redact(key)}{redact(problem)}")
 
@@ -60,21 +60,21 @@ class Element:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is written here, as after a key whose children are all commented out."""
+        """Whether the value is null, as it is for a key whose children are all commented out."""
         return isinstance(self._node, yaml.ScalarNode) and self._node.value in NOTHING and self._node.style is None
 
     def text(self) -> str:
-        """The value that stands here, as it is written. ConfigError for a list or a mapping."""
+        """Return the scalar value as written. Raise ConfigError for a list or a mapping."""
         if not isinstance(self._node, yaml.ScalarNode):
             raise self.error("a list or a mapping stands where one value is expected")
         try:
-            # JSON writes a character beyond the first 65,536 as two escapes.
+            # Join surrogate pairs: JSON writes a character above U+FFFF as two escapes.
             return str(self._node.value).encode("utf-16", "surrogatepass").decode("utf-16")
         except UnicodeError:
             raise self.error("has half a character in it: a \\u escape without its second part") from None
 
     def content(self) -> Any:
-        """All of it as dictionaries, lists and texts."""
+        """Return the subtree as dictionaries, lists and strings."""
         if self.is_mapping:
             return {key: child.content() for key, child in self.children()}
         if isinstance(self._node, yaml.SequenceNode):
@@ -82,7 +82,7 @@ class Element:
         return None if self.is_empty else self.text()
 
     def children(self) -> Iterator[tuple[str, Element]]:
-        """The entries of a mapping, in order. ConfigError where this is none, or where a key stands twice."""
+        """Yield the entries of a mapping in order. Raise ConfigError for a non-mapping or a duplicate key."""
         if self.is_empty:
             return
         if not isinstance(self._node, yaml.MappingNode):
@@ -100,7 +100,7 @@ class Element:
             yield key, child
 
     def known_children(self, allowed: Iterable[str]) -> Iterator[tuple[str, Element]]:
-        """As `children`; ConfigError for a key that is not one of `allowed`."""
+        """Yield the entries like `children`, and raise ConfigError for a key that is not in `allowed`."""
         names = list(allowed)
         for key, child in self.children():
             if key not in names:
@@ -113,7 +113,7 @@ def _without_value(key: str) -> str:
 
 
 def suggestion(word: str, known: Iterable[str]) -> str:
-    """What to say after "unknown X": the likeliest of the known words, and all of them."""
+    """Return the suffix for an "unknown X" message: the closest match, and all known words."""
     names = list(known)
     close = difflib.get_close_matches(word, names, n=1)
     meant = f"; did you mean {close[0]!r}?" if close else ";"
@@ -121,7 +121,7 @@ def suggestion(word: str, known: Iterable[str]) -> str:
 
 
 def read_document(path: Path) -> Element | None:
-    """The root of a file's tree; None for an empty file. ConfigError where it cannot be read or is no YAML."""
+    """Return the root element, or None for an empty file. Raise ConfigError if it is unreadable or invalid YAML."""
     try:
         data = path.read_bytes()
     except OSError as error:
@@ -132,7 +132,7 @@ def read_document(path: Path) -> Element | None:
     try:
         root = yaml.compose(text, Loader=_Loader)
     except yaml.MarkedYAMLError as error:
-        if NO_BREAK_SPACE in text:      # as copied from a page; the error would be that of a later line
+        if NO_BREAK_SPACE in text:      # pasted from a web page; PyYAML would blame a later line
             line_number = text.count("\n", 0, text.index(NO_BREAK_SPACE)) + 1
             raise ConfigError(f"{path}:{line_number}: has a no-break space: replace it with a plain one") from None
         line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
@@ -148,7 +148,7 @@ def read_document(path: Path) -> Element | None:
 
 
 def _decoded(path: Path, data: bytes) -> str:
-    """The text of a file in UTF-8, or in UTF-16 where it begins by saying so."""
+    """Decode a file as UTF-8, or as UTF-16 if it starts with that byte-order mark."""
     encoding = "utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig"
     try:
         return data.decode(encoding)
@@ -160,10 +160,10 @@ def _decoded(path: Path, data: bytes) -> str:
 
 
 class _Loader(yaml.SafeLoader):
-    """PyYAML's, with tabs wherever YAML allows them: between values, before a comment, anywhere in JSON."""
+    """A PyYAML loader that accepts tabs wherever YAML allows them: between values, before a comment, and in JSON."""
 
     def scan_to_next_token(self) -> None:
-        """Go to where the next token begins."""
+        """Skip to the start of the next token."""
         super().scan_to_next_token()
         while self.peek() == "\t":
             before = self.buffer[self.pointer - self.column : self.pointer]

@@ -1,1 +1,1 @@
-"""Looks up names and races their addresses, for clients and nodes alike."""
+"""Networking shared by clients and nodes: DNS resolution, connection racing, TLS and listening."""

@@ -1,7 +1,6 @@
-"""A certificate authority that is a directory, for development and for clusters that have no other.
+"""A certificate authority (CA) stored in a directory, for development and for clusters that have no other CA.
 
-Its key signs whatever is asked, and whoever has it can make a node. So it belongs on one machine that people look
-after, and on none of the nodes.
+Anyone who has the CA key can issue a node certificate. Keep it on one well-administered machine, never on a node.
 """
 
 from __future__ import annotations
@@ -22,13 +21,13 @@ from fastkv.net.certificates import EVERY_NODE, node_uri
 CA_CERT, CA_KEY = "ca.crt", "ca.key"
 THIS_MACHINE = ("localhost", "127.0.0.1", "::1")
 SHARED = "nodes"
-"""What the files for `EVERY_NODE` are called: no shell takes that for a pattern."""
+"""The base file name of the `WILDCARD_NODE` certificate; a shell would expand `*`."""
 SLOW_CLOCKS = timedelta(hours=1)
-"""Certificates are valid from so long ago, for machines whose clocks are behind."""
+"""Certificates are backdated by this much, for machines whose clocks are behind."""
 
 
 class Authority:
-    """The certificate and the key in a directory. Made by `create` and `open`."""
+    """A CA certificate and key in a directory. Use `create` or `open` to get an instance."""
 
     def __init__(self, directory: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
         self._directory = directory
@@ -37,7 +36,7 @@ class Authority:
 
     @classmethod
     def create(cls, directory: Path, name: str, days: int) -> Authority:
-        """Make an authority. FileExistsError where there is one: what it has signed would be worth nothing."""
+        """Create a CA. Raise FileExistsError if one exists, because replacing it would invalidate its certificates."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in (directory / CA_KEY, directory / CA_CERT):
             if path.exists():
@@ -56,7 +55,7 @@ class Authority:
 
     @classmethod
     def open(cls, directory: Path) -> Authority:
-        """The authority of a directory. OSError where there is none, ValueError where its files are no such thing."""
+        """Load the CA in a directory. Raise OSError if its files are missing, and ValueError if they are invalid."""
         certificate = x509.load_pem_x509_certificate((directory / CA_CERT).read_bytes())
         key = serialization.load_pem_private_key((directory / CA_KEY).read_bytes(), password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -64,20 +63,20 @@ class Authority:
         return cls(directory, certificate, key)
 
     def node(self, cluster: str, node_id: str, hosts: Iterable[str], days: int) -> Path:
-        """Make a node's certificate, for the names and addresses that clients reach it by."""
+        """Issue a node certificate for the host names and addresses that clients use, and return its path."""
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(node_uri(cluster, node_id))]
         names += map(_host, dict.fromkeys([*hosts, *THIS_MACHINE]))
         uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
         return self._issue(SHARED if node_id == EVERY_NODE else node_id, names, uses, days)
 
     def client(self, name: str, days: int) -> Path:
-        """Make the certificate of somebody who asks nodes."""
+        """Issue a client certificate and return its path."""
         return self._issue(name, [], [ExtendedKeyUsageOID.CLIENT_AUTH], days)
 
     def _issue(
         self, name: str, names: list[x509.GeneralName], uses: list[x509.ObjectIdentifier], days: int
     ) -> Path:
-        """Sign a new key, and write both files; those of the same name are replaced, each at once."""
+        """Generate a key, sign its certificate, and write both files, replacing each atomically."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
             _begin(_name(name), self._certificate.subject, key, days)
@@ -138,7 +137,7 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def _write(path: Path, content: bytes, mode: int) -> None:
-    """Write a file so that nobody sees half of it, nor a key with more rights than it is to have."""
+    """Write a file atomically. It is created with `mode`, so a key never has wider permissions."""
     new = path.with_name(f".{path.name}.new")
     new.unlink(missing_ok=True)
     with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:

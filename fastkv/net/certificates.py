@@ -1,10 +1,10 @@
-"""The certificates of one process: what it shows, whom it believes, and whom they name.
+"""Loads a process's TLS certificates and trusted CAs, and checks the identity in a peer's certificate.
 
-A node's certificate names its cluster and its node in a URI, so that nobody who has any other certificate of the same
-authority can speak as a node: `fastkv://CLUSTER/NODE`, or `fastkv://CLUSTER/*` for one that all nodes share.
+A node certificate contains the URI `fastkv://CLUSTER/NODE`, or `fastkv://CLUSTER/*` if all nodes share it. Other
+certificates from the same CA therefore cannot be used to impersonate a node.
 
-The files are read again when they change, so that certificates can be renewed while everything runs. Connections that
-are open go on with what they began with.
+The files are reloaded when they change, so certificates can be renewed without a restart. Open connections keep the
+certificate that they started with.
 """
 
 from __future__ import annotations
@@ -23,30 +23,30 @@ from urllib.parse import quote
 log = logging.getLogger(__name__)
 
 LOOK_AGAIN_S = 1.0
-"""How often the files are looked at, at most."""
+"""The minimum interval between checks for changed files."""
 NODES_NAME = "node.fastkv.internal"
-"""The server name that nodes ask each other for. It makes a port show its certificate for nodes."""
+"""The TLS server name (SNI) that nodes request from each other. It makes a port present its peer certificate."""
 EVERY_NODE = "*"
 
 
 @dataclass(frozen=True, slots=True)
 class CertificateFiles:
-    """Where they are, in PEM. The key may be in the same file as the certificate."""
+    """Paths of PEM files. The key may be in the same file as the certificate."""
 
     cert: str
     key: str = ""
     ca: str = ""
-    """The authorities that are believed. Empty: none, so that nobody else's certificate is looked at."""
+    """The trusted CA bundle. If empty, no client certificate is requested."""
 
 
 class NodesContext(ssl.SSLContext):
-    """The context of connections between nodes, by which they are told from all others."""
+    """The TLS context of peer connections. Its type distinguishes them from client connections."""
 
 
 class Certificates:
-    """Contexts made of files. OSError and ssl.SSLError where the files cannot be used at the start.
+    """TLS contexts built from certificate files. The constructor raises OSError or ssl.SSLError for unusable files.
 
-    `nodes` are the certificates that are shown instead to whoever asks for a node: see `NODES_NAME`.
+    `nodes` are the certificates presented instead if the other side requests `PEER_SERVER_NAME`.
     """
 
     def __init__(self, files: CertificateFiles, nodes: Certificates | None = None) -> None:
@@ -59,28 +59,28 @@ class Certificates:
 
     @property
     def expires_at(self) -> float:
-        """When the first of the certificates that are shown ends, in seconds since 1970."""
+        """The earliest expiry time of the presented certificates, as a Unix timestamp."""
         return min(self._expires_at, self._nodes.expires_at if self._nodes else self._expires_at)
 
     @property
     def days_left(self) -> float:
-        """How long it is until then, to a tenth of a day; below 0 once it has ended."""
+        """Days until `expires_at`, rounded to a tenth; negative after expiry."""
         return round((self.expires_at - time.time()) / 86_400, 1)
 
     @property
     def server(self) -> ssl.SSLContext:
-        """For connections that are accepted. A certificate of the other side is verified if there is one."""
+        """The context for incoming connections. It verifies a client certificate if one is presented."""
         return self._contexts[0]
 
     @property
     def client(self) -> ssl.SSLContext:
-        """For connections to other nodes: whom their certificate names is for the caller to check."""
+        """The context for connections to other nodes. The caller must check the identity in their certificates."""
         return self._contexts[1]
 
     async def look(self) -> None:
-        """Read the files again if they have changed; call this before a connection begins.
+        """Reload the files if they have changed. Call this before each handshake.
 
-        What was read before goes on being used where they cannot be: half of them may be written yet.
+        If they cannot be loaded, the previous certificates remain in use, because a renewal may be only partly written.
         """
         if self._nodes is not None:
             await self._nodes.look()
@@ -95,7 +95,7 @@ class Certificates:
             if found == self._read:
                 return
             self._contexts = self._make()
-        except OSError as error:        # ssl.SSLError is one
+        except OSError as error:        # includes ssl.SSLError
             if str(error) != self._complained:
                 self._complained = str(error)
                 log.error("%s cannot be used, the former certificate stays: %s", self._files.cert, error)
@@ -113,7 +113,7 @@ class Certificates:
         expires_at = _expiry(files.cert)
         kind = ssl.SSLContext if self._nodes else NodesContext
         server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
-        client.check_hostname = False       # nodes are told by what their certificates say of the cluster
+        client.check_hostname = False       # peers are identified by the URI in their certificate
         for context in (server, client):
             context.minimum_version = ssl.TLSVersion.TLSv1_2
             context.load_cert_chain(files.cert, files.key or None, password=_no_password)
@@ -123,7 +123,7 @@ class Certificates:
             server.verify_mode = ssl.CERT_OPTIONAL
         if self._nodes is not None:
             server.sni_callback = self._choose
-        self._expires_at = expires_at       # only now: until here, the former certificate may stay
+        self._expires_at = expires_at       # set last: after a failure above, the previous certificate remains
         return server, client
 
     def _choose(self, connection: ssl.SSLObject, asked_for: str | None, context: ssl.SSLContext) -> None:
@@ -132,7 +132,7 @@ class Certificates:
 
 
 def _expiry(path: str) -> float:
-    from cryptography import x509  # only where there is TLS: it takes a while to load
+    from cryptography import x509  # imported only if TLS is used, because the import is slow
 
     try:
         certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
@@ -146,37 +146,38 @@ def _no_password() -> str:
 
 
 def node_uri(cluster: str, node_id: str) -> str:
-    """What a node's certificate says of it. `EVERY_NODE` stands for each of them."""
+    """Return the URI that identifies a node in its certificate. `WILDCARD_NODE` matches every node."""
     return f"fastkv://{quote(cluster, safe='')}/{quote(node_id, safe=EVERY_NODE)}"
 
 
 def is_node(connection: ssl.SSLObject, cluster: str, node_id: str) -> bool:
-    """Whether the other side of a connection between nodes has proved to be this one."""
+    """Return whether the other side of a peer connection has authenticated as `node_id`."""
     return _is_between_nodes(connection) and names_node(connection.getpeercert(), cluster, node_id)
 
 
 def is_any_node(connection: ssl.SSLObject, cluster: str) -> bool:
-    """Whether the other side of a connection between nodes has proved to be some node of this cluster."""
+    """Return whether the other side of a peer connection has authenticated as any node of this cluster."""
     certificate: Mapping[str, Any] = connection.getpeercert() or {}
     names = [name for kind, name in certificate.get("subjectAltName", ()) if kind == "URI"]
     return _is_between_nodes(connection) and any(name.startswith(node_uri(cluster, "")) for name in names)
 
 
 def _is_between_nodes(connection: ssl.SSLObject) -> bool:
-    """Whether the nodes' authority has judged the other side's certificate.
+    """Return whether the other side's certificate was verified against the peer CA.
 
-    A session that is resumed brings its certificate along, which the clients' authority may have. No node resumes one.
+    A resumed session reuses a certificate that may have been verified against the client CA. Nodes never resume
+    sessions.
     """
     return isinstance(connection.context, NodesContext) and not connection.session_reused
 
 
 def names_node(certificate: Mapping[str, Any] | None, cluster: str, node_id: str) -> bool:
-    """Whether a certificate, as `SSLObject.getpeercert` describes it, was made for this node."""
+    """Return whether a certificate, in the format of `SSLObject.getpeercert`, was issued for this node."""
     names = (certificate or {}).get("subjectAltName", ())
     return any(("URI", node_uri(cluster, who)) in names for who in (node_id, EVERY_NODE))
 
 
 def common_name(certificate: Mapping[str, Any] | None) -> str:
-    """Whom a certificate names; empty for none."""
+    """Return the certificate's common name, or an empty string if there is none."""
     subject = (certificate or {}).get("subject", ())
     return next((str(value) for part in subject for name, value in part if name == "commonName"), "")

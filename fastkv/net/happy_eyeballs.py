@@ -1,10 +1,10 @@
-"""Runs attempts side by side until the first one succeeds.
+"""Runs staggered, concurrent attempts until one succeeds (Happy Eyeballs, RFC 8305).
 
-Each begins as soon as the one before it has failed, or has taken `stagger_s`. So an address that nobody answers costs a
-quarter of a second, as RFC 8305 has it, and not a timeout; and where the first one answers, no other is bothered.
+Each attempt starts as soon as the previous one fails or has run for `stagger_s`. An unresponsive address therefore
+costs a quarter of a second instead of a timeout, and if the first address responds, no other is contacted.
 
-Event loops can do that for the TCP handshake alone. Here an attempt is whatever its caller makes of it, the answer to a
-HELLO included: a process that hangs, and a balancer with nobody behind it, accept connections as well.
+Event loops offer this only for the TCP handshake. Here the caller defines the attempt, and can include the response to
+HELLO, because a hung process or a load balancer without backends also accepts connections.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ STAGGER_S = 0.25
 
 
 class AllFailed(Exception):
-    """No attempt has succeeded; `errors` has why, in the order of the attempts."""
+    """Every attempt failed. `errors` holds the exceptions in the order of the attempts."""
 
     def __init__(self, errors: list[Exception]) -> None:
         super().__init__("; ".join(str(error) or type(error).__name__ for error in errors))
@@ -33,9 +33,9 @@ async def race(
     *,
     stagger_s: float = STAGGER_S,
 ) -> T:
-    """The result of the first attempt that succeeds. The others are cancelled; `discard` gets their late results.
+    """Return the result of the first attempt that succeeds, or raise AllFailed if none does.
 
-    AllFailed where none succeeds.
+    The other attempts are cancelled. If one of them produces a result anyway, it is passed to `discard`.
     """
     waiting = deque(attempts)
     begun: list[asyncio.Task[T]] = []
@@ -52,7 +52,7 @@ async def race(
                 return winner.result()
         raise AllFailed([error for task in begun if isinstance(error := task.exception(), Exception)])
     finally:
-        # Nothing is waited for here: a cancellation that came meanwhile would lose what the winner has made.
+        # Do not await here: a cancellation during the await would leak the winner's result.
         for task in begun:
             if task is not winner:
                 task.cancel()

@@ -1,7 +1,7 @@
-"""Listens on a port whose connections are encrypted, or may be: the first byte of each says whether it is.
+"""Listens on a port that accepts both TLS and plaintext, and tells them apart by the first byte.
 
-So a cluster can be changed over without an interruption, and somebody who forgets TLS is told so, in words, instead of
-by a broken handshake.
+A cluster can therefore switch to TLS without downtime, and a client that forgets TLS gets a readable error instead of a
+failed handshake.
 """
 
 from __future__ import annotations
@@ -18,33 +18,33 @@ log = logging.getLogger(__name__)
 
 BACKLOG = 1024
 HANDSHAKE = b"\x16"
-"""The first byte of a TLS connection: a record of type handshake."""
+"""The first byte of a TLS connection: the record type "handshake"."""
 PATIENCE_S = 5.0
-"""How long a connection may take to say something, and then to shake hands."""
+"""The timeout for a connection's first byte, and then for its TLS handshake."""
 MOST_UNDECIDED = 1024
-"""Connections that have done neither yet. Further ones wait to be accepted."""
+"""The maximum number of connections waiting for either step. Further connections stay in the accept backlog."""
 NO_ROOM_PAUSE_S = 0.1
-"""How long nothing is accepted after the process has run out of descriptors."""
+"""How long to pause after `accept` fails, typically because the process has run out of file descriptors."""
 UNASKED_LOOK_S = 10.0
-"""How often the certificates are looked at while nobody connects, so that metrics and health tell of a renewed one."""
+"""How often certificates are checked without new connections, so that metrics and health reflect a renewal."""
 UNREAD_BYTES = 1 << 16
-"""How much of what was refused is read, so that the kernel does not drop the answer with it."""
+"""How much to read from a rejected connection: closing with unread data would make the kernel drop the response."""
 
 MakeProtocol = Callable[[], asyncio.BaseProtocol]
 
 
 class Listening(Protocol):
-    """What an `asyncio.Server` and an `EncryptedPort` have in common."""
+    """The interface shared by `asyncio.Server` and `TlsListener`."""
 
     @property
     def sockets(self) -> Sequence[Any]:
-        """The sockets that listen."""
+        """The listening sockets."""
 
     def close(self) -> None:
-        """Accept nothing more."""
+        """Stop accepting connections."""
 
     async def wait_closed(self) -> None:
-        """Wait until that is so."""
+        """Wait until the listener is closed."""
 
 
 async def listen(
@@ -56,10 +56,10 @@ async def listen(
     clear: MakeProtocol | None = None,
     refusal: Callable[[bytes], bytes] = lambda _: b"",
 ) -> Listening:
-    """Accept connections; `make` makes the protocol of each. OSError where the port is taken.
+    """Accept connections, creating a protocol for each with `factory`. Raise OSError if the port is in use.
 
-    With `certificates` they are encrypted. `clear` makes the protocol of those that are not; without it, they are
-    answered with `refusal` of what they have said, and closed.
+    With `certificates`, `factory` serves TLS connections and `plaintext` serves the others. Without `plaintext`, a
+    plaintext connection is sent `refusal(received_bytes)` and closed.
     """
     loop = asyncio.get_running_loop()
     if certificates is None:
@@ -77,7 +77,7 @@ async def listen(
 
 
 class EncryptedPort:
-    """Sockets that listen, and the connections on them that are not protocols yet."""
+    """The listening sockets, and the accepted connections that have no protocol yet."""
 
     def __init__(
         self,
@@ -102,7 +102,7 @@ class EncryptedPort:
         self._begin(self._keep_looking())
 
     def close(self) -> None:
-        """Accept nothing more, and drop who has not said anything yet."""
+        """Stop accepting, and drop the connections that have no protocol yet."""
         for task in self._tasks:
             task.cancel()
 
@@ -134,7 +134,7 @@ class EncryptedPort:
                     self._begin(self._welcome(accepted))
 
     async def _welcome(self, accepted: socket.socket) -> None:
-        """Give a connection its protocol, which then owns the socket."""
+        """Detect TLS and attach the matching protocol, which then owns the socket."""
         try:
             async with asyncio.timeout(PATIENCE_S):
                 first = await self._first_byte(accepted)
@@ -157,7 +157,7 @@ class EncryptedPort:
             self._room.release()
 
     async def _first_byte(self, accepted: socket.socket) -> bytes:
-        """What the other side says first, left where it is; nothing where it hangs up."""
+        """Return the first byte without consuming it, or empty bytes if the other side has closed the connection."""
         readable = asyncio.Event()
         self._loop.add_reader(accepted, readable.set)
         try:

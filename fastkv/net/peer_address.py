@@ -1,4 +1,4 @@
-"""Where a client of a node is: on the same machine, or in which network."""
+"""Classifies a client's address: whether it is local, and which network it belongs to."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from typing import Any
 
 
 def from_this_machine(about: Callable[[str], Any]) -> bool:
-    """`about` is `get_extra_info` of the connection's transport.
+    """Return whether the client is on this machine. `get_extra_info` is the method of the connection's transport.
 
-    A client that reaches a machine from the very address it calls is on it: the kernel takes no packet from outside
-    that claims to come from an address of its own.
+    A client whose source address equals the destination address is local, because the kernel drops external packets
+    that claim to come from one of its own addresses.
     """
     client, node = about("peername"), about("sockname")
     if not client or not node:      # the connection is closed
@@ -20,7 +20,7 @@ def from_this_machine(about: Callable[[str], Any]) -> bool:
 
 
 def network_of(about: Callable[[str], Any]) -> str:
-    """The address that a connection comes from, or the first 64 bits of IPv6: whoever has one of these has them all."""
+    """Return the client's IPv4 address or its IPv6 /64 prefix, because one host can use every address in a /64."""
     client = about("peername")
     address = ip_address(client[0]) if client else ""
     if isinstance(address, IPv6Address):

@@ -1,10 +1,9 @@
-"""Looks names up for every attempt to connect, without holding up the event loop.
+"""Resolves host names for every connection attempt, without blocking the event loop.
 
-In a container a peer's address changes at each start, and its name may not exist yet, or no more; a name server may
-answer late, or not at all. The loop's own lookups are made by four threads of its library, which nobody can call back:
-a few names that are not answered would hold up every other one, and the end of the process. So each lookup has a daemon
-thread of its own, and one that is under way is waited for again instead of asked again. Where there is no answer, what
-was answered last is used: whoever is there has to say who it is anyway.
+In containers, a peer's address changes at each start and its name may temporarily not exist; a DNS server may respond
+late or never. The event loop's own resolver uses four threads that cannot be cancelled, so a few stalled lookups would
+block all others and delay process exit. Each lookup therefore has its own daemon thread, and callers share a lookup
+that is in flight. If a lookup fails, the last result is used; this is safe because a peer must identify itself anyway.
 """
 
 from __future__ import annotations
@@ -24,18 +23,18 @@ Lookup = Callable[[str], list[str]]
 
 
 def ask_system(host: str) -> list[str]:
-    """The addresses of a name, in the order in which to try them. OSError where there is none. It may block."""
+    """Return a host's addresses in the order in which to try them. May block. Raise OSError if there are none."""
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    except UnicodeError as error:      # a label that is empty or too long
+    except UnicodeError as error:      # an empty or overlong label
         raise OSError(f"{host!r} is no host name: {error}") from None
     return _interleaved(list(dict.fromkeys(str(address[0]) for _, _, _, _, address in found)))
 
 
 def _interleaved(addresses: list[str]) -> list[str]:
-    """IPv6 and IPv4 in turn, beginning with what comes first: where one of them leads nowhere, the other is tried soon.
+    """Alternate between IPv6 and IPv4, starting with the family of the first address (RFC 8305, section 4).
 
-    RFC 8305, section 4.
+    If one family is unreachable, the other is then tried early.
     """
     first = [address for address in addresses if (":" in address) == (":" in addresses[0])]
     second = [address for address in addresses if address not in first]
@@ -43,7 +42,7 @@ def _interleaved(addresses: list[str]) -> list[str]:
 
 
 class Names:
-    """Resolves host names on the event loop, for one owner."""
+    """An asynchronous DNS resolver that falls back to each host's last result."""
 
     def __init__(self, lookup: Lookup = ask_system) -> None:
         self._lookup = lookup
@@ -51,13 +50,13 @@ class Names:
         self._last: dict[str, list[str]] = {}
 
     async def addresses(self, host: str, timeout_s: float) -> list[str]:
-        """The addresses of a name, at least one. OSError if none comes in time, and none is known from before."""
+        """Return at least one address. Raise OSError if the lookup fails or times out with no earlier result."""
         with contextlib.suppress(ValueError):
             return [str(ipaddress.ip_address(host))]
         under_way = self._under_way.get(host)
         if under_way is None:
             under_way = self._under_way[host] = self._begin(host)
-        # Not wait_for: it would cancel what others, and the next attempt, wait for as well.
+        # Not wait_for, which would cancel a lookup that other callers and the next attempt share.
         await asyncio.wait((under_way,), timeout=timeout_s)
         if under_way.done() and under_way.exception() is None:
             return under_way.result()
@@ -78,7 +77,7 @@ class Names:
                 answer.set_result(found)
             else:
                 answer.set_exception(error)
-                answer.exception()     # nobody may be waiting any more
+                answer.exception()     # mark as retrieved, because there may be no waiter left
 
         def ask() -> None:
             found: list[str] = []
@@ -87,7 +86,7 @@ class Names:
                 found = self._lookup(host)
             except OSError as failure:
                 error = failure
-            with contextlib.suppress(RuntimeError):     # the loop is closed: nobody wants to know any more
+            with contextlib.suppress(RuntimeError):     # the event loop is closed
                 loop.call_soon_threadsafe(ended, found, error)
 
         threading.Thread(target=ask, name=f"lookup of {host}", daemon=True).start()

@@ -1,4 +1,4 @@
-"""How a node is encrypted: what it shows to whom, and whom it believes to be another node."""
+"""A node's TLS configuration: the certificates that it presents, and how it authenticates its peers."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from fastkv.net.certificates import Certificates, is_any_node, is_node
 
 @dataclass(frozen=True, slots=True)
 class Encryption:
-    """The certificates of a node: one for whoever connects to it, and one for other nodes."""
+    """A node's certificates: `ports` for incoming client connections, and `nodes` for peer connections."""
 
     ports: Certificates
     nodes: Certificates
     clear: bool
-    """Whether clear text is spoken, too, with whoever knows nothing else."""
+    """Whether plaintext connections are also allowed."""
     cluster: str
 
     def is_node(self, connection: ssl.SSLObject | None, node_id: str) -> bool:
-        """Whether to believe that the other side of a connection is this node; None stands for one in clear text."""
+        """Return whether to trust the other side as `node_id`. `connection` is None for a plaintext connection."""
         return self.clear if connection is None else is_node(connection, self.cluster, node_id)
 
     def is_any_node(self, connection: ssl.SSLObject | None) -> bool:
-        """Whether the other side of a connection has proved to be a node of this cluster."""
+        """Return whether the other side has authenticated as a node of this cluster."""
         return connection is not None and is_any_node(connection, self.cluster)

@@ -1,18 +1,18 @@
-"""The HTTP face of a node: keys and the cluster's state for people, scripts and whatever speaks JSON.
+"""The HTTP/JSON API of a node: keys, leases, watches and cluster state.
 
-How a request goes through the package, and where to read on:
+A request passes through these modules:
 
-* `server` listens, limits the number of connections and their time, and closes gracefully;
-* `protocol` is one connection: it has the `reader` cut its bytes into `events`, and writes answers in order;
-* `request` is one request and its answer;
-* `routes` is the table of paths and methods;
-* `kv`, `in_place`, `waiting`, `listing` and `removal` handle `/kv`, `txn` transactions, `leases` leases, `watch`
-  watches, `members` changes of members and leader, `console` the console, and `cluster` all the rest;
-* `params` reads keys, query parameters and conditions, `steps` transactions;
-* `records` says what is shown of a key, `responses` writes heads, JSON and errors.
+* `server` listens, enforces connection limits and timeouts, and shuts down gracefully;
+* `protocol` is one connection: it feeds bytes to the `parser` and writes responses in request order;
+* `request` is one request and its response;
+* `routes` maps paths and methods to handlers, and `auth` authenticates the client;
+* `kv`, `long_poll`, `scan` and `delete_range` handle `/kv`; `txn`, `leases`, `watch` and `console` handle their routes;
+  `members` handles membership, leadership and access changes; `cluster` handles the rest;
+* `params` parses keys, query parameters and conditions, `body_parser` bodies, and `txn_json` transactions;
+* `records` converts a record to JSON, and `responses` builds headers, JSON bodies and errors.
 
-No task and no future is made for a request. A handler hands a callback to the node (`fastkv.service.interface`), and the
-callback writes the answer straight into the connection, or keeps it until the answers before it are out.
+No task or future is created per request. A handler passes a callback to the node (`fastkv.service.interface`). The
+callback writes the response directly to the connection, or buffers it until all earlier responses have been sent.
 """
 
 from fastkv.api.http.server import HttpServer

@@ -1,4 +1,4 @@
-"""Finds out who sends a request, where clients have to say so: by their certificate, or by `Authorization`."""
+"""Authenticates an HTTP request by its client certificate or its `Authorization` header."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from fastkv.api.http.responses import HttpError
 from fastkv.service.principal import Caller
 
 RIGHTS = {b"/metrics": "status", b"/cluster/overview": "status", b"/cluster/log": "log"}
-"""What a caller needs for a path that concerns no key."""
+"""The permission required for each path that does not access keys."""
 SIGN_IN = b'WWW-Authenticate: Basic realm="fastkv", charset="UTF-8"\r\n'
-"""Has a browser ask for a name and a password."""
+"""Makes a browser prompt for a user name and password."""
 
 
 def identify(context: Context, request: Request, handler: Callable[[Context, Request], None]) -> None:
-    """Hand a request to its handler once it is known who asks, and that they may. Otherwise the answer is an error."""
+    """Authenticate and authorize a request, then call its handler. Respond with an error if either check fails."""
     certified = request.caller.name
 
     def known(caller: Caller | None, why: str) -> None:

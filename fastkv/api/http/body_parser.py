@@ -1,7 +1,7 @@
-"""Reads the bodies of requests: as JSON if their type is JSON, in any common spelling; else the body is the value.
+"""Parses request bodies: as JSON if the content type is JSON, in any common spelling; otherwise as the raw value.
 
-Only the type decides, never the content, because a store gives back the bytes that it was given. A form is refused:
-whoever sends a file in a form does not want the form's own lines stored with it.
+Only the content type decides, never the content, because a store must return exactly the bytes that it was given.
+Multipart forms are rejected, because a client that uploads a file does not want the form's framing stored with it.
 """
 
 from __future__ import annotations
@@ -20,14 +20,14 @@ from fastkv.api.http.request import Request
 from fastkv.api.http.responses import HttpError
 
 _JSON_TYPES = frozenset({b"application/json", b"text/json", b"application/x-json", b"text/x-json", b"json"})
-"""What counts as JSON. Types with `+json` (GeoJSON, JSON-LD) do not: such a document is itself the value."""
+"""Media types parsed as JSON. `+json` types (GeoJSON, JSON-LD) are not: such a document is itself the value."""
 _MEDIA_TYPE = re.compile(rb"[\s\"']*([^\s;,\"']*)")
 _CHARSET = re.compile(rb"\bcharset\s*=[\s\"']*([^\s;,\"']+)")
 _UNICODE = re.compile(rb"utf[-_]?(8|(16|32)([-_]?[bl]e)?)|(us-)?ascii")
 
 
 def value_from_body(request: Request) -> str | bytes:
-    """The value that a PUT's body holds."""
+    """Return the value in the body of a PUT or an append."""
     headers, body = request.headers, request.body
     if headers.get(b"content-encoding", b"identity").strip().lower() != b"identity":
         raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", "a body with a Content-Encoding is not supported")
@@ -47,7 +47,7 @@ def value_from_body(request: Request) -> str | bytes:
 
 
 def json_object(body: bytes, known: set[str]) -> Mapping[str, Any]:
-    """Read a body that has to be a JSON object with no members other than `known`."""
+    """Parse a body that must be a JSON object with no fields other than `allowed`."""
     document = json_of(body)
     if not isinstance(document, dict):
         raise HttpError(400, "INVALID_JSON", "the body has to be a JSON object")
@@ -57,7 +57,7 @@ def json_object(body: bytes, known: set[str]) -> Mapping[str, Any]:
 
 @functools.lru_cache(maxsize=64)
 def _media_type(content_type: bytes) -> tuple[bytes, bytes]:
-    """Type and charset in lower case, empty if there is none. Cached: clients send few spellings, each often."""
+    """Return the lowercase media type and charset, each empty if absent. Cached because clients repeat a few values."""
     lower = content_type.lower()
     media_type, charset = _MEDIA_TYPE.match(lower), _CHARSET.search(lower)
     return media_type[1] if media_type else b"", charset[1] if charset else b""
@@ -82,7 +82,7 @@ def _value_from_json(body: bytes) -> str | bytes:
 
 
 def json_of(body: bytes) -> Any:
-    """Parse a body in UTF-8 or, as some editors and shells save it, with a byte-order mark or in UTF-16."""
+    """Parse a JSON body. Also accept a byte-order mark and UTF-16, which some editors and shells produce."""
     try:
         return _unambiguous(body)
     except orjson.JSONDecodeError as error:
@@ -100,9 +100,9 @@ def json_of(body: bytes) -> Any:
 
 
 def _unambiguous(body: bytes) -> Any:
-    """What a body says, unless an object in it has a member twice: a proxy may take the first, orjson takes the last.
+    """Parse JSON and reject duplicate fields, because a proxy may use the first one while orjson uses the last.
 
-    A member that was dropped shows in the number of strings, which are counted much faster than members are walked.
+    A dropped duplicate changes the number of strings, and counting strings is much faster than walking the document.
     """
     document = orjson.loads(body)
     if b"," in body:
@@ -116,7 +116,7 @@ def _unambiguous(body: bytes) -> Any:
 
 
 def _quotes(text: bytes) -> int:
-    """How many quotation marks of a JSON text begin or end a string."""
+    """Count the quotation marks that begin or end a string in a JSON text."""
     return text.count(b'"') - text.replace(b"\\\\", b"").count(b'\\"')
 
 

@@ -1,4 +1,4 @@
-"""Handlers for the state of cluster and node: status, log, health, metrics; and for `/`, which lists the routes."""
+"""Handlers for cluster and node state (status, log, health, metrics) and for `/`, which lists the routes."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ ENDPOINTS = {
 
 
 def root(context: Context, request: Request) -> None:
-    """`GET /`: what this is, and what one may ask it."""
+    """Handle `GET /`: identify the service and list its routes."""
     Params(request.query, ())
     config = context.service.config
     request.respond_json(
@@ -63,26 +63,26 @@ def root(context: Context, request: Request) -> None:
 
 
 def status(context: Context, request: Request) -> None:
-    """`GET /cluster/status`."""
+    """Handle `GET /cluster/status`."""
     Params(request.query, ())
     request.respond_json(200, context.service.cluster_status())
 
 
 def overview(context: Context, request: Request) -> None:
-    """`GET /cluster/overview`: every member with its lag, round trip and load; what the console shows."""
+    """Handle `GET /cluster/overview`: report each member's lag, round-trip time and load for the console."""
     Params(request.query, ())
     request.respond_json(200, context.service.overview(), headers=NO_STORE)
 
 
 def nodes(context: Context, request: Request) -> None:
-    """`GET /cluster/nodes`: the nodes alone."""
+    """Handle `GET /cluster/nodes`: return only the nodes of `/cluster/status`."""
     Params(request.query, ())
     known = context.service.cluster_status()
     request.respond_json(200, {"cluster_size": known["cluster_size"], "nodes": known["nodes"]})
 
 
 def leader(context: Context, request: Request) -> None:
-    """`GET /cluster/leader`: the node that leads, as `/cluster/status` describes it."""
+    """Handle `GET /cluster/leader`: return the leader's entry of `/cluster/status`."""
     Params(request.query, ())
     for node in context.service.cluster_status()["nodes"].values():
         if node["is_leader"]:
@@ -92,7 +92,7 @@ def leader(context: Context, request: Request) -> None:
 
 
 def log(context: Context, request: Request) -> None:
-    """`GET /cluster/log`: entries of this node's own log, the newest by default."""
+    """Handle `GET /cluster/log`: return entries of this node's log, by default the newest."""
     params = Params(request.query, ("first", "limit"))
     first = params.number("first", 0, low=0, high=MAX_REVISION)
     limit = params.number("limit", LOG_ENTRIES, low=1, high=MAX_LOG_ENTRIES)
@@ -100,31 +100,32 @@ def log(context: Context, request: Request) -> None:
 
 
 def health(context: Context, request: Request) -> None:
-    """`GET /health`: everything a person wants to know first; 503 if a check fails."""
+    """Handle `GET /health`: return the health report, with status 503 if a check fails."""
     Params(request.query, ())
     described = context.service.health()
     _answer(request, described, described)
 
 
 def readyz(context: Context, request: Request) -> None:
-    """`GET /readyz`: whether to send requests here; 503 and the checks that failed otherwise."""
+    """Handle `GET /readyz`, the readiness probe: respond with 503 and the failed checks if the node cannot serve."""
     Params(request.query, ())
     described = context.service.health()
     _answer(request, described, {"status": described["status"], "checks": described["checks"]})
 
 
 def livez(context: Context, request: Request) -> None:
-    """`GET /livez`: whether the process works.
+    """Handle `GET /livez`, the liveness probe.
 
-    The answer itself is the check, because the node's own event loop makes it. A node whose disk or log fails for good
-    exits, so it does not answer. A node that waits for a leader is alive, and a restart would not help.
+    The response itself is the check, because the node's event loop produces it. A node whose disk or log fails
+    permanently exits, so it does not respond. A node that is waiting for a leader is alive, and a restart would not
+    help.
     """
     Params(request.query, ())
     request.respond_json(200, {"status": "ok"})
 
 
 def metrics(context: Context, request: Request) -> None:
-    """`GET /metrics`: Prometheus' text format."""
+    """Handle `GET /metrics`: return metrics in the Prometheus text format."""
     request.respond(200, context.service.metrics(), content_type=METRICS)
 
 

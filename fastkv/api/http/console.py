@@ -1,9 +1,8 @@
-"""`/console`: a page that shows the cluster and its keys, for people.
+"""Serves `/console`, a web page that shows the cluster and its keys.
 
-The page is a handful of files beside this module, read once and served as they are. It uses the public routes,
-`/cluster/overview` for the cluster and `/kv` for the keys, and asks only the node that serves it. The headers enforce
-this: the browser loads nothing from elsewhere, runs only these files, never turns text into markup, and does not show
-the page in another site's frame.
+The files in `static/` are read once and served unchanged. The page uses only the public routes (`/cluster/overview`,
+`/kv`) of the node that serves it. The response headers enforce this: the browser loads nothing from other origins, runs
+only these scripts, never turns text into markup, and does not show the page in another site's frame.
 """
 
 from __future__ import annotations
@@ -38,11 +37,11 @@ HEADERS = (
     b"Vary: Accept-Encoding\r\n"
     + NO_STORE
 )
-"""With no-store: after an upgrade, a browser must not run one version's script in another version's page."""
+"""Includes no-store so that, after an upgrade, a browser cannot run one version's script in another version's page."""
 
 
 class File(NamedTuple):
-    """One file of the page: its type, and its content as it is and compressed."""
+    """A static file: its content type and its content, uncompressed and gzipped."""
 
     content_type: bytes
     content: bytes
@@ -59,11 +58,11 @@ def _read() -> dict[bytes, File]:
 
 
 FILES = _read()
-"""Every file, by the path that it is asked for by."""
+"""The static files by URL path."""
 
 
 def page(context: Context, request: Request) -> None:
-    """`GET /console`, and what belongs to it."""
+    """Handle `GET /console` and its static files."""
     Params(request.query, ())
     if not context.service.config.console.enabled:
         raise HttpError(404, "NOT_FOUND", "this node has no console: console.enabled is false")
@@ -76,5 +75,5 @@ def page(context: Context, request: Request) -> None:
 
 
 def _takes_gzip(accepted: bytes) -> bool:
-    """Whether an Accept-Encoding names gzip. A gzip with a weight does not count: the file then goes uncompressed."""
+    """Return whether `Accept-Encoding` lists gzip. A gzip entry with a q-value is ignored."""
     return b"gzip" in (coding.strip() for coding in accepted.lower().split(b","))

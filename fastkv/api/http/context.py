@@ -9,7 +9,7 @@ from fastkv.service.interface import Service
 
 
 class Context(NamedTuple):
-    """The node behind this face, and the limits it keeps."""
+    """The node's service and limits, passed to every handler."""
 
     service: Service
     limits: Limits

@@ -1,7 +1,8 @@
-"""`DELETE /kv?prefix=…`: deletes every key that begins with a prefix, at one revision.
+"""`DELETE /kv?prefix=…`: deletes all keys with a prefix atomically, at one revision.
 
-If there are too many for that, or the cluster does not speak of it yet, it lists the keys that exist at the start, and
-deletes them a page at a time. Each is a delete of its own then, so other clients may see some gone before the rest.
+If there are too many keys, or the cluster's protocol version has no range delete, the handler scans the keys that exist
+at the start and deletes them page by page. Each delete is then a separate write, so other clients may see a partial
+result.
 """
 
 from __future__ import annotations
@@ -18,14 +19,14 @@ from fastkv.api.http.scan import Range
 from fastkv.wire.client import decode_scan_page
 
 PAGE_KEYS = 256
-"""How many deletes of one request are under way at once."""
+"""The maximum number of deletes in flight for one request."""
 CONDITIONS = (b"if-match", b"if-none-match")
 AT_ONCE_SINCE = next(operation.since for operation in OPERATIONS if operation.opcode == Opcode.DELETE_RANGE)
-"""The version of the protocol that can delete many keys at one revision."""
+"""The first protocol version that supports an atomic range delete."""
 
 
 def delete_prefix(context: Context, request: Request) -> None:
-    """`DELETE /kv?prefix=…`: answers how many keys it has deleted, and the revision at which the last one went."""
+    """Handle `DELETE /kv?prefix=…`: respond with the number of deleted keys and the revision of the last deletion."""
     prefix = Params(request.query, ("prefix",)).text("prefix")
     if not prefix:
         invalid("prefix= says which keys to delete; an empty one would be every key")
@@ -53,7 +54,7 @@ def delete_prefix(context: Context, request: Request) -> None:
 
 
 class _Removal:
-    """The deletes of one request, one for each key. `says` is what its answer also has."""
+    """Deletes the keys with a prefix one by one. `extra_fields` are added to the response."""
 
     def __init__(self, context: Context, request: Request, prefix: bytes, says: dict[str, object]) -> None:
         self._context = context
@@ -70,7 +71,7 @@ class _Removal:
         self._failure: HttpError | None = None
 
     def ask(self) -> None:
-        """Have the node read the next page of keys."""
+        """Request the next page of keys."""
         self._request.finish = self._page_done
         asked = self._range.request(self._cursor, PAGE_KEYS)
         self._context.service.scan(self._request.caller, asked, self._request.deliver)

@@ -16,7 +16,7 @@ from fastkv.wire.counter import decode_number, encode_number, parse_counter
 
 
 def change(context: Context, request: Request) -> None:
-    """`POST /kv/{key}`: what the query asks for."""
+    """Handle `POST /kv/{key}`: increment a number with `?incr=N`, or append to the value with `?append=true`."""
     params = Params(request.query, ("append", "incr", "if_revision", "ttl", "lease"))
     if params.given("incr") == params.truth("append"):
         message = "POST adds to a number with ?incr=1, or the body to the value with ?append=true; PUT stores a value"

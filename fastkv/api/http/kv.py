@@ -1,4 +1,4 @@
-"""`/kv/{key}`: one key's value, written, read and deleted."""
+"""Handlers for `/kv/{key}`: get, put, delete, increment and append."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from fastkv.api.http.responses import (
 )
 from fastkv.wire.client import STALE_PREFIX_BYTES, decode_record, decode_stale_prefix
 
-# As plain integers: an IntEnum's members cost a lookup and a slow comparison each.
+# Plain integers, because each IntEnum member costs a lookup and a slow comparison.
 _OK, _KEY_NOT_FOUND, _PRECONDITION_FAILED = map(int, (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED))
 _INVALID_REQUEST = int(Status.INVALID_REQUEST)
 _CREATED, _STALE, _RESULT_DROPPED = map(int, (FrameFlag.CREATED, FrameFlag.STALE, FrameFlag.RESULT_DROPPED))
@@ -47,7 +47,7 @@ PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease")
 
 
 def put(context: Context, request: Request) -> None:
-    """`PUT /kv/{key}`: 201 for a new key, 200 for one that was there."""
+    """Handle `PUT /kv/{key}`: respond with 201 for a new key and 200 for an existing one."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     params = Params(request.query, PUT_PARAMS)
     compare, lease = write_condition(params, request.headers), ending(params) if request.query else None
@@ -89,7 +89,7 @@ def _put_done(
 
 
 def _former(request: Request, status: int, record: bytes) -> dict[str, Any] | None:
-    """What `prev=true` asks for: the key as it was before the write, None where there was none."""
+    """Return the record before the write, for `prev=true`, or None if the key did not exist."""
     return shown(None, decode_record(record), request.connection.server) if status == _OK and record else None
 
 
@@ -102,7 +102,7 @@ def _former_lost(key: bytes, revision: int) -> HttpError:
 
 
 def delete(context: Context, request: Request) -> None:
-    """`DELETE /kv/{key}`."""
+    """Handle `DELETE /kv/{key}`."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     params = Params(request.query, DELETE_PARAMS)
     compare = write_condition(params, request.headers)
@@ -136,7 +136,7 @@ def _delete_done(
 
 
 def get(context: Context, request: Request) -> None:
-    """`GET /kv/{key}`, as JSON or, if the client asks for them, as the value's bytes."""
+    """Handle `GET /kv/{key}`: respond with JSON, or with the raw value if the client requests that."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     request.finish = _get_done
     if not request.query:
@@ -168,7 +168,7 @@ def _get_done(request: Request, status: int, flags: int, revision: int, payload:
         members = {"applied_index": applied_index, "age_ms": age_ms}
     if status == _KEY_NOT_FOUND:
         if revision:
-            members["revision"] = revision      # up to which a wait has heard of no change
+            members["revision"] = revision      # a long poll saw no change up to this revision
         request.fail(key_not_found(request.key, members, headers))
         return
     record = decode_record(payload)
@@ -184,7 +184,7 @@ def _get_done(request: Request, status: int, flags: int, revision: int, payload:
     if wants(request, BYTES):
         for name, number in ending_of(record.lease, server).items() if record.lease else ():
             headers += b"X-Fastkv-%b: %b\r\n" % (name.capitalize().encode(), str(number).encode())
-        # nosniff: a browser must not take somebody's value for a page of this origin.
+        # nosniff: a browser must not render a stored value as a page of this origin.
         headers += b"X-Fastkv-Version: %d\r\nX-Content-Type-Options: nosniff\r\n" % record.version
         request.respond(200, record.value, content_type=BYTES, headers=headers)
         return
@@ -195,7 +195,7 @@ def _get_done(request: Request, status: int, flags: int, revision: int, payload:
 
 
 def wants(request: Request, content_type: bytes) -> bool:
-    """Whether the client asks for this type. If it also names JSON, it gets JSON; `*/*` names no type."""
+    """Return whether `Accept` lists `content_type` and does not list JSON. `*/*` does not match."""
     accept = request.headers.get(b"accept", b"*/*")
     if accept == b"*/*":
         return False
@@ -204,14 +204,14 @@ def wants(request: Request, content_type: bytes) -> bool:
 
 
 def key_not_found(key: bytes, members: dict[str, Any] | None = None, headers: bytes = b"") -> HttpError:
-    """The 404 of a key that does not exist."""
+    """Return the 404 error for a missing key."""
     named: dict[str, Any] = {}
     set_bytes(named, "key", key)
     return HttpError(404, "KEY_NOT_FOUND", "Key not found", members={**named, **(members or {})}, headers=headers)
 
 
 def precondition_failed(key: bytes, revision: int) -> HttpError:
-    """The 412 of a key whose mod revision is `revision`, 0 if it does not exist."""
+    """Return the 412 error for a key whose mod revision is `revision` (0 if the key does not exist)."""
     members: dict[str, Any] = {}
     set_bytes(members, "key", key)
     members["revision"] = revision
@@ -226,14 +226,14 @@ def precondition_failed(key: bytes, revision: int) -> HttpError:
 
 
 def write_error(request: Request, status: int, revision: int, payload: bytes) -> HttpError:
-    """The error for a write that was not done, or may not have been."""
+    """Return the error for a write that failed or whose outcome is unknown."""
     if status == _PRECONDITION_FAILED:
         return precondition_failed(request.key, revision)
     members: dict[str, Any] = {}
     if request.key:
         set_bytes(members, "key", request.key)
     if status == _INVALID_REQUEST and b"idempotency-key" in request.headers:
-        # This node has made the command, so nothing else can be wrong with it.
+        # This node encoded the command itself, so a reused idempotency key is the only possible cause.
         message = "that Idempotency-Key came with another write before; nothing was changed"
         return HttpError(422, "IDEMPOTENCY_KEY_REUSED", message, members=members)
     return error_from_status(status, payload, members)

@@ -1,4 +1,4 @@
-"""`/lease`: times to live that many keys share."""
+"""Handlers for `/lease`. A lease is a TTL that many keys can share."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PREFIX = b"/lease/"
 
 
 def grant(context: Context, request: Request) -> None:
-    """`POST /lease`: a new lease, which lasts as long as the body says."""
+    """Handle `POST /lease`: grant a lease with the TTL in the body."""
     body = json_of(request.body)
     if not isinstance(body, dict) or body.keys() != {"ttl"} or type(body["ttl"]) not in (int, float):
         invalid('the body has to be an object with only a ttl, a number of seconds, such as {"ttl": 30}')
@@ -34,7 +34,7 @@ def grant(context: Context, request: Request) -> None:
 
 
 def keep_alive(context: Context, request: Request) -> None:
-    """`PUT /lease/{id}`: its time begins anew."""
+    """Handle `PUT /lease/{id}`: reset the lease's TTL."""
     lease_id = _lease(request)
 
     def done(revision: int, payload: bytes) -> None:
@@ -44,7 +44,7 @@ def keep_alive(context: Context, request: Request) -> None:
 
 
 def revoke(context: Context, request: Request) -> None:
-    """`DELETE /lease/{id}`: it ends now, with all its keys."""
+    """Handle `DELETE /lease/{id}`: revoke the lease and delete its keys."""
     lease_id = _lease(request)
 
     def done(revision: int, payload: bytes) -> None:
@@ -69,7 +69,7 @@ def _ask(context: Context, request: Request, term: bytes, done: Callable[[int, b
 
 
 def leases(context: Context, request: Request) -> None:
-    """`GET /lease`: all of them."""
+    """Handle `GET /lease`: list all leases."""
 
     def done(payload: bytes) -> None:
         def written(numbers: Sequence[int]) -> bytes:
@@ -84,7 +84,7 @@ def leases(context: Context, request: Request) -> None:
 
 
 def lease(context: Context, request: Request) -> None:
-    """`GET /lease/{id}`: one, and its keys."""
+    """Handle `GET /lease/{id}`: return one lease and its keys."""
 
     def done(payload: bytes) -> None:
         found = decode_leases(payload)
@@ -111,7 +111,7 @@ def _look(context: Context, request: Request, lease_id: int, done: Callable[[byt
 
 
 def _described(one: Lease) -> dict[str, Any]:
-    """A lease with the seconds that it has left, and those that it was granted for."""
+    """Return the JSON fields of a lease, with the remaining and the granted TTL in seconds."""
     times = {"ttl": one.left_ms / 1000, "granted_ttl": one.ttl_ms / 1000}
     return {"lease": one.lease_id, **times, "key_count": one.key_count}
 

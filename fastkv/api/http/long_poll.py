@@ -1,4 +1,5 @@
-"""`GET /kv/{key}?after=REVISION`: answers once the key has changed behind that revision, or when its time is over."""
+"""Long polling with `GET /kv/{key}?after=REVISION`: responds when the key changes after that revision, or on timeout.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +20,7 @@ MAX_WAIT_S = 600
 
 
 def wait_for_change(context: Context, request: Request, params: Params, answer: Finish) -> None:
-    """Wait as the parameters say, and then answer with what there is."""
+    """Wait for a change as specified by `after` and `wait`, then respond with the key's current state."""
     for name in ("consistency", "revision"):
         if params.given(name):
             invalid(f"{name} does not go with after: the answer is what there is once the wait is over")
@@ -33,10 +34,11 @@ def wait_for_change(context: Context, request: Request, params: Params, answer: 
 
 
 class Waiting:
-    """One such request.
+    """One long-poll request.
 
-    It watches from now on, and then looks at the key. So it needs no history for a key that exists, however long ago it
-    was written. Only if the key is gone, the changes say whether it was there at `after`.
+    It first starts a watch at the current revision and then reads the key. It therefore needs no history for a key that
+    exists, however long ago the key was written. Only for a missing key does it replay the history, to find out whether
+    the key existed at `after`.
     """
 
     def __init__(self, context: Context, request: Request, after: int, wait_s: float, answer: Finish) -> None:
@@ -46,14 +48,14 @@ class Waiting:
         self._wait_s = wait_s
         self._answer = answer
         self._heard = 0
-        """The key has not changed behind `after` up to this revision."""
+        """The key has not changed between `after` and this revision."""
         self._looked = False
         self._over = False
         self._end: Callable[[], None] = lambda: None
         self._timer: asyncio.TimerHandle | None = None
 
     def begin(self) -> None:
-        """Begin to wait."""
+        """Start waiting."""
         self._watch(None)
 
     def _watch(self, after: int | None) -> None:
@@ -84,7 +86,7 @@ class Waiting:
                 self._timer = asyncio.get_running_loop().call_later(self._wait_s, self.hurry)
                 self._read(self._look)
         elif status in (Status.COMPACTED, Status.WATCH_ENDED):
-            self.hurry()        # it may have changed
+            self.hurry()        # the key may have changed
         else:
             self._stop()
             self._request.fail(read_error(status, revision, b""))
@@ -99,11 +101,11 @@ class Waiting:
         self._service.read(self._request.caller, self._request.key, Consistency.LINEARIZABLE, deliver)
 
     def _look(self, status: int, flags: int, revision: int, payload: bytes) -> None:
-        """What the key was when the watch had begun."""
+        """Handle the read that follows the start of the watch."""
         if self._over:
             return
         if status == Status.KEY_NOT_FOUND:
-            if self._after:     # was it there then?
+            if self._after:     # the history shows whether the key existed at that revision
                 self._end()
                 self._watch(self._after)
         elif status != Status.OK or decode_record(payload).mod_revision > self._after:
@@ -116,13 +118,13 @@ class Waiting:
             self._request.deliver(status, flags, self._heard, payload)
 
     def hurry(self) -> None:
-        """The wait is over, for whatever reason: answer with what there is."""
+        """Stop waiting and respond with the key's current state."""
         if not self._over:
             self._stop()
             self._read(self._finish)
 
     def leave(self) -> None:
-        """The client is gone."""
+        """Stop waiting because the client has disconnected."""
         self._stop()
 
     def _stop(self) -> None:

@@ -1,4 +1,4 @@
-"""`/cluster/members`, `/cluster/leader` and `/cluster/access`: what an operator changes, by way of any node."""
+"""Admin handlers for `/cluster/members`, `/cluster/leader` and `/cluster/access`. Any node accepts these requests."""
 
 from __future__ import annotations
 
@@ -19,42 +19,42 @@ CHANGES = {
 
 
 def members(context: Context, request: Request) -> None:
-    """`GET /cluster/members`: all members, with their roles."""
+    """Handle `GET /cluster/members`: list all members and their roles."""
     _ask(context, request, {"do": "members"})
 
 
 def add(context: Context, request: Request) -> None:
-    """`POST /cluster/members`: a new member, which begins as a learner."""
+    """Handle `POST /cluster/members`: add a member, initially as a learner."""
     _ask(context, request, {"do": "add", **json_object(request.body, {"id", "raft", "http", "vote", "replaces"})})
 
 
 def remove(context: Context, request: Request) -> None:
-    """`DELETE /cluster/members/{id}`."""
+    """Handle `DELETE /cluster/members/{id}`."""
     _ask(context, request, {"do": "remove", "id": _member(request)})
 
 
 def update(context: Context, request: Request) -> None:
-    """`PUT /cluster/members/{id}`: the new address of a member that has moved."""
+    """Handle `PUT /cluster/members/{id}`: update a member's address."""
     _ask(context, request, {"do": "update", "id": _member(request), **json_object(request.body, {"raft", "http"})})
 
 
 def promote(context: Context, request: Request) -> None:
-    """`POST /cluster/members/{id}/promote`: gives a learner a vote."""
+    """Handle `POST /cluster/members/{id}/promote`: promote a learner to voter."""
     _ask(context, request, {"do": "promote", "id": _member(request, PROMOTE)})
 
 
 def transfer(context: Context, request: Request) -> None:
-    """`POST /cluster/leader`: leadership goes to `to`, or to whoever can take it best."""
+    """Handle `POST /cluster/leader`: transfer leadership to `to`, or to the best candidate."""
     _ask(context, request, {"do": "transfer", **(json_object(request.body, {"to"}) if request.body else {})})
 
 
 def access(context: Context, request: Request) -> None:
-    """`GET /cluster/access`: users, roles and tokens, without their secrets."""
+    """Handle `GET /cluster/access`: list users, roles and tokens, without their secrets."""
     _ask(context, request, {"do": "access"})
 
 
 def change_access(context: Context, request: Request) -> None:
-    """`POST /cluster/access`: sets or removes a user, a role or a token."""
+    """Handle `POST /cluster/access`: set or remove a user, a role or a token."""
     _ask(context, request, {"do": "rules", **json_object(request.body, CHANGES)})
 
 

@@ -1,7 +1,7 @@
-"""What a request says beside its body: the key in its path, query parameters, and conditions in headers.
+"""Parses the key in a request's path, the query parameters and the conditional headers.
 
-All of it is checked strictly. Parameters make a write safe or a read exact, so none may be ignored: one that is
-misspelt, given twice or not supported is refused.
+Validation is strict. Parameters make a write safe or a read exact, so none may be ignored: a misspelled, repeated or
+unsupported parameter is rejected.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MAX_LEASE = 2**63 - 1
 MAX_TTL_S = 36600 * 24 * 3600
 MAX_IDEMPOTENCY_KEY_BYTES = 256
 IS_IDEMPOTENCY_KEY = 1 << 63
-"""This bit in a command's client id says that an idempotency key follows, and no session."""
+"""Set in a command's client ID if the command carries an idempotency key instead of a session."""
 
 _HEX_DIGITS = "0123456789abcdefABCDEF"
 _BYTE_OF = {f"{high}{low}".encode(): bytes([int(high + low, 16)]) for high in _HEX_DIGITS for low in _HEX_DIGITS}
@@ -42,18 +42,18 @@ _ETAGS = re.compile(rb'(?:W/)?"([^"]*)"')
 
 
 def invalid(message: str) -> NoReturn:
-    """Refuse the request because of a parameter."""
+    """Raise a 400 INVALID_PARAMETER error."""
     raise HttpError(400, "INVALID_PARAMETER", message)
 
 
 def shown(data: bytes, limit: int = 64) -> str:
-    """Bytes of a request as text for an error message, whatever they are; cut after `limit` characters."""
+    """Return arbitrary request bytes as text for an error message, truncated to `limit` characters."""
     text = data.decode(errors="backslashreplace")
     return text if len(text) <= limit else f"{text[:limit]}…"
 
 
 def percent_decode(data: bytes) -> bytes:
-    """RFC 3986, section 2.1. ValueError if a `%` is not followed by two hexadecimal digits."""
+    """Decode percent-encoding (RFC 3986, section 2.1). Raise ValueError unless two hex digits follow each `%`."""
     if b"%" not in data:
         return data
     first, *rest = data.split(b"%")
@@ -67,7 +67,7 @@ def percent_decode(data: bytes) -> bytes:
 
 
 def key_from_path(encoded: bytes) -> bytes:
-    """The key in a path that begins with `/kv/`."""
+    """Decode and validate the key, which is the part of the path after `/kv/`."""
     try:
         key = percent_decode(encoded)
     except ValueError as error:
@@ -80,7 +80,7 @@ def key_from_path(encoded: bytes) -> bytes:
 
 
 class Params:
-    """The query parameters of one request. One that is not among `allowed`, or is given twice, is refused."""
+    """The query parameters of one request. Rejects a parameter that is repeated or not in `allowed`."""
 
     __slots__ = ("_values",)
 
@@ -104,18 +104,18 @@ class Params:
             self._values[name] = value if equals else None
 
     def given(self, name: str) -> bool:
-        """Whether the parameter is given: with a value, or as a bare name."""
+        """Return whether the parameter is present, with a non-empty value or as a bare name."""
         return self._values.get(name, b"") != b""
 
     def text(self, name: str) -> bytes:
-        """The value's bytes; empty if it is not given."""
+        """Return the parameter's value, or empty bytes if it is absent."""
         value = self._values.get(name, b"")
         if value is None:
             invalid(f"{name} needs a value: {name}=…")
         return value
 
     def number(self, name: str, default: int, *, low: int, high: int) -> int:
-        """A decimal number from `low` to `high`."""
+        """Parse a decimal integer from `low` to `high`."""
         text = self.text(name).strip()
         if not text:
             return default
@@ -124,14 +124,14 @@ class Params:
         return int(text)
 
     def seconds(self, name: str) -> float:
-        """A time in seconds, which may have a fraction."""
+        """Parse a duration in seconds, which may be fractional."""
         text = self.text(name).strip()
         if not _SECONDS.fullmatch(text):
             invalid(f"{name} is a number of seconds, such as 30 or 0.5, not {shown(text)!r}")
         return float(text)
 
     def truth(self, name: str) -> bool:
-        """`true` or `false`, `1` or `0`, `yes` or `no`, in any case (Python writes `True`); the bare name is true."""
+        """Parse `true`/`false`, `1`/`0`, `yes`/`no` or `on`/`off`, ignoring case. A bare name is true."""
         value = self._values.get(name, b"")
         if value is None:
             return True
@@ -143,14 +143,14 @@ class Params:
         return truth
 
     def consistency(self) -> int:
-        """`consistency=linearizable|lease|stale`, the first of them by default."""
+        """Parse `consistency=linearizable|lease|stale`. The default is linearizable."""
         text = self.text("consistency").strip().lower()
         if text not in _CONSISTENCY:
             invalid(f"consistency is linearizable, lease or stale, not {shown(text)!r}")
         return _CONSISTENCY[text]
 
     def past_revision(self) -> int | None:
-        """`revision=`, to which a read looks back; None for the present."""
+        """Return the `revision=` of a historical read, or None for a read of the current state."""
         if not self.given("revision"):
             return None
         if self.consistency() != Consistency.LINEARIZABLE:
@@ -159,7 +159,7 @@ class Params:
 
 
 def ending(params: Params) -> int | None:
-    """What a write says of when its key ends, by `ttl=` or `lease=`; None if it stays."""
+    """Return the lease field of a write, from `ttl=` or `lease=`, or None if neither is present."""
     if not params.given("ttl"):
         return params.number("lease", 0, low=1, high=MAX_LEASE) if params.given("lease") else None
     if params.given("lease"):
@@ -168,7 +168,7 @@ def ending(params: Params) -> int | None:
 
 
 def ttl_ms(seconds: float) -> int:
-    """A time to live as the node takes it: whole milliseconds, at least one."""
+    """Validate a TTL and round it to milliseconds, with a minimum of 1."""
     if not 0 < seconds <= MAX_TTL_S:
         raise HttpError(400, "INVALID_TTL", f"a ttl is above 0 and at most {MAX_TTL_S} seconds, a hundred years")
     return max(1, round(seconds * 1000))
@@ -179,10 +179,10 @@ def _listed(names: tuple[str, ...]) -> str:
 
 
 def write_condition(params: Params, headers: Mapping[bytes, bytes]) -> int | None:
-    """The mod revision that a write demands of its key: 0 for *must not exist*, None for no condition.
+    """Return the mod revision that a write requires: 0 if the key must not exist, None if there is no condition.
 
-    The condition is one of `if_revision=`, `If-Match` and `If-None-Match`. Conditions that this release cannot check
-    are refused, because they would promise a safety that the write does not have.
+    The condition comes from `if_revision=`, `If-Match` or `If-None-Match`. Unsupported conditions are rejected, because
+    ignoring one would make an unconditional write look safe.
     """
     conditions = []
     if params.given("if_revision"):
@@ -206,10 +206,10 @@ def _if_match(value: bytes) -> int:
 
 
 def idempotency_key(headers: Mapping[bytes, bytes]) -> tuple[int, int] | None:
-    """What a command carries of the header `Idempotency-Key`: 127 bits of a hash of its text; None without one.
+    """Return a 127-bit hash of the `Idempotency-Key` header, or None if the header is absent.
 
-    The hash is cryptographic, because clients choose the texts: nobody can make one whose hash is that of another
-    client's.
+    The hash is cryptographic because clients choose the keys: no client must be able to craft a collision with another
+    client's key.
     """
     text = headers.get(b"idempotency-key")
     if text is None:
@@ -221,6 +221,6 @@ def idempotency_key(headers: Mapping[bytes, bytes]) -> tuple[int, int] | None:
 
 
 def etag_listed(value: bytes, revision: int) -> bool:
-    """Whether an `If-Match` or `If-None-Match` of a read names the revision (RFC 9110, section 13.1)."""
+    """Return whether the `If-Match` or `If-None-Match` value of a read matches the revision (RFC 9110, 13.1)."""
     value = value.strip()
     return value == b"*" or b"%d" % revision in _ETAGS.findall(value)

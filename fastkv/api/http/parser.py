@@ -1,10 +1,10 @@
-"""Reads requests from one connection's bytes, and limits how much of them the server holds (RFC 9112).
+"""Parses the HTTP requests of one connection (RFC 9112) and limits how many bytes the server buffers.
 
-httptools parses strictly: it refuses conflicting lengths, folded headers, bare line feeds and the like. This module
-checks the rest: the size of heads and bodies, the version, the transfer coding, `Host` and `Expect`. It declines
-upgrades by answering in HTTP/1.1.
+httptools parses strictly: it rejects conflicting lengths, folded headers, bare line feeds and the like. This module
+checks the rest: header and body sizes, the version, the transfer coding, `Host` and `Expect`. It declines upgrades by
+responding in HTTP/1.1.
 
-It knows no socket and no connection: it takes bytes, and returns events.
+The parser does no I/O: it takes bytes and returns events.
 """
 
 from __future__ import annotations
@@ -25,12 +25,12 @@ from fastkv.api.http.parser_events import Asked, Event, Sign
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 
 HEAD_LIMIT_BYTES: Final = 16 * 1024
-"""Request line, headers and trailers together; and any run of bytes that the parser makes nothing of."""
+"""Limit on the request line, headers and trailers together, and on any run of bytes that triggers no callback."""
 
 _HEADER_OVERHEAD_BYTES: Final = 4  # ": " and CRLF
 _ASCII = bytes(range(128))
 _EMPTY_LINE = re.compile(rb"(?:\A|\r\n)\r\n|\A\n")
-"""The end of a head or of a chunked body, in bytes that may begin in the middle of a line's end."""
+"""Matches the end of the headers or of a chunked body, even if the data starts in the middle of a CRLF."""
 _KNOWN_HEADERS: Final = frozenset(
     {
         b"accept",
@@ -52,11 +52,11 @@ _KNOWN_HEADERS: Final = frozenset(
         b"upgrade",
     }
 )
-"""The headers that mean something here. No other is kept."""
+"""The headers that this server uses. All others are discarded."""
 
 
 class Budget:
-    """How many bytes of unfinished request bodies all connections together may hold."""
+    """The limit on buffered bytes of incomplete request bodies, shared by all connections."""
 
     __slots__ = ("limit_bytes", "used_bytes")
 
@@ -66,16 +66,16 @@ class Budget:
 
 
 class RequestReader:
-    """The reading half of a connection: `feed` takes bytes, and returns the events that they make, in order.
+    """The request parser of one connection. `feed` takes bytes and returns the resulting events in order.
 
-    A refused request is an event, too, with its `failure` set. After that, and after a request that says it is the
-    last, the reader is *deaf*: it ignores all further bytes.
+    A rejected request is also an event, with `failure` set. After a rejected request, or one without keep-alive, the
+    parser is *stopped* and ignores all further bytes.
     """
 
     def __init__(self, *, body_limit_bytes: int, budget: Budget) -> None:
         self.deaf = False
         self.refused = False
-        """Whether it went deaf while the client may still be sending."""
+        """Whether the parser stopped on an error, so the client may still be sending."""
         self._events: list[Event] = []
         self._parser = HttpRequestParser(self)
         self._body_limit_bytes = body_limit_bytes
@@ -89,16 +89,16 @@ class RequestReader:
 
     @property
     def receiving(self) -> bool:
-        """Whether a request has begun and is not complete."""
+        """Whether a request is partially received."""
         return self._request is not None
 
     def feed(self, data: bytes) -> list[Event]:
-        """Take bytes from the socket, and return the events that they complete."""
+        """Parse bytes from the socket and return the events that they complete."""
         before = self._request
         if len(data) <= HEAD_LIMIT_BYTES:
             self._feed(data)
         else:
-            # In parts, so that a head without an end is noticed however much of it comes at once.
+            # Feed in slices, so that oversized headers are detected even if they arrive in one read.
             for start in range(0, len(data), HEAD_LIMIT_BYTES):
                 self._feed(data[start : start + HEAD_LIMIT_BYTES])
         events = self._events
@@ -117,9 +117,8 @@ class RequestReader:
             try:
                 self._parser.feed_data(part)
             except HttpParserUpgrade as upgrade:
-                # The upgrade is declined: the request is answered as if it had not asked for one. This parser takes
-                # what follows for another protocol, and believes that an upgrade has no body. So a new parser goes on
-                # with HTTP.
+                # Decline the upgrade and treat the request as an ordinary one. httptools now considers the remaining
+                # bytes another protocol, and assumes that an upgrade has no body, so continue with a new parser.
                 self._parser = HttpRequestParser(self)
                 data = data[upgrade.args[0] :]
                 continue
@@ -137,14 +136,14 @@ class RequestReader:
             data = data[used:]
 
     def _first_part(self, data: bytes) -> tuple[bytes, int]:
-        """What to feed first of bytes that are not all ASCII, and how many of them it stands for.
+        """Return the first part of non-ASCII input to feed to the parser, and the number of input bytes it covers.
 
-        People type `curl 'localhost:8081/kv?prefix=é'`, and the parser takes ASCII only. So this finds request lines,
-        and percent-encodes them. The same text in a body has to stay as it is, so a part never goes beyond one request.
+        Users type `curl 'localhost:8081/kv?prefix=é'`, but httptools accepts only ASCII URLs, so this finds request
+        lines and percent-encodes them. Bodies must remain unchanged, so a part never extends beyond one request.
         """
         request = self._request
         if request is None or (not request.method and self._head_bytes == len(request.path)):
-            # In the request line, as far as the parser has told.
+            # Still in the request line, judging by the callbacks so far.
             end = data.find(b"\n") + 1 or len(data)
             line = data[:end]
             if not line.isascii():
@@ -155,12 +154,12 @@ class RequestReader:
         elif request.method and b"content-length" in request.headers:
             end = min(int(request.headers[b"content-length"]) - self._body_bytes, len(data))
         else:
-            found = _EMPTY_LINE.search(data)  # it ends a head, and a chunked body
+            found = _EMPTY_LINE.search(data)  # ends the headers or a chunked body
             end = found.end() if found else len(data)
         return data[:end], end
 
     def refuse(self, status: int, code: str, message: str, *, headers: bytes = b"") -> Asked:
-        """Read no further. This error is the answer to the request that is being read."""
+        """Stop parsing and return the current request, marked as failed with this error."""
         request = self._request or Asked(b"")
         request.failure = HttpError(status, code, message, headers=headers)
         request.keep_alive = False
@@ -169,7 +168,7 @@ class RequestReader:
         return request
 
     def stop(self) -> None:
-        """Go deaf, and release the budget that a half-read request holds."""
+        """Ignore further input and release the budget held by a partially received request."""
         self.deaf = True
         self._request = None
         self._take_body()
@@ -180,7 +179,7 @@ class RequestReader:
     def _refuse_head(self) -> None:
         self._refuse(431, "HEADERS_TOO_LARGE", f"the request's head is over {HEAD_LIMIT_BYTES} bytes")
 
-    # -- httptools' callbacks ----------------------------------------------------------------------------------------
+    # -- httptools callbacks -------------------------------------------------------------------------------------------
 
     def on_url(self, url: bytes) -> None:
         self._silent_bytes = 0
@@ -205,7 +204,7 @@ class RequestReader:
             self._refuse_head()
             return
         name = name.lower()
-        # Once the method is set, a header is a trailer, which follows a chunked body.
+        # A header that arrives after the method is set is a trailer of a chunked body.
         if name in _KNOWN_HEADERS and not request.method:
             headers = request.headers
             headers[name] = b"%b, %b" % (headers[name], value) if name in headers else value
@@ -236,7 +235,7 @@ class RequestReader:
         if coding is not None and (coding.strip().lower() != b"chunked" or request.http_1_0):
             self._refuse(501, "UNSUPPORTED", "the only transfer coding supported is chunked, in HTTP/1.1")
             return
-        length = int(headers.get(b"content-length", b"0"))  # the parser has checked that these are digits
+        length = int(headers.get(b"content-length", b"0"))  # httptools has checked that these are digits
         if length > self._body_limit_bytes:
             self._refuse_body()
             return
@@ -281,13 +280,13 @@ class RequestReader:
             self.deaf = True
         self._events.append(request)
 
-    # -- the rest ----------------------------------------------------------------------------------------------------
+    # -- helpers -------------------------------------------------------------------------------------------------------
 
     def _refuse_body(self) -> None:
         self._refuse(413, "VALUE_TOO_LARGE", f"a request's body has at most {self._body_limit_bytes} bytes")
 
     def _feed_upgrade_body(self, data: bytes) -> bytes:
-        """Take the body of a request whose upgrade was declined. Returns what follows it."""
+        """Consume the body of a request whose upgrade was declined, and return the remaining bytes."""
         part = data[: self._upgrade_body_bytes]
         self._upgrade_body_bytes -= len(part)
         self.on_body(part)
@@ -303,7 +302,7 @@ class RequestReader:
 
 
 def _origin_form(target: bytes) -> bytes:
-    """The path and query of an absolute-form target (RFC 9112, section 3.2.2); other forms as they are."""
+    """Return the path and query of an absolute-form target (RFC 9112, section 3.2.2), or any other form unchanged."""
     scheme, separator, rest = target.partition(b"://")
     if not separator or scheme.lower() not in (b"http", b"https"):
         return target

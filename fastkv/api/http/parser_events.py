@@ -8,27 +8,27 @@ from fastkv.api.http.responses import HttpError
 
 
 class Asked:
-    """A request to answer: a complete one or, if it is refused, as much as was read of it."""
+    """A complete request or, if it was rejected, the part that was received."""
 
     __slots__ = ("body", "failure", "headers", "http_1_0", "keep_alive", "method", "path", "query")
 
     def __init__(self, target: bytes) -> None:
         self.method = b""
-        """Empty until the head is complete."""
+        """Empty until the headers are complete."""
         self.path = target
-        """Still percent-encoded, as is the query. Until the request is whole, all of the target that was read."""
+        """Percent-encoded, like the query. While the request is incomplete, the whole target received so far."""
         self.query = b""
         self.headers: dict[bytes, bytes] = {}
-        """Only those that mean something here, by name in lower case; repeated ones are joined with a comma."""
+        """Known headers only, by lowercase name. Repeated headers are joined with a comma."""
         self.body = b""
         self.keep_alive = True
         self.http_1_0 = False
         self.failure: HttpError | None = None
-        """The answer, where the request is refused before any handler may see it."""
+        """The error response, if the request was rejected before reaching a handler."""
 
 
 class Sign(Enum):
-    """What the connection has to know before a request is complete."""
+    """An event about a request that is not complete yet."""
 
     CONTINUE_DUE = "the client waits for a 100 Continue before it sends the body"
     UNFINISHED = "a request has begun, and more of it is to come"

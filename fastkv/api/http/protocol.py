@@ -1,11 +1,11 @@
-"""One connection: requests in, and answers out in the order of the requests.
+"""One HTTP connection: receives requests and sends the responses in request order.
 
-The order is kept by one queue. Its first `_dispatched` requests have been handed to their handlers; the ones behind
-wait until there is room. An answer is written once every answer before it is out, and answers that become ready in one
-turn of the loop leave in one write.
+A single queue keeps the order. Its first `_dispatched` requests have been passed to their handlers; the rest wait for
+capacity. A response is written after all earlier ones, and responses that become ready in the same event-loop iteration
+are sent in one write.
 
-Backpressure works in both directions: while the client does not read, nothing more is taken from the queue, no stream
-produces another page, and the socket is not read either.
+Backpressure works in both directions: while the client is not reading, no request is dispatched, no stream produces
+another page, and the socket is not read.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ from fastkv.net.peer_address import from_this_machine, network_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 
 MAX_DISPATCHED: Final = 32
-"""Pipelined requests of one connection that the node works on at once."""
+"""The maximum number of pipelined requests of one connection that the node processes concurrently."""
 MAX_QUEUED: Final = 64
-"""Requests of one connection that may wait. With more, the server stops reading from it."""
+"""The server stops reading from a connection that has more queued requests than this."""
 TURN_S = 0.001
-"""For how long the requests of one connection may keep the event loop before all others have a turn."""
+"""How long one connection may dispatch requests before it yields to the event loop."""
 OUTPUT_HIGH_BYTES: Final = 256 * 1024
-"""A connection with more unsent bytes than this takes no further request, and no further part of a stream."""
+"""With more unsent bytes than this, a connection dispatches no requests and pauses its stream."""
 OUTPUT_LOW_BYTES = 64 * 1024
 
 
 class State(Enum):
-    """What a connection is doing. The time limits for these states are in `server`."""
+    """The state of a connection. `server.TIME_LIMITS_S` has the timeout of each state."""
 
     IDLE = "waiting for a request"
     RECEIVING = "receiving a request"
@@ -48,39 +48,39 @@ class State(Enum):
 
 
 class Server(Surroundings, Protocol):
-    """The server of a connection: it accepts connections, and hands their requests to handlers."""
+    """The server as a connection sees it: it admits connections and dispatches their requests."""
 
     limits: Limits
     body_budget: Budget
     now: float
-    """The loop's time at the last tick, seconds."""
+    """The event-loop time of the last tick, in seconds."""
 
     def admit(self, connection: HttpProtocol) -> bool:
-        """Whether there is room for one more connection."""
+        """Register a new connection. Return False if the connection limit is reached."""
 
     def forget(self, connection: HttpProtocol) -> None:
-        """A connection is gone."""
+        """Unregister a closed connection."""
 
     def full_answer(self) -> bytes:
-        """The answer to a connection that is refused because there are too many."""
+        """Return the response for a connection that exceeds the connection limit."""
 
     def handle(self, request: Request) -> None:
-        """Hand a request to its handler."""
+        """Dispatch a request to its handler."""
 
 
 class HttpProtocol(asyncio.Protocol):
-    """The server's side of one HTTP connection."""
+    """The server side of one HTTP connection."""
 
     def __init__(self, server: Server, *, probes_only: bool = False) -> None:
         self.server = server
         self.probes_only = probes_only
-        """Whether nothing but the node's health is told here: in clear text, on a port that is encrypted."""
+        """Whether only health probes are served: true for a plaintext connection to a port that requires TLS."""
         self.since = server.now
-        """When the present state began, on the server's coarse clock."""
+        """When the current state began, on the server's coarse clock."""
         self.caller = UNRESTRICTED
-        """Whom the client's certificate names."""
+        """The identity in the client certificate."""
         self.network = ""
-        """Where the client is; see `net.machine`."""
+        """The client's address or subnet; see `net.peer_address`."""
         self.from_here = False
         """Whether the client is on this machine."""
         self._transport: asyncio.Transport | None = None
@@ -93,12 +93,12 @@ class HttpProtocol(asyncio.Protocol):
         self._turn_due = False
         self._close_due = False
         self._continue_due = False
-        """Whether the client waits for a `100 Continue`."""
+        """Whether the client is waiting for a `100 Continue`."""
         self._lingering = False
         self._write_paused = False
         self._read_paused = False
 
-    # -- asyncio's side ----------------------------------------------------------------------------------------------
+    # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
@@ -126,7 +126,7 @@ class HttpProtocol(asyncio.Protocol):
         self._turn()
 
     def eof_received(self) -> bool:
-        """The client sends nothing more. True keeps the connection for what is still to be answered or sent."""
+        """Handle the client's half-close. Return True to keep the connection open for pending responses."""
         self._stop_reading()
         self._close_due = True
         self._hurry()
@@ -141,11 +141,11 @@ class HttpProtocol(asyncio.Protocol):
         self.since = self.server.now
         self._turn()
 
-    # -- the server's side -------------------------------------------------------------------------------------------
+    # -- called by the server ------------------------------------------------------------------------------------------
 
     @property
     def state(self) -> State:
-        """What the connection is doing."""
+        """The current state of the connection."""
         if self._lingering:
             return State.LINGERING
         if self._write_paused:
@@ -156,16 +156,16 @@ class HttpProtocol(asyncio.Protocol):
 
     @property
     def unsent(self) -> int:
-        """How many bytes of answers the client has not taken yet."""
+        """The number of response bytes that have not been sent yet."""
         return self._output_bytes + (self._transport.get_write_buffer_size() if self._transport else 0)
 
     @property
     def pending(self) -> int:
-        """Requests that have arrived and are not answered yet."""
+        """The number of received requests that have no complete response yet."""
         return len(self._queue)
 
     def expire(self) -> None:
-        """End the present state, which has lasted for longer than it may."""
+        """Handle a timeout of the current state."""
         if self._transport is None or self._transport.is_closing():
             self.abort()
         elif self.state is State.RECEIVING:
@@ -177,7 +177,7 @@ class HttpProtocol(asyncio.Protocol):
             self.abort()
 
     def shutdown(self) -> None:
-        """Answer all complete requests, then close."""
+        """Respond to all complete requests, then close."""
         self._stop_reading()
         self._close_due = True
         if self._queue:
@@ -186,13 +186,13 @@ class HttpProtocol(asyncio.Protocol):
         self._turn()
 
     def _hurry(self) -> None:
-        """End the answers that wait for something to happen: the connection is about to close."""
+        """Finish watches and long polls, because the connection is about to close."""
         for request in list(self._queue):
             if request.lasting is not None:
                 request.lasting.hurry()
 
     def abort(self) -> None:
-        """Close at once. What is not sent or not answered is dropped."""
+        """Close immediately, discarding unsent output and pending requests."""
         self._stop_reading()
         self._drop_requests()
         self._output.clear()
@@ -200,13 +200,13 @@ class HttpProtocol(asyncio.Protocol):
             self._transport.abort()
 
     def _drop_requests(self) -> None:
-        """Drop all requests: this connection can answer nothing more."""
+        """Drop all requests, because this connection can send no more responses."""
         for request in self._queue:
             request.abandon()
         self._queue.clear()
         self._dispatched = 0
 
-    # -- what is read ------------------------------------------------------------------------------------------------
+    # -- parser events -------------------------------------------------------------------------------------------------
 
     def _heard(self, event: Event) -> None:
         if isinstance(event, Asked):
@@ -221,23 +221,23 @@ class HttpProtocol(asyncio.Protocol):
         self._reader.stop()
         self._continue_due = False
 
-    # -- the requests' side ------------------------------------------------------------------------------------------
+    # -- called by requests --------------------------------------------------------------------------------------------
 
     def answered(self, request: Request) -> None:
-        """A request has output, or is finished."""
+        """Handle a request that has new output or has finished."""
         queue = self._queue
         if not queue or queue[0] is not request:
-            return  # its turn comes, or the connection is gone
+            return  # an earlier response is pending, or the connection is closed
         self._collect()
         if self._corked or self._turn_due:
             return
         if self._dispatched:
-            # More answers are probably on their way in this turn of the loop: let them leave together.
+            # More responses will probably be ready in this event-loop iteration, so send them together.
             self._turn_later()
         else:
             self._turn()
 
-    # -- the turn ----------------------------------------------------------------------------------------------------
+    # -- dispatching and writing ---------------------------------------------------------------------------------------
 
     def _turn_later(self) -> None:
         if not self._turn_due:
@@ -249,7 +249,7 @@ class HttpProtocol(asyncio.Protocol):
         self._turn()
 
     def _turn(self) -> None:
-        """Hand out requests, write what is ready, and see what has to happen next."""
+        """Dispatch requests, write pending output, and then continue a stream or close the connection."""
         transport = self._transport
         if transport is None or self._corked:
             return
@@ -284,7 +284,7 @@ class HttpProtocol(asyncio.Protocol):
             if self._close_due and request.lasting is not None:
                 request.lasting.hurry()
             if self._output_bytes > OUTPUT_HIGH_BYTES:
-                self._write(transport)  # answers that come at once must not pile up here, unseen by the transport
+                self._write(transport)  # let the transport see synchronous responses, so that backpressure applies
         self._corked = False
 
     def _write(self, transport: asyncio.Transport) -> None:
@@ -294,7 +294,7 @@ class HttpProtocol(asyncio.Protocol):
         transport.write(output[0] if len(output) == 1 else b"".join(output))
 
     def _collect(self) -> None:
-        """Move the output of the foremost requests into one list, as far as they are finished."""
+        """Collect output from the head of the queue, up to and including the first unfinished request."""
         queue = self._queue
         while queue:
             request = queue[0]
@@ -307,7 +307,7 @@ class HttpProtocol(asyncio.Protocol):
             queue.popleft()
             self._dispatched -= 1
             if not request.keep_alive:
-                # Nothing may follow this answer, not even the answers to later requests.
+                # Nothing may follow this response, not even the responses to later requests.
                 self._close_due = True
                 self._stop_reading()
                 self._drop_requests()
@@ -317,7 +317,7 @@ class HttpProtocol(asyncio.Protocol):
         produce = request.produce
         if produce is not None and not self._write_paused:
             request.produce = None
-            # Not at once: a stream whose pages are at hand would otherwise keep everybody else waiting.
+            # Deferred, because a stream whose pages are available immediately would starve other connections.
             asyncio.get_running_loop().call_soon(self._produce, request, produce)
 
     def _produce(self, request: Request, produce: Callable[[], None]) -> None:
@@ -329,7 +329,7 @@ class HttpProtocol(asyncio.Protocol):
             request.broken()
 
     def _balance(self, transport: asyncio.Transport) -> None:
-        """Read from the socket, or let the client wait."""
+        """Pause or resume reading from the socket to apply backpressure."""
         pause = (self._write_paused or len(self._queue) > MAX_QUEUED) and not self._reader.deaf
         if pause is not self._read_paused and not transport.is_closing():
             self._read_paused = pause
@@ -341,9 +341,9 @@ class HttpProtocol(asyncio.Protocol):
     def _hang_up(self, transport: asyncio.Transport) -> None:
         """Close the connection.
 
-        If the client may still be sending, this closes only our half, and discards the client's bytes for a while. If a
-        socket with unread bytes is closed, the kernel resets the connection, and the client loses the answer that says
-        what was wrong.
+        If the client may still be sending, close only the write side and discard incoming bytes for a while (lingering
+        close). Closing a socket with unread bytes makes the kernel reset the connection, and the client would lose the
+        error response.
         """
         if self._reader.refused and transport.can_write_eof():
             self._lingering = True

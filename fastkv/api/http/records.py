@@ -1,4 +1,4 @@
-"""What the answers say of a key's record: the same members wherever a key is shown."""
+"""The JSON representation of a record, shared by every response that contains one."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from fastkv.wire.transactions import TTL_FLAG
 
 
 def shown(key: bytes | None, record: Record, server: Surroundings, *, with_value: bool = True) -> dict[str, Any]:
-    """A key and its record; the key is left out where it is None."""
+    """Return the JSON fields of a key and its record. The key is omitted if it is None."""
     members: dict[str, Any] = {}
     if key is not None:
         set_bytes(members, "key", key)
@@ -25,7 +25,7 @@ def shown(key: bytes | None, record: Record, server: Surroundings, *, with_value
 
 
 def ending_of(lease: int, server: Surroundings) -> dict[str, float | int]:
-    """When a key ends: `ttl`, the seconds that are left of its own time, or the `lease` that it shares with others."""
+    """Return `ttl`, the remaining seconds, for a key with its own TTL, or `lease` for a key attached to a lease."""
     if lease & TTL_FLAG:
         return {"ttl": max(0, (lease ^ TTL_FLAG) - server.cluster_ms) / 1000}
     return {"lease": lease}

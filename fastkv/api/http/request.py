@@ -1,4 +1,4 @@
-"""One request, and the answer on its way back."""
+"""An HTTP request and its response, and the context in which handlers run."""
 
 from __future__ import annotations
 
@@ -30,59 +30,59 @@ from fastkv.service.request_metrics import RequestMetrics
 log = logging.getLogger(__name__)
 
 CLIENT_GONE = "CLIENT_GONE"
-"""The metrics' code for a stream whose client left before its end."""
+"""The metrics code for a stream whose client disconnected early."""
 
 Finish = Callable[["Request", int, int, int, bytes], None]
-"""What a handler does with the node's answer: `finish(request, status, flags, revision, payload)`."""
+"""A handler's callback for the node's result: `finish(request, status, flags, revision, payload)`."""
 
 
 class Spans(Protocol):
-    """What a request needs of whoever traces it."""
+    """Creates a trace span for each request."""
 
     def begin(self, request: Request) -> None:
-        """A request is handed to its handler."""
+        """Start the span when the request is dispatched."""
 
     def end(self, request: Request, code: str) -> None:
-        """It has been answered."""
+        """End the span when the response is complete."""
 
 
 class Surroundings(Protocol):
-    """What all requests of one server have in common."""
+    """State shared by all requests of one server."""
 
     date_line: bytes
-    """The Date header, a whole line."""
+    """The complete Date header line."""
     requests: RequestMetrics
     tracing: Spans | None
 
     @property
     def cluster_ms(self) -> int:
-        """The cluster's time, by which keys end."""
+        """The cluster time, which determines when keys expire."""
 
 
 class Lasting(Protocol):
-    """An answer that takes its time on purpose: it waits for something to happen."""
+    """A response that waits for events: a watch or a long poll."""
 
     def hurry(self) -> None:
-        """End the answer: the client sends nothing more, or the server closes."""
+        """Finish the response, because the client has half-closed the connection or the server is shutting down."""
 
     def leave(self) -> None:
-        """Wait no more: the client is gone, and nobody gets the answer."""
+        """Stop waiting without responding, because the client has disconnected."""
 
 
 class Connection(Protocol):
-    """The connection that a request came in on, and its answer goes out on."""
+    """The connection of a request."""
 
     @property
     def unsent(self) -> int:
-        """How many bytes of answers the client has not taken yet."""
+        """The number of response bytes that have not been sent yet."""
 
     @property
     def caller(self) -> Caller:
-        """Who asks."""
+        """The identity in the client certificate."""
 
     @property
     def network(self) -> str:
-        """Where the client is; see `net.machine`."""
+        """The client's address or subnet; see `net.peer_address`."""
 
     @property
     def from_here(self) -> bool:
@@ -90,24 +90,24 @@ class Connection(Protocol):
 
     @property
     def probes_only(self) -> bool:
-        """Whether nothing but the node's health is told here."""
+        """Whether only health probes are served on this connection."""
 
     @property
     def server(self) -> Surroundings:
         """The server that the connection belongs to."""
 
     def answered(self, request: Request) -> None:
-        """A request has output, or is finished."""
+        """Handle a request that has new output or has finished."""
 
     def abort(self) -> None:
-        """Close at once. What is not sent or not answered is dropped."""
+        """Close immediately, discarding unsent output and pending requests."""
 
 
 class Request:
-    """What a client has asked and, while the node works on it, what the handler needs for the answer.
+    """An HTTP request, and the state that its handler needs while the node processes it.
 
-    A handler answers with exactly one of `respond`, `respond_json`, `fail` and `not_modified`, or begins a stream with
-    `start_stream`. It may do so at once, or pass `deliver` to the node and answer in `finish`.
+    A handler calls exactly one of `respond`, `respond_json`, `fail`, `not_modified` and `start_stream`. It may do so
+    immediately, or pass `deliver` to the node and respond in `finish`.
     """
 
     __slots__ = (
@@ -138,8 +138,8 @@ class Request:
         self.connection = connection
         self.caller = connection.caller
         self.allowances: tuple[RateLimiter, ...] = ()
-        """Where it counts as in flight."""
-        # As `Asked` describes them:
+        """The rate limiters that count this request as in flight."""
+        # These fields are documented in `RequestParsed`.
         self.method = asked.method
         self.path = asked.path
         self.query = asked.query
@@ -149,50 +149,50 @@ class Request:
         self.http_1_0 = asked.http_1_0
         self.failure = asked.failure
         self.op = "other"
-        """Which operation it counts as in the metrics."""
+        """The operation label in the metrics."""
         self.started = 0.0
         self.key = b""
         self.value: str | bytes = b""
         self.finish: Finish | None = None
         self.output = b""
-        """Bytes of the answer that wait for the answers before them."""
+        """Response bytes that are waiting for earlier responses to be sent."""
         self.finished = False
         self.lasting: Lasting | None = None
         self.streaming = False
         self.produce: Callable[[], None] | None = None
-        """What makes the next part of a stream; called when the connection is ready for it."""
+        """Produces the next part of a stream; called when the connection is ready for it."""
 
     def count_for(self, allowance: RateLimiter | None) -> None:
-        """Count the request against what a user or an address may ask for. HttpError if it is too much."""
+        """Count the request against a user's or an address's rate limit. Raise HttpError if the limit is exceeded."""
         if allowance is None:
             return
         within = allowance.acquire()
-        if self.op == "watch":      # it has a limit of its own
+        if self.op == "watch":      # watches have their own limit
             allowance.release()
         else:
             self.allowances += (allowance,)
         if not within:
             raise HttpError(429, "OVERLOADED", RATE_LIMITED_MESSAGE.decode(), headers=RETRY_AFTER)
 
-    # -- from the node -----------------------------------------------------------------------------------------------
+    # -- results from the node -----------------------------------------------------------------------------------------
 
     def deliver(self, status: int, flags: int, revision: int, payload: bytes) -> None:
-        """The node's answer; a `service.Deliver`. An exception in the handler ends only this request."""
+        """Pass the node's result to `finish`; a `service.Deliver`. An exception there fails only this request."""
         finish = self.finish
         assert finish is not None, "the node answered a request twice"
         self.finish = None
         if self.finished:
-            return  # a stream whose client has left
+            return  # a stream whose client has disconnected
         try:
             finish(self, status, flags, revision, payload)
         except Exception:
             self.broken()
 
     def broken(self) -> None:
-        """Log a fault of the server, and end the request. To be called in an `except` block.
+        """Log the current exception and fail the request. Call this from an `except` block.
 
-        A read is answered with 500. A write's connection is cut instead: the write may have been done, and any status
-        that reads like a plain failure would deny that.
+        A read gets a 500 response. For a write, the connection is aborted instead: the write may have been applied, and
+        an error status would suggest that it was not.
         """
         log.exception("a %s request failed", self.op)
         if self.method in (b"GET", b"HEAD") and not self.finished and not self.streaming:
@@ -204,14 +204,14 @@ class Request:
             self.connection.abort()
 
     def abandon(self) -> None:
-        """The connection is gone. A stream ends here; other answers still come from the node, and are counted then."""
+        """Handle a closed connection. A stream ends now; other requests are counted when their result arrives."""
         if self.finished or not (self.streaming or self.lasting):
             return
         if self.lasting is not None:
             self.lasting.leave()
         self._conclude(CLIENT_GONE)
 
-    # -- to the client -----------------------------------------------------------------------------------------------
+    # -- responses -----------------------------------------------------------------------------------------------------
 
     def respond(
         self,
@@ -222,7 +222,7 @@ class Request:
         headers: bytes = b"",
         code: str = "OK",
     ) -> None:
-        """Answer. `headers` are whole lines; `code` is what the answer counts as in the metrics."""
+        """Send the response. `headers` are complete lines; `code` is the result label in the metrics."""
         top = head(
             status,
             content_type,
@@ -235,11 +235,11 @@ class Request:
         self._end(top if self.method == b"HEAD" else top + body, code)
 
     def respond_json(self, status: int, value: object, *, headers: bytes = b"", code: str = "OK") -> None:
-        """Answer with JSON."""
+        """Send a JSON response."""
         self.respond(status, json_body(value), headers=headers, code=code)
 
     def fail(self, error: HttpError) -> None:
-        """Answer with an error."""
+        """Send an error response."""
         if self.op == "watch" and error.status in (429, 503) and is_event_source(self.headers):
             # An EventSource reconnects after a stream ends, but never after an error status.
             body = b"%bevent: end\ndata: %b\n" % (RECONNECT, error.body())
@@ -248,7 +248,7 @@ class Request:
             self.respond(error.status, error.body(), headers=error.headers, code=error.code)
 
     def not_modified(self, revision: int) -> None:
-        """Answer that the client's copy is the current one."""
+        """Send a 304 Not Modified response."""
         date = self.connection.server.date_line
         self._end(not_modified(revision, date=date, keep_alive=self.keep_alive, http_1_0=self.http_1_0), "NOT_MODIFIED")
 
@@ -259,7 +259,7 @@ class Request:
         self.connection.answered(self)
 
     def _conclude(self, code: str) -> None:
-        """Count the request, and end its span."""
+        """Mark the request as finished, release its rate limits, record its metrics and end its span."""
         self.finished = True
         for allowance in self.allowances:
             allowance.release()
@@ -272,13 +272,13 @@ class Request:
 
     @property
     def unsent(self) -> int:
-        """How many bytes of this answer, and of those before it, the client has not taken yet."""
+        """The number of bytes of this response and earlier ones that have not been sent yet."""
         return len(self.output) + self.connection.unsent
 
     def start_stream(self, content_type: bytes, headers: bytes = b"") -> None:
-        """Begin an answer of unknown length: `send` and, last, `end_stream` or `break_stream` follow."""
+        """Start a response of unknown length. Follow with `send`, and finally `end_stream` or `abort_stream`."""
         if self.http_1_0:
-            self.keep_alive = False  # only the end of the connection can end the body
+            self.keep_alive = False  # only closing the connection can end the body
         self.streaming = True
         self.output = head(
             200,
@@ -291,17 +291,17 @@ class Request:
         )
 
     def send(self, data: bytes, then: Callable[[], None] | None = None) -> None:
-        """The next part of the stream. `then` is called once the connection is ready for more."""
+        """Send the next part of the stream. `then` is called when the connection is ready for more."""
         self.output += self._framed(data)
         self.produce = then
         self.connection.answered(self)
 
     def end_stream(self, data: bytes = b"") -> None:
-        """The last part of the stream, which may be nothing."""
+        """Send the last part of the stream, which may be empty."""
         self._end(self._framed(data) + (b"" if self.http_1_0 else LAST_CHUNK), "OK")
 
     def break_stream(self, error: HttpError) -> None:
-        """End the stream early: the error is its last line, and the body has no proper end, so it looks cut."""
+        """Send the error as the last line and omit the final chunk, so that the client sees a truncated body."""
         self.keep_alive = False
         self._end(self._framed(error.body()), error.code)
 

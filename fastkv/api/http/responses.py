@@ -1,4 +1,4 @@
-"""Builds what is sent: heads, JSON bodies with one trailing newline, and errors with a code and a status."""
+"""Builds responses: status line and headers, JSON bodies with a trailing newline, and errors."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ RECONNECT = b"retry: 1000\n"
 """Tells an `EventSource` how many milliseconds to wait before it reconnects."""
 NO_STORE = b"Cache-Control: no-store\r\n"
 NEGOTIATED: Final = b"Vary: Accept\r\nCache-Control: no-cache\r\n"
-"""Headers for keys, which are answered as JSON or in another type: a cache keeps both apart, and asks before each use.
+"""Headers for key responses, whose type depends on `Accept`: a cache must keep the types apart and always revalidate.
 
-Without them, some caches give out an old answer for minutes, and a read would miss acknowledged writes.
+Without them, some caches serve an old response for minutes, and a read would miss acknowledged writes.
 """
 
 _STATUS_LINES: Final = {status.value: b"HTTP/1.1 %d %s\r\n" % (status, status.phrase.encode()) for status in HTTPStatus}
 _CONNECTION: Final = {
-    # (HTTP/1.0, keep the connection): what each version takes for granted needs no header.
+    # Keyed by (HTTP/1.0, keep-alive). An HTTP/1.1 connection is kept alive by default and needs no header.
     (False, True): b"",
     (False, False): b"Connection: close\r\n",
     (True, True): b"Connection: keep-alive\r\n",
@@ -71,16 +71,16 @@ _HTTP_STATUS = {
     "WATCH_ENDED": 503,
     "CORRUPT_STATE": 503,
 }
-"""The HTTP status of an error of `fastkv.errors`, by its code."""
+"""The HTTP status for each error code of `fastkv.errors`."""
 
 _NAME_A_REVISION = frozenset({Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})
 _RETRY_LATER = frozenset({"NO_LEADER", "OVERLOADED", "TIMEOUT"})
 
 
 class HttpError(Exception):
-    """An answer other than the one asked for: an HTTP status, a stable code, and a text for a person.
+    """An error response: an HTTP status, a stable code and a human-readable message.
 
-    `members` are added to the JSON body, `headers` (whole lines, ending in CRLF) to the head.
+    `fields` are added to the JSON body. `headers` are complete header lines, ending in CRLF.
     """
 
     def __init__(
@@ -100,11 +100,11 @@ class HttpError(Exception):
         self.headers = headers
 
     def described(self) -> dict[str, Any]:
-        """The members of the error's JSON."""
+        """Return the JSON fields of the error."""
         return {"error": self.message, "code": self.code, **self.members}
 
     def body(self) -> bytes:
-        """The error as JSON."""
+        """Return the error encoded as JSON."""
         return json_body(self.described())
 
 
@@ -118,9 +118,9 @@ def head(
     http_1_0: bool = False,
     keep_alive: bool = True,
 ) -> bytes:
-    """A response's head, up to and with the empty line. `date` and `headers` are whole lines.
+    """Return the status line and headers, including the empty line. `date` and `headers` are complete lines.
 
-    `length` None stands for a body whose end is not known yet: chunked, or in HTTP/1.0 up to the connection's end.
+    If `length` is None, the body is chunked or, in HTTP/1.0, ends when the connection closes.
     """
     if length is not None:
         framing = b"Content-Length: %d\r\n" % length
@@ -137,28 +137,28 @@ def head(
 
 
 def not_modified(revision: int, *, date: bytes, keep_alive: bool = True, http_1_0: bool = False) -> bytes:
-    """The head of a 304: it has no body, and says nothing of one."""
+    """Return a 304 response, which has no body and no headers that describe one."""
     connection = _CONNECTION[http_1_0, keep_alive]
     return b"%b%b%b%b%b\r\n" % (_STATUS_LINES[304], etag(revision), NEGOTIATED, date, connection)
 
 
 def chunk(data: bytes) -> bytes:
-    """One chunk of a chunked body. Never call it with nothing: an empty chunk is the end."""
+    """Encode one chunk of a chunked body. `data` must not be empty, because an empty chunk ends the body."""
     return b"%x\r\n%b\r\n" % (len(data), data)
 
 
 def etag(revision: int) -> bytes:
-    """The ETag line of a key's mod revision."""
+    """Return the ETag header line for a key's mod revision."""
     return b'ETag: "%d"\r\n' % revision
 
 
 def json_body(value: object) -> bytes:
-    """JSON in UTF-8 with one trailing newline."""
+    """Encode a value as UTF-8 JSON with a trailing newline."""
     return orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE)
 
 
 def set_bytes(members: dict[str, Any], name: str, data: bytes) -> None:
-    """Set the member `name` to `data` as text or, if that is not UTF-8, the member `<name>_base64`."""
+    """Set the field `name` to `data` as text or, if `data` is not valid UTF-8, set `<name>_base64`."""
     try:
         members[name] = data.decode()
     except UnicodeDecodeError:
@@ -166,19 +166,19 @@ def set_bytes(members: dict[str, Any], name: str, data: bytes) -> None:
 
 
 def is_event_source(headers: dict[bytes, bytes]) -> bool:
-    """Return whether a request asks for server-sent events and nothing else, as an `EventSource` does."""
+    """Return whether a request accepts only server-sent events, as an `EventSource` does."""
     return headers.get(b"accept", b"").strip().lower() == EVENTS
 
 
 def read_error(status: int, revision: int, payload: bytes) -> HttpError:
-    """The answer for a read, or a watch, that failed; if it looked back, `revision` says how far that is possible."""
+    """Return the error for a failed read or watch. History errors report the available limit in `revision`."""
     return error_from_status(status, payload, {"revision": revision} if status in _NAME_A_REVISION else None)
 
 
 def error_from_status(status: int, payload: bytes, members: dict[str, Any] | None = None) -> HttpError:
-    """The answer for a `Status` that says that a request failed; `payload` is the node's text for it, or nothing.
+    """Return the error for a failure `Status`. `payload` is the node's message, and may be empty.
 
-    The codes are those of `fastkv.errors`, so that both faces of a node and the client library say the same.
+    The codes come from `fastkv.errors`, so that the HTTP API, the binary protocol and the client library agree.
     """
     error = error_for(status, payload.decode(errors="replace"))
     return HttpError(

@@ -1,4 +1,4 @@
-"""Which path and method goes to which handler, and what happens to a request that none of them takes."""
+"""The routing table, and the checks that run before a handler."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ Handler = Callable[[Context, Request], None]
 
 
 class Route(NamedTuple):
-    """One resource: the operation's name in the metrics and the handler, by method."""
+    """One resource: for each method, the operation label in the metrics and the handler."""
 
     methods: Mapping[bytes, tuple[str, Handler]]
     allow: bytes
-    """The Allow header of a 405."""
+    """The Allow header of a 405 response."""
 
 
 def _route(**handlers: tuple[str, Handler]) -> Route:
@@ -58,7 +58,7 @@ ROUTES: dict[bytes, Route] = {
     **{path: _route(GET=("console", console.page)) for path in console.FILES},
 }
 PROBES: Final = frozenset({b"/health", b"/livez", b"/readyz"})
-"""What load balancers and orchestrators ask, who have no name."""
+"""Health probes. Load balancers and orchestrators call these without authenticating."""
 _SAFE: Final = frozenset({b"GET", b"HEAD"})
 
 
@@ -76,7 +76,7 @@ def _find(path: bytes) -> Route | None:
 
 
 def handle(context: Context, request: Request) -> None:
-    """Hand a request to its handler. If there is none, or it fails, the answer is an error."""
+    """Dispatch a request to its handler. Respond with an error if there is no handler or the handler raises."""
     try:
         if request.failure is not None:
             raise request.failure
@@ -106,11 +106,11 @@ def handle(context: Context, request: Request) -> None:
 
 
 def _refuse_other_sites(request: Request) -> None:
-    """Refuse a request that another site's page has made a browser send.
+    """Reject a cross-origin write from a browser (CSRF protection).
 
-    Before it sends a PUT or DELETE to another origin, a browser asks for permission, and gets none here. It sends a
-    POST at once, as from a form, and can reach whatever the user can. But it names the page's origin in the header
-    `Origin`, which this function checks. Other clients send no `Origin`.
+    A cross-origin PUT or DELETE needs a CORS preflight, which this server never grants. A form-like POST needs none,
+    and can reach every address that the user can. The browser does send the page's origin in `Origin`, which is checked
+    here. Other clients send no `Origin`.
     """
     origin = request.headers[b"origin"].partition(b"://")[2]
     if origin.lower() != request.headers.get(b"host", b"").lower():

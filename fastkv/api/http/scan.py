@@ -1,7 +1,7 @@
-"""`GET /kv`: keys in order, a page at a time or all of them as a stream.
+"""`GET /kv`: scans keys in order, with pagination or as a single stream.
 
-The pages of one cursor, and all lines of one stream, show one consistent view. A client's cursor contains the range and
-all options, so it is enough by itself. The client may repeat the parameters beside it, but not change them.
+All pages of one cursor, and all lines of one stream, come from one consistent view. The client's cursor contains the
+range and all options, so it is sufficient by itself. The client may repeat the parameters, but not change them.
 """
 
 from __future__ import annotations
@@ -23,19 +23,20 @@ from fastkv.wire.transaction_json import range_within
 
 LIST_PARAMS = ("prefix", "start", "end", "limit", "reverse", "keys_only", "cursor", "consistency", "revision")
 STREAM_PAGE_ITEMS = 256
-"""Items in one page of a stream. It is small, so that reading a page does not hold up the event loop."""
+"""Items per page of a stream. Kept small so that reading a page does not block the event loop."""
 MAX_LIMIT = 2**32 - 1
 
 _CURSOR = struct.Struct("<BBBHH")
-"""The client's cursor: version, consistency, flags (1 reverse, 2 keys_only), length of start, length of end; then
-start, end, and the node's own cursor."""
+"""Header of the client's cursor: version, consistency, flags (1 reverse, 2 keys_only), start length, end length. It is
+followed by start, end and the node's cursor.
+"""
 _CURSOR_VERSION = 1
 _REVERSE, _KEYS_ONLY = 1, 2
 
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """The range and the options of a listing, which are the same for all of its pages."""
+    """The range and options of a scan, which are the same for all of its pages."""
 
     start: bytes
     end: bytes
@@ -45,7 +46,7 @@ class Range:
     consistency: int
 
     def request(self, cursor: bytes, limit: int, revision: int | None = None) -> bytes:
-        """The SCAN request of a page. The first one may look back to a revision, which its cursor then keeps."""
+        """Encode the SCAN request for a page. `revision` applies to the first page; the cursor then preserves it."""
         return encode_scan_request(
             ScanRequest(
                 start=self.start,
@@ -60,14 +61,14 @@ class Range:
         )
 
     def encode_cursor(self, cursor: bytes) -> str:
-        """The client's cursor: this range, and where the node goes on in it."""
+        """Return the client's cursor, which combines this range with the node's cursor."""
         flags = self.reverse * _REVERSE | self.keys_only * _KEYS_ONLY
         head = _CURSOR.pack(_CURSOR_VERSION, self.consistency, flags, len(self.start), len(self.end))
         return urlsafe_b64encode(head + self.start + self.end + cursor).rstrip(b"=").decode()
 
 
 def decode_cursor(text: bytes) -> tuple[Range, bytes]:
-    """The range of a client's cursor, and the node's cursor in it. ValueError if no node can have made it."""
+    """Split a client's cursor into the range and the node's cursor. Raise ValueError if it is invalid."""
     data = urlsafe_b64decode(text + b"=" * (-len(text) % 4))
     if len(data) < _CURSOR.size:
         raise ValueError("too short")
@@ -88,7 +89,7 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
 
 
 def asked_range(params: Params) -> tuple[Range, bytes]:
-    """The range that the parameters ask for, and the node's cursor, empty for the first page."""
+    """Return the requested range and the node's cursor, which is empty for the first page."""
     prefix, start, end = params.text("prefix"), params.text("start"), params.text("end")
     first, behind = range_within(prefix, start, end)
     asked = Range(
@@ -114,7 +115,7 @@ def asked_range(params: Params) -> tuple[Range, bytes]:
 
 
 def list_keys(context: Context, request: Request) -> None:
-    """`GET /kv`: one page as JSON, or everything as one JSON document a line."""
+    """Handle `GET /kv`: respond with one page as JSON, or stream all items as NDJSON."""
     params = Params(request.query, LIST_PARAMS)
     asked, cursor = asked_range(params)
     limit, past = params.number("limit", 0, low=1, high=MAX_LIMIT), params.past_revision()
@@ -141,7 +142,7 @@ def list_keys(context: Context, request: Request) -> None:
 
 
 def of_another_revision(revision: int) -> HttpError:
-    """The answer if a cursor's pages show another state than the request names."""
+    """Return the error for a `revision` parameter that differs from the cursor's revision."""
     return HttpError(400, "INVALID_PARAMETER", f"revision has to be that of the cursor, {revision}, or left out")
 
 
@@ -151,10 +152,10 @@ def _items(page: ScanPage, request: Request, *, keys_only: bool) -> list[dict[st
 
 
 class _Stream:
-    """Everything in a range, one JSON document a line, page after page as the client takes them.
+    """Streams a range as NDJSON, fetching each page when the client is ready for it.
 
-    The first page decides the status. A later error can only cut the stream short: then the error is its last line, and
-    the body has no proper end.
+    The first page determines the HTTP status. A later error can only truncate the stream: the error is sent as the last
+    line, and the final chunk is omitted.
     """
 
     def __init__(
@@ -166,11 +167,11 @@ class _Stream:
         self._cursor = cursor
         self._past = past
         self._left = limit or None
-        """Items that may still be sent; None for all of them."""
+        """The number of items that may still be sent; None for no limit."""
         self._started = False
 
     def ask(self) -> None:
-        """Have the node read the next page."""
+        """Request the next page."""
         most = min(STREAM_PAGE_ITEMS, self._context.limits.scan_page_items)
         limit = most if self._left is None else min(most, self._left)
         self._request.finish = self._page_done

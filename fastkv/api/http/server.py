@@ -1,4 +1,4 @@
-"""Listens for HTTP, limits what its connections may cost, and closes without cutting an answer short."""
+"""The HTTP server: listens, enforces connection limits and timeouts, and shuts down gracefully."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ log = logging.getLogger(__name__)
 
 TICK_S = 1.0
 BODIES_LIMIT_BYTES = 256 * 1024 * 1024
-"""Bytes of unfinished request bodies over all connections."""
+"""Limit on the buffered bytes of incomplete request bodies, across all connections."""
 CLOSE_GRACE_S = 5.0
-"""How long `close` waits for answers that are still due."""
+"""How long `close` waits for pending responses."""
 TIME_LIMITS_S = {
     State.IDLE: 75.0,
     State.RECEIVING: 30.0,
     State.STALLED: 30.0,
     State.LINGERING: 2.0,
 }
-"""How long a connection may stay in a state. WORKING has no limit: the node answers each request in time."""
+"""The timeout of each connection state. WORKING needs none, because the node times out each request itself."""
 
 
 class HttpServer:
-    """The HTTP face of one node. `requests` counts what it has answered; `len(connections)` is how many are open."""
+    """The HTTP server of one node. `requests` holds its request metrics, and `connections` its open connections."""
 
     def __init__(
         self,
@@ -53,9 +53,9 @@ class HttpServer:
         self.connections: set[HttpProtocol] = set()
         self.body_budget = Budget(BODIES_LIMIT_BYTES)
         self.now = 0.0
-        """The loop's time at the last tick, seconds: exact enough for time limits, and free to read."""
+        """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""
         self.date_line = _date_line()
-        """The Date header of every answer of this second."""
+        """The Date header line, refreshed every tick."""
         self._context = Context(service, limits)
         self._time_limits_s = {**TIME_LIMITS_S, **(time_limits_s or {})}
         self._encryption = encryption
@@ -64,7 +64,7 @@ class HttpServer:
         self._empty = asyncio.Event()
 
     async def start(self, host: str, port: int) -> None:
-        """Listen; port 0 takes any that is free. OSError where the port is taken."""
+        """Start listening; port 0 picks a free port. Raise OSError if the port is in use."""
         loop = asyncio.get_running_loop()
         self.now = loop.time()
         encryption = self._encryption
@@ -77,13 +77,13 @@ class HttpServer:
 
     @property
     def port(self) -> int:
-        """The port it listens on."""
+        """The port that the server listens on."""
         assert self._server is not None, "not started"
         port: int = self._server.sockets[0].getsockname()[1]
         return port
 
     async def close(self, grace_s: float = CLOSE_GRACE_S) -> None:
-        """Stop listening, let requests that were asked in full be answered, and close every connection."""
+        """Stop listening, wait up to `grace_s` for responses to complete requests, and close all connections."""
         if self._server is None:
             return
         self._server.close()
@@ -106,39 +106,39 @@ class HttpServer:
             self._empty.clear()
             await self._empty.wait()
 
-    # -- the connections' side ---------------------------------------------------------------------------------------
+    # -- called by connections -----------------------------------------------------------------------------------------
 
     @property
     def cluster_ms(self) -> int:
-        """The cluster's time, by which keys end."""
+        """The cluster time, which determines when keys expire."""
         return self._context.service.time_ms
 
     def admit(self, connection: HttpProtocol) -> bool:
-        """Whether there is room for one more connection."""
+        """Register a new connection. Return False if the connection limit is reached."""
         if len(self.connections) >= self.limits.connections:
             return False
         self.connections.add(connection)
         return True
 
     def forget(self, connection: HttpProtocol) -> None:
-        """A connection is gone."""
+        """Unregister a closed connection."""
         self.connections.discard(connection)
         if not self.connections:
             self._empty.set()
 
     def full_answer(self) -> bytes:
-        """The answer to a connection that is refused because there are too many."""
+        """Return the response for a connection that exceeds the connection limit."""
         error = HttpError(429, "OVERLOADED", "limits.connections HTTP connections are open; try again, or another node")
         body = error.body()
         return head(429, JSON, len(body), date=self.date_line, headers=RETRY_AFTER, keep_alive=False) + body
 
     def handle(self, request: Request) -> None:
-        """Hand a request to its handler."""
+        """Dispatch a request to its handler."""
         if self.tracing is not None:
             self.tracing.begin(request)
         handle(self._context, request)
 
-    # -- time --------------------------------------------------------------------------------------------------------
+    # -- timeouts ------------------------------------------------------------------------------------------------------
 
     def _tick(self) -> None:
         loop = asyncio.get_running_loop()

@@ -1,4 +1,4 @@
-"""`POST /txn`: a transaction, of which all is done at one revision, or nothing."""
+"""`POST /txn`: executes a transaction atomically, at one revision."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from fastkv.wire.transactions import decode_outcome
 
 
 def transact(context: Context, request: Request) -> None:
-    """`POST /txn`: answers whether all that was required was so, and what came of each step."""
+    """Handle `POST /txn`: respond with whether the conditions held, and with the result of each step."""
     Params(request.query, ())
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:

@@ -1,4 +1,4 @@
-"""The HTTP side of a JSON transaction: parse errors as HTTP errors, and the result of each step as JSON."""
+"""The HTTP side of a JSON transaction: converts parse errors to HTTP errors, and step results to JSON."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from fastkv.wire.transaction_json import Document, DocumentError, Operation, par
 from fastkv.wire.transactions import Outcome, StepResult, decode_outcome
 
 Path = tuple[tuple[int, str], ...]
-"""The transactions around a step, outermost first: the identity of each, and the branch that contains the step."""
+"""The enclosing transactions of a step, outermost first: the `id` of each, and the branch that contains the step."""
 
 
 class Write(NamedTuple):
@@ -30,7 +30,7 @@ class Write(NamedTuple):
 
 
 def parse(document: object, value_limit_bytes: int) -> Document:
-    """Parse the body of `POST /txn`. Raises HttpError."""
+    """Parse the body of `POST /txn`. Raise HttpError if it is invalid."""
     try:
         return parse_transaction(document, value_limit_bytes)
     except DocumentError as error:

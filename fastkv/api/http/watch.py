@@ -1,8 +1,8 @@
-"""`GET /watch`: tells of changes as they happen, as server-sent events or as one JSON document a line.
+"""`GET /watch`: streams changes as server-sent events or as NDJSON.
 
-In both forms a client can tell up to where it has heard everything. An event stream says so by the `id` of its events:
-the last change of a revision has it, and so does a progress notification, sent at the start and while idle. A browser
-sends the last `id` that it received when it reconnects, and resumes there, on any node.
+In both formats, the client can determine the revision up to which it has received every change. Server-sent events
+carry it in `id`, which is set on the last change of each revision and on progress notifications, sent at the start and
+while idle. A browser sends the last `id` that it received when it reconnects, and resumes there on any node.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ from fastkv.wire.watches import Event, decode_events
 
 WATCH_PARAMS = ("key", "prefix", "start", "end", "from", "prev", "former", "keys_only")
 UNBUFFERED = b"X-Accel-Buffering: no\r\n"
-"""Asks a proxy to pass each event on at once."""
+"""Disables response buffering in proxies such as nginx."""
 _KINDS = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
 
 
 def watch(context: Context, request: Request) -> None:
-    """`GET /watch`."""
+    """Handle `GET /watch`."""
     params = Params(request.query, WATCH_PARAMS)
     if params.given("key") and any(params.given(name) for name in ("prefix", "start", "end")):
         invalid("a watch has a key or a prefix, not both")
@@ -58,7 +58,7 @@ def watch(context: Context, request: Request) -> None:
 
 
 def _begin(params: Params, request: Request) -> int | None:
-    """The revision behind which the watch begins; None for now."""
+    """Return the revision after which the watch starts, or None to start at the current revision."""
     heard = request.headers.get(b"last-event-id", b"").strip()
     if heard:
         if not heard.isdigit() or int(heard) > MAX_REVISION:
@@ -70,7 +70,7 @@ def _begin(params: Params, request: Request) -> int | None:
 
 
 class Telling:
-    """One watch, while its client listens."""
+    """Streams the events of one watch to its client."""
 
     def __init__(self, request: Request, form: Form, with_prev: bool) -> None:
         self._request = request
@@ -78,10 +78,10 @@ class Telling:
         self._with_former = with_prev
         self._heard = 0
         self.end: Callable[[], None] = lambda: None
-        """Ends the node's part."""
+        """Cancels the watch on the node."""
 
     def tell(self, status: int, revision: int, events: bytes) -> None:
-        """What the node says; a `node.watches.Tell`."""
+        """Handle a notification from the node; this is the watch callback."""
         try:
             if not self._request.finished:
                 self._tell(status, revision, events)
@@ -108,13 +108,13 @@ class Telling:
         if status in (Status.WATCH_ENDED, Status.COMPACTED):
             error.members["from"] = revision + 1
         if self._request.streaming:
-            # What was forgotten must not be skipped in silence: then a browser asks again for what it lacks.
+            # After compaction, send no `id`: a browser would resume there and silently skip the lost changes.
             self._request.end_stream(self._form.end(error, revision if status == Status.WATCH_ENDED else None))
         else:
             self._request.fail(error)
 
     def hurry(self) -> None:
-        """The connection closes: say where to go on."""
+        """End the stream because the connection is closing, and report the revision from which to resume."""
         self.end()
         if self._request.finished:
             return
@@ -124,12 +124,12 @@ class Telling:
             self._request.fail(read_error(Status.SHUTTING_DOWN, 0, b""))
 
     def leave(self) -> None:
-        """The client is gone."""
+        """Cancel the watch because the client has disconnected."""
         self.end()
 
 
 class Form:
-    """How changes are written. All watches with the same interest are told the same bytes: they are written once."""
+    """Encodes watch events. Watches with the same filter receive the same bytes, so the last result is cached."""
 
     content_type = b""
     begin = b""
@@ -139,7 +139,7 @@ class Form:
         self._latest: tuple[bytes, Surroundings | None, bytes] = b"", None, b""
 
     def changes(self, events: bytes, with_prev: bool, server: Surroundings) -> bytes:
-        """All changes of one or several revisions."""
+        """Encode all changes of one or more revisions."""
         latest, its_server, text = self._latest
         if latest is not events or its_server is not server:
             text = self._written(list(decode_events(events)), with_prev, server)
@@ -154,7 +154,7 @@ class Form:
         return b"".join(parts)
 
     def _members(self, event: Event, with_prev: bool, last: bool, server: Surroundings) -> dict[str, Any]:
-        """What is said of a change; `more` if others of the same revision follow."""
+        """Return the JSON fields of a change. `more` is set if further changes of the same revision follow."""
         with_value = not self._keys_only
         members: dict[str, Any] = {"kind": _KINDS[event.cause]}
         if event.record is not None:
@@ -168,20 +168,20 @@ class Form:
         return members if last else {**members, "more": True}
 
     def change(self, members: dict[str, Any], heard: int | None) -> bytes:
-        """One change. If it is the last one of its revision, all up to `heard` was told then."""
+        """Encode one change. `event_id` is its revision if it is the last change of that revision, otherwise None."""
         raise NotImplementedError
 
     def mark(self, revision: int) -> bytes:
-        """There is nothing else up to this revision."""
+        """Encode a progress notification: all changes up to `revision` have been sent."""
         raise NotImplementedError
 
     def end(self, error: HttpError, heard: int | None) -> bytes:
-        """The watch ends."""
+        """Encode the error that ends the watch."""
         raise NotImplementedError
 
 
 class Lines(Form):
-    """A JSON document a line."""
+    """One JSON document per line."""
 
     content_type = NDJSON
 
@@ -196,7 +196,7 @@ class Lines(Form):
 
 
 class Stream(Form):
-    """Server-sent events, as the HTML standard defines them."""
+    """Server-sent events, as defined by the HTML standard."""
 
     content_type = EVENTS
     begin = RECONNECT
@@ -212,7 +212,7 @@ class Stream(Form):
 
 
 class EventSourceStream(Stream):
-    """Server-sent events with data in every block: Firefox and npm's `eventsource` ignore the `id` of one without."""
+    """Server-sent events with data in every block: Firefox and npm's `eventsource` ignore an `id` without data."""
 
     def mark(self, revision: int) -> bytes:
         return b"event: progress\n" + self.change({"revision": revision}, revision)
@@ -220,4 +220,4 @@ class EventSourceStream(Stream):
 
 EVENT_SOURCE = EventSourceStream(), EventSourceStream(keys_only=True)
 LINES, STREAM = (Lines(), Lines(keys_only=True)), (Stream(), Stream(keys_only=True))
-"""Each with values and without."""
+"""Each pair is indexed by `keys_only`."""
