@@ -120,7 +120,7 @@ def _exists(path: Path) -> bool:
 
 def _identify(path: Path) -> _NodeData:
     try:
-        said = read_identity(path / IDENTITY_FILE)
+        identity = read_identity(path / IDENTITY_FILE)
     except (OSError, StorageError):
         return _NodeData(path, "", path.name)      # whoever uses that directory will say what is wrong with it
-    return _NodeData(path, str(said["cluster"]), str(said["node_id"]))
+    return _NodeData(path, str(identity["cluster"]), str(identity["node_id"]))

@@ -109,8 +109,8 @@ def check(path: Path) -> CheckReport:
     check_format_versions(path)
     report = CheckReport(path)
     _check_identity(report)
-    said = report.identity
-    known = (str(said["cluster"]), str(said["node_id"])) if said else None
+    identity = report.identity
+    known = (str(identity["cluster"]), str(identity["node_id"])) if identity else None
     report.log = check_log(path / "wal", log_identity(*known) if known else None)
     for problem in report.log.corruptions:
         report.corruptions.append(Corruption(LOG, problem.path, problem.offset, problem.what, problem.means))

@@ -63,8 +63,8 @@ class DiskBenchmark:
 
 def benchmark_disk(directory: Path, seconds: float) -> DiskBenchmark:
     """Measure for so long, in files that are removed afterwards. OSError if the disk is full or fails."""
-    with tempfile.TemporaryDirectory(prefix="fastkv-disk-", dir=directory) as place:
-        segment = Path(place) / "log"
+    with tempfile.TemporaryDirectory(prefix="fastkv-disk-", dir=directory) as scratch:
+        segment = Path(scratch) / "log"
         reserve_space(segment, LOG_BYTES)
         fill_with_zeros(segment, LOG_BYTES, lambda fd: True)
         fd = os.open(segment, os.O_RDWR | os.O_CLOEXEC)
@@ -72,7 +72,7 @@ def benchmark_disk(directory: Path, seconds: float) -> DiskBenchmark:
             with WalWriter() as log:
                 tickets = itertools.count(1)
                 alone = _append(log, fd, tickets, _time_limit(seconds / 2))
-                with _Checkpoints(Path(place) / "store", log) as beside:
+                with _Checkpoints(Path(scratch) / "store", log) as beside:
                     busy = _append(log, fd, tickets, _time_limit(seconds / 2))
             return DiskBenchmark(alone, busy, beside.nbytes / beside.seconds)
         finally:

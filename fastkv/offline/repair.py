@@ -44,8 +44,8 @@ def plan_repair(report: CheckReport) -> RepairPlan:
     if parts & {LOG, IDENTITY}:
         # First what says whose data it is: without that, a node refuses what is still there.
         names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
-        there = tuple(path / name for name in names if (path / name).exists())
-        return RepairPlan(NEW_MEMBER, there, "the node has to be removed from the cluster, and added as a new member")
+        existing = tuple(path / name for name in names if (path / name).exists())
+        return RepairPlan(NEW_MEMBER, existing, "the node has to be removed from the cluster, and added as a new member")
     if STORE in parts and report.log.base_index == 0:
         return RepairPlan(REPLAY, (*snapshots, path / "store"), "the node makes its state anew from its log")
     if STORE in parts:
@@ -68,8 +68,8 @@ def execute_repair(report: CheckReport, plan: RepairPlan) -> Path | None:
     if plan.kind == NOTHING:
         return None
     destination = _create_quarantine_directory(path)
-    for one in plan.quarantine:
-        one.rename(destination / one.name)
+    for source in plan.quarantine:
+        source.rename(destination / source.name)
         sync_directory(destination)
         sync_directory(path)
     if plan.kind in (REPLAY, FETCH):

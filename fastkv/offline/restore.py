@@ -260,8 +260,8 @@ def _members(config: NodeConfig, previous: Membership) -> Membership:
 def _fingerprint(cluster: str, meta: StoreMeta) -> str:
     """Equal for all nodes whose logs may go on from each other: nodes refuse one that has another."""
     ids = Membership.decode(meta.membership).voters
-    said = (cluster, ids, meta.applied_index, meta.applied_term, meta.revision, meta.state_hash)
-    return f"{xxh3_64_intdigest(repr(said).encode()):016x}"
+    fields = (cluster, ids, meta.applied_index, meta.applied_term, meta.revision, meta.state_hash)
+    return f"{xxh3_64_intdigest(repr(fields).encode()):016x}"
 
 
 def _copy_store(file: Path, backup: Backup, store: Path, progress: Progress) -> None:

@@ -97,7 +97,7 @@ class NodeBuilder:
             verify_bytes=storage.verify_bytes,
             on_checkpoint=on_checkpoint,
             throttle=Throttle(lambda: self.log),
-            copy=copy,
+            mirror=copy,
         )
         if copy is not None:
             postgres.rebuild_store_if_lost(self.store, copy, directory)

@@ -42,8 +42,8 @@ def read_base_index(path: Path, segment_id: int) -> int:
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
     header = parse_segment_header(head)
-    place = log_position(segment_id, SEGMENT_HEADER_BYTES)
-    record = parse_record(head, SEGMENT_HEADER_BYTES, place, header.salt) if header else None
+    position = log_position(segment_id, SEGMENT_HEADER_BYTES)
+    record = parse_record(head, SEGMENT_HEADER_BYTES, position, header.salt) if header else None
     if record is None:
         raise BadArchive(f"{path} is damaged: its beginning cannot be read")
     return parse_state(head[SEGMENT_HEADER_BYTES + WAL_RECORD_HEADER_BYTES :][: record.length]).end_index
@@ -104,8 +104,8 @@ class ArchivedLog:
     def entries(self, first: int, last: int) -> Iterator[Segment]:
         """The committed entries `first` to `last`, in runs. BadArchive."""
         if not self.first <= first or last > self.last:
-            there = f"entries {self.first} to {self.last}"
-            raise BadArchive(f"the archive in {self.path} has {there}, not {first} to {last}")
+            available = f"entries {self.first} to {self.last}"
+            raise BadArchive(f"the archive in {self.path} has {available}, not {first} to {last}")
         try:
             yield from read_entries(self.path, self._index, self._salt, first, last)
         except DamagedLog as error:

@@ -42,8 +42,8 @@ from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 
 __all__ = [
     "MAGIC", "PART_SUFFIX", "TRAILER_BYTES", "VERSION", "WRITEBACK_BYTES", "Backup", "BackupWriter", "Progress",
-    "copy_state", "encode_trailer", "give_name", "no_progress", "read_backup", "remove_leftovers", "verify_backup",
-    "verify_state", "write_all",
+    "copy_state", "encode_trailer", "no_progress", "read_backup", "remove_leftovers", "rename_no_replace",
+    "verify_backup", "verify_state", "write_all",
 ]  # fmt: skip
 
 WRITEBACK_BYTES = 2 << 20
@@ -65,12 +65,12 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
     checksum, done = xxh3_64(), 0
     source = open_for_reading(path)
     try:
-        with mmap.mmap(-1, CHUNK_BYTES) as memory, memoryview(memory) as whole:
+        with mmap.mmap(-1, CHUNK_BYTES) as memory, memoryview(memory) as buffer:
             while done < backup.image_bytes:
-                got = min(os.preadv(source, [whole], done), backup.image_bytes - done)
+                got = min(os.preadv(source, [buffer], done), backup.image_bytes - done)
                 if not got:
                     raise BadBackup(f"{path} has ended after {done} bytes while it was read")
-                with whole[:got] as chunk:
+                with buffer[:got] as chunk:
                     checksum.update(chunk)
                     if target >= 0:
                         write_all(target, chunk)
@@ -87,9 +87,9 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
 def verify_state(path: Path, backup: Backup) -> None:
     """Hold the state at the beginning of a file against what is said of it: pages, content, and how far it goes."""
     meta, cluster, node = _verify_store(path)
-    said = (backup.index, backup.term, backup.revision, backup.keys, backup.state_hash, backup.cluster, backup.node)
+    expected = (backup.index, backup.term, backup.revision, backup.keys, backup.state_hash, backup.cluster, backup.node)
     found = (meta.applied_index, meta.applied_term, meta.revision, meta.key_count, f"{meta.state_hash:016x}")
-    if said != (*found, cluster, node):
+    if expected != (*found, cluster, node):
         raise BadBackup(f"{path} is not what it says that it is")
 
 

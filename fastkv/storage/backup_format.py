@@ -68,8 +68,8 @@ def encode_trailer(backup: Backup) -> bytes:
     """The page behind the state."""
     fields = asdict(backup)
     lag = _LAG.pack(fields.pop("time_lag_ms"))
-    said = json.dumps(fields, sort_keys=True).encode()
-    body = _HEAD.pack(MAGIC, VERSION, len(said)) + said + lag
+    encoded = json.dumps(fields, sort_keys=True).encode()
+    body = _HEAD.pack(MAGIC, VERSION, len(encoded)) + encoded + lag
     body += bytes(TRAILER_BYTES - _CHECKSUM_BYTES - len(body))
     return body + xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
 

@@ -59,7 +59,7 @@ class DirectWriter:
         self._buffered = 0
         # Memory of its own pages: aligned.
         self._chunk, self._other = (memoryview(mmap.mmap(-1, CHUNK_BYTES)) for _ in range(2))
-        self._thread = ThreadPoolExecutor(1, "piece")
+        self._thread = ThreadPoolExecutor(1, "direct-io")
         self._writing: Future[None] | None = None
 
     def get_buffer(self) -> memoryview:
@@ -78,9 +78,9 @@ class DirectWriter:
         left = memoryview(data)
         while left:
             buffer = self.get_buffer()
-            some, left = left[: len(buffer)], left[len(buffer) :]
-            buffer[: len(some)] = some
-            self.buffer_updated(len(some))
+            part, left = left[: len(buffer)], left[len(buffer) :]
+            buffer[: len(part)] = part
+            self.buffer_updated(len(part))
 
     def flush(self) -> None:
         """Write everything into the file, without a sync."""

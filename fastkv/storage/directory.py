@@ -107,27 +107,27 @@ class DataDirectory:
 
     def _check_identity(self, cluster: str, node_id: str) -> None:
         path = self.path / IDENTITY_FILE
-        drawn = generate_disk_id()
-        ours: dict[str, object] = {"format": FORMAT, "cluster": cluster, "node_id": node_id, "disk": drawn}
+        new_disk_id = generate_disk_id()
+        expected: dict[str, object] = {"format": FORMAT, "cluster": cluster, "node_id": node_id, "disk": new_disk_id}
         if not path.exists():
             if self.wal_path.exists() or self.store_path.exists():
                 raise StorageError(f"{self.path} has data, but no identity.json that says whose it is")
-            write_identity(path, ours)
-            self.disk = drawn
+            write_identity(path, expected)
+            self.disk = new_disk_id
             return
-        theirs = read_identity(path)
+        stored = read_identity(path)
         for name, what in (("node_id", "node"), ("cluster", "cluster")):
-            if theirs[name] != ours[name]:
-                raise WrongDirectory(f"{self.path} belongs to {what} {theirs[name]!r}, not to {what} {ours[name]!r}")
-        if "disk" not in theirs:        # made by a version that did not draw one
-            theirs["disk"] = drawn
-            write_identity(path, theirs)
-        disk = theirs["disk"]
+            if stored[name] != expected[name]:
+                raise WrongDirectory(f"{self.path} belongs to {what} {stored[name]!r}, not to {what} {expected[name]!r}")
+        if "disk" not in stored:        # made by a version that did not draw one
+            stored["disk"] = new_disk_id
+            write_identity(path, stored)
+        disk = stored["disk"]
         if not isinstance(disk, int) or disk <= 0:
             raise StorageError(f"{path} says disk {disk!r}, which is no number of a directory")
         self.disk = disk
-        self.joins = theirs.get("joins") is True
-        self.restored = str(theirs.get("restored", ""))
+        self.joins = stored.get("joins") is True
+        self.restored = str(stored.get("restored", ""))
 
     def record_restore(self, restored: str) -> None:
         """Remember which restore has made this directory."""

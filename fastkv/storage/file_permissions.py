@@ -53,9 +53,9 @@ def owner_hint(path: Path) -> str:
         return "Run this as the user to whom the directory belongs"
 
 
-def chown_to_owner(path: Path, *made: Path) -> None:
+def chown_to_owner(path: Path, *created: Path) -> None:
     """Give files that root has made in a data directory to its owner, who runs the node."""
     if os.geteuid() == 0:
         owner = path.stat()
-        for one in made:
-            os.chown(one, owner.st_uid, owner.st_gid)
+        for file in created:
+            os.chown(file, owner.st_uid, owner.st_gid)

@@ -36,9 +36,9 @@ def read_identity(path: Path) -> dict[str, object]:
         raise StorageError(f"{path} cannot be read: {error}{_REPAIR_HINT}") from error
     if not isinstance(identity, dict) or not identity.keys() >= {"format", "cluster", "node_id"}:
         raise StorageError(f"{path} does not say whose data this is{_REPAIR_HINT}")
-    said = identity.pop("checksum", None)      # one of an older version has none
-    as_written = said in (None, _checksum(identity)) and identity.keys() <= _KEYS
-    if identity["format"] != FORMAT or not as_written:
+    checksum = identity.pop("checksum", None)      # one of an older version has none
+    is_intact = checksum in (None, _checksum(identity)) and identity.keys() <= _KEYS
+    if identity["format"] != FORMAT or not is_intact:
         raise StorageError(f"{path} is damaged: it is not what was written{_REPAIR_HINT}")
     return identity
 
@@ -48,10 +48,10 @@ def newer_format(path: Path) -> int:
     try:
         with path.open("rb") as file:
             identity = json.loads(file.read(MAX_IDENTITY_BYTES))
-        said, found = identity.pop("checksum", None), int(identity["format"])
+        checksum, found = identity.pop("checksum", None), int(identity["format"])
     except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
         return 0
-    return found if found > FORMAT and said in (None, _checksum(identity)) else 0
+    return found if found > FORMAT and checksum in (None, _checksum(identity)) else 0
 
 
 _KEYS = {"format", "cluster", "node_id", "disk", "joins", "restored"}

@@ -80,7 +80,7 @@ class LogStore(Protocol):
     def retention_index(self, nbytes: int) -> int:
         """The largest index with `nbytes` of log behind it on the disk, roughly; that of the base for a shorter log."""
 
-    def poll(self, passed: int = 1) -> None:
+    def poll(self, ticks: int = 1) -> None:
         """Called on each tick: look again at a disk that was full, tidy up behind."""
 
     def close(self) -> None:

@@ -64,8 +64,8 @@ def test_a_closed_directory_beside_is_nobodys_data(tmp_path: Path) -> None:
     script = f"""
 import pathlib
 from fastkv.config import load_config
-from fastkv.offline.bootstrap_check import look_for_data
-print(look_for_data(load_config(None, {{}}, {{"data_dir": {str(tmp_path)!r}}})))
+from fastkv.offline.bootstrap_check import check_first_start
+print(check_first_start(load_config(None, {{}}, {{"data_dir": {str(tmp_path)!r}}})))
 """
     command = [*(CLOSED_TO_ROOT if os.geteuid() == 0 else ()), sys.executable, "-c", script]
     assert "begins cluster" in subprocess.run(command, capture_output=True, text=True, check=True).stdout

@@ -285,7 +285,7 @@ class MemoryLogStore:
             # As on a real disk, nothing goes before what follows it is durable. The next call comes with the next tick.
             self._disk.durable.compact(index)
 
-    def poll(self, passed: int = 1) -> None:
+    def poll(self, ticks: int = 1) -> None:
         """There is nothing aside that could fail."""
 
     def stalled_ns(self) -> int:

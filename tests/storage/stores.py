@@ -41,7 +41,7 @@ class Opened:
             post_to_loop=lambda callback, *arguments: self.posted.put((callback, arguments)),
             max_views=max_views,
             on_checkpoint=self.checkpoint_seconds.append,
-            copy=copy,
+            mirror=copy,
         )
 
     def __enter__(self) -> Opened:

@@ -11,7 +11,7 @@ import pytest
 
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import StoreFull, StoreMeta
-from fastkv.storage.lmdb import backup_stream as backup_stream
+from fastkv.storage.lmdb import backup_stream
 from fastkv.storage.lmdb import store as lmdb_store
 from fastkv.storage.lmdb.backup_stream import StreamAborted
 from tests.storage.logs import patch

@@ -34,7 +34,7 @@ from tests.storage.stores import changes_of, meta_at
 posted = queue.SimpleQueue()
 engine = pickle.loads(bytes.fromhex(sys.argv[2]))
 store = LmdbStore(pathlib.Path(sys.argv[1]), cluster="c", node_id="node-1", map_bytes=1 << 26,
-                  poster=lambda *call: posted.put(call), copy=engine.copy())
+                  post_to_loop=lambda *call: posted.put(call), mirror=engine.copy())
 held = store.view()
 print("ready", flush=True)
 index = store.meta.applied_index

@@ -39,10 +39,10 @@ def test_the_environment_does_not_choose_the_format_of_a_new_store(tmp_path: Pat
     """LMDB_DEFAULT_LIB_VERSION is read once, when the package is imported."""
     script = f"""
 import pathlib
-from fastkv.storage.lmdb.verify import survey
+from fastkv.storage.lmdb.verify import check_store
 from fastkv.storage.lmdb.prepare import create
 path = pathlib.Path({str(tmp_path)!r})
 create(path)
-assert not survey(path / "data.mdb", content_limit_bytes=1 << 20).damages
+assert not check_store(path / "data.mdb", content_limit_bytes=1 << 20).corruptions
 """
     subprocess.run([sys.executable, "-c", script], env={"LMDB_DEFAULT_LIB_VERSION": "1"}, check=True, timeout=60)

@@ -345,12 +345,12 @@ with opened(path) as wal:
 resource.setrlimit(resource.RLIMIT_FSIZE, (4096, resource.RLIM_INFINITY))
 with opened(path, segment_bytes=8192) as wal:
     index = 0
-    while wal.has_room(100):
+    while wal.has_space(100):
         index += 1
         write(wal, run(index, 1, bytes(100)))
     print(index, not wal._preparer.has_space(), len(list(path.glob("*.tmp"))))
     resource.setrlimit(resource.RLIMIT_FSIZE, (resource.RLIM_INFINITY, resource.RLIM_INFINITY))
-    while not wal.has_room(100):
+    while not wal.has_space(100):
         wal.poll()
     for index in range(index + 1, index + 100):
         write(wal, run(index, 1, bytes(100)))

@@ -55,8 +55,8 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, ur
     number = transaction.id()
     offset = number % META_PAGES * read_page_bytes(fd)
     previous = os.pread(fd, META_BYTES, offset + META_OFFSET)
-    said = _MAGIC + _TRANSACTION.pack(number) + previous
-    os.pwrite(fd, said + _TRANSACTION.pack(xxh3_64_intdigest(said)), offset + UNDO_OFFSET)
+    undo = _MAGIC + _TRANSACTION.pack(number) + previous
+    os.pwrite(fd, undo + _TRANSACTION.pack(xxh3_64_intdigest(undo)), offset + UNDO_OFFSET)
     try:
         sync_file(fd, data_only=True)
     except SyncFailed as failure:

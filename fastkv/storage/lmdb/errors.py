@@ -21,8 +21,8 @@ def is_no_space(error: BaseException) -> bool:
     Where it was LMDB's own sync that found no room, that is no harm: a transaction that failed is never built upon, and
     the next one writes each of its pages anew before it syncs them.
     """
-    said = isinstance(error, lmdb.Error) and any(text in str(error) for text in NO_SPACE_TEXTS)
-    return said or is_disk_full(error)
+    reported = isinstance(error, lmdb.Error) and any(text in str(error) for text in NO_SPACE_TEXTS)
+    return reported or is_disk_full(error)
 
 
 def is_io_error(error: BaseException) -> bool:

@@ -55,9 +55,9 @@ def newer_meta_format(stored: bytes) -> int:
 
     Every later format keeps its number at the beginning, and the checksum of all before at the end.
     """
-    body, said = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
+    body, checksum = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
     version = int.from_bytes(body[:4], "little")
-    return version if version > FORMAT and said == xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little") else 0
+    return version if version > FORMAT and checksum == xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little") else 0
 
 
 def decode_meta(stored: bytes, path: Path) -> StoreMeta:
@@ -69,8 +69,8 @@ def decode_meta(stored: bytes, path: Path) -> StoreMeta:
         )
     version = int.from_bytes(stored[:4], "little")
     if version == FORMAT:
-        stored, said = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
-        if said != xxh3_64_intdigest(stored).to_bytes(_CHECKSUM_BYTES, "little"):
+        stored, checksum = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
+        if checksum != xxh3_64_intdigest(stored).to_bytes(_CHECKSUM_BYTES, "little"):
             raise StorageError(f"the store in {path} has a meta record with a wrong checksum")
     elif len(stored) >= 4 and version != UNCHECKED_FORMAT:
         raise StorageError(f"the store in {path} has format {version}; this version of fastkv reads format {FORMAT}")

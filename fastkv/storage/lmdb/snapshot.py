@@ -182,12 +182,12 @@ class LmdbIncomingSnapshot:
         """Bytes that are here: where to go on."""
 
     def _open(self) -> int:
-        said = json.dumps(asdict(self.info), sort_keys=True)
+        encoded = json.dumps(asdict(self.info), sort_keys=True)
         info = self._part / INFO_FILE
-        if not info.exists() or info.read_text() != said:
+        if not info.exists() or info.read_text() != encoded:
             shutil.rmtree(self._part, ignore_errors=True)
             self._part.mkdir()
-            info.write_text(said)
+            info.write_text(encoded)
         self._fd = os.open(self._part / DATA_FILE, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         size = os.fstat(self._fd).st_size
         if size > self.info.nbytes:

@@ -54,5 +54,5 @@ class _Check(threading.Thread):
 def _fingerprint(path: Path) -> object:
     """Which file this is, and its settled commits: to take back one that is not settled changes neither."""
     with path.open("rb") as file:
-        said = os.fstat(file.fileno())
-        return said.st_ino, said.st_size, read_metas(file.fileno(), said.st_size)
+        stat = os.fstat(file.fileno())
+        return stat.st_ino, stat.st_size, read_metas(file.fileno(), stat.st_size)

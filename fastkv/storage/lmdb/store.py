@@ -305,8 +305,8 @@ class LmdbStore:
 
     def _free_bytes(self) -> int:
         """What the file system has left."""
-        said = os.statvfs(self._path)
-        return said.f_bavail * said.f_frsize
+        stat = os.statvfs(self._path)
+        return stat.f_bavail * stat.f_frsize
 
     def _has_space(self, changes: Changes, free_bytes: int) -> bool:
         """Whether the file system would give the file as much more as a transaction of these changes may take.
@@ -333,9 +333,9 @@ class LmdbStore:
     def _on_checkpoint_done(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
             return          # posted just before `close`: durable or not, the next start will see
-        if (away := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
-            self._mirror_error = away
-            log.warning("%s", f"checkpoints wait: {away}" if away else "checkpoints reach PostgreSQL again")
+        if (failure := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
+            self._mirror_error = failure
+            log.warning("%s", f"checkpoints wait: {failure}" if failure else "checkpoints reach PostgreSQL again")
         if isinstance(error, lmdb.MapFullError):
             self._wanted_map_bytes = 2 * self._environment.info()["map_size"]
             error = StoreFull(f"the store's map is full; it grows to {self._wanted_map_bytes} bytes")
@@ -360,26 +360,26 @@ class LmdbStore:
 
     def _make_snapshot(self) -> None:
         lower_io_priority()
-        made: tuple[Path, SnapshotInfo] | None = None
+        created: tuple[Path, SnapshotInfo] | None = None
         error: BaseException | None = None
         try:
-            made = make_snapshot(self._environment, self._snapshot_directory)
-            if self._snapshot is not None and self._snapshot[0] != made[0]:
+            created = make_snapshot(self._environment, self._snapshot_directory)
+            if self._snapshot is not None and self._snapshot[0] != created[0]:
                 self._snapshot[0].unlink(missing_ok=True)      # whoever still reads it has it open
         except Exception as failure:        # whatever it is, the loop has to hear of it
             error = StoreFull(f"no room for a snapshot: {failure}") if is_no_space(failure) else failure
-        self._post_to_loop(self._on_snapshot_done, made, error)
+        self._post_to_loop(self._on_snapshot_done, created, error)
 
-    def _on_snapshot_done(self, made: tuple[Path, SnapshotInfo] | None, error: BaseException | None) -> None:
-        wanted, self._snapshot_waiters = self._snapshot_waiters, []
+    def _on_snapshot_done(self, created: tuple[Path, SnapshotInfo] | None, error: BaseException | None) -> None:
+        waiters, self._snapshot_waiters = self._snapshot_waiters, []
         if self._closed:
             return
         if isinstance(error, OSError):
             raise error         # the disk fails, or a sync has: nothing is to be tried again
-        if made is not None:
-            self._snapshot = made
-        for done in wanted:
-            done(None if made is None else LmdbSnapshot(*made), error)
+        if created is not None:
+            self._snapshot = created
+        for done in waiters:
+            done(None if created is None else LmdbSnapshot(*created), error)
 
     def stream(self, done: StreamDone) -> None:
         """The same, for somebody who takes it at once: straight from the store, without a file of it. See `LmdbStream`.

@@ -225,9 +225,9 @@ def _map_address(fd: int) -> int:
     inode = os.fstat(fd).st_ino
     with open("/proc/self/maps", encoding="utf-8", errors="replace") as maps:
         for line in maps:
-            place, _, offset, _, number, *_ = line.split(maxsplit=5)
+            addresses, _, offset, _, number, *_ = line.split(maxsplit=5)
             if int(number) == inode and not int(offset, 16):
-                return int(place.partition("-")[0], 16)
+                return int(addresses.partition("-")[0], 16)
     raise StorageError("LMDB has not mapped the store's file")
 
 
@@ -367,17 +367,17 @@ class _StoreChecker:
         self, walk: PageWalk, tree: Tree, what: str, *, numbers: bool = False, content: bool = False,
         items: list[tuple[bytes, int, bytes]] | None = None,
     ) -> None:
-        said = (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
+        expected = (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
         before = walk.corruption_count
         found = (0, 0, 0, 0)
         if tree.root != NO_PAGE:
             *counts, digest = walk.walk(tree.root, tree.depth, numbers=numbers, content=content, items=items)
             found = (counts[0], counts[1], counts[2], counts[3])
             self._digest = (self._digest + digest) & NO_PAGE
-        if found != said and walk.corruption_count == before:
+        if found != expected and walk.corruption_count == before:
             self._report(
                 f"{what} has {found[0]} branch, {found[1]} leaf, {found[2]} overflow pages and {found[3]} entries, and "
-                f"is said to have {said[0]}, {said[1]}, {said[2]} and {said[3]}"
+                f"is said to have {expected[0]}, {expected[1]}, {expected[2]} and {expected[3]}"
             )
 
     def _check_free(self, walk: PageWalk, lists: list[tuple[bytes, int, bytes]], meta: MetaPage) -> None:

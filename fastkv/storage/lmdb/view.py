@@ -24,15 +24,15 @@ class LmdbView:
         with cursor:
             # The cursor's own iterators take a fraction of the time of a call for each step.
             if reverse:
-                there = cursor.set_range(end) if end else False
-                there = cursor.prev() if there else cursor.last()
-                for item in cursor.iterprev() if there else ():
+                found = cursor.set_range(end) if end else False
+                found = cursor.prev() if found else cursor.last()
+                for item in cursor.iterprev() if found else ():
                     if item[0] < start:
                         return
                     yield item
             else:
-                there = cursor.set_range(start) if start else cursor.first()
-                for item in cursor.iternext() if there else ():
+                found = cursor.set_range(start) if start else cursor.first()
+                for item in cursor.iternext() if found else ():
                     if end and item[0] >= end:
                         return
                     yield item

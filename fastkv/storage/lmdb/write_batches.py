@@ -46,9 +46,9 @@ def throttled_batches(items: Items, urgent: Callable[[], bool]) -> Iterator[tupl
 
     A burst is short in number and, but for a single long record, in bytes.
     """
-    rest = iter(items)
+    remaining = iter(items)
     began, used = time.monotonic(), time.thread_time()
-    while any(batch := take_batch(rest, BATCH_ITEMS, BATCH_BYTES)):
+    while any(batch := take_batch(remaining, BATCH_ITEMS, BATCH_BYTES)):
         yield batch
         if (took_s := time.monotonic() - began) >= BATCH_S:
             if not urgent():

@@ -351,10 +351,10 @@ def repair(directory: Path, result: ScanResult) -> None:
         sync_directory(directory)
     if result.torn is not None:
         overwrite(result.torn, None)
-    unsure = result.durable_position
+    unconfirmed = result.durable_position
     for found in result.files:
-        if found.segment_id >= unsure >> 32:
-            start = unsure & 0xFFFF_FFFF if found.segment_id == unsure >> 32 else 0
+        if found.segment_id >= unconfirmed >> 32:
+            start = unconfirmed & 0xFFFF_FFFF if found.segment_id == unconfirmed >> 32 else 0
             last = found.segment_id == result.end >> 32
             stop = result.end & 0xFFFF_FFFF if last else found.path.stat().st_size
             with found.path.open("rb") as file:
@@ -383,8 +383,8 @@ def _corrupt_start_error(path: Path, offset: int) -> DamagedLog:
 
 def _truncated_error(path: Path, nbytes: int, capacity: int = 0) -> DamagedLog:
     """The error for a segment that was cut: no torn write, because a segment has its full size from the beginning."""
-    whole = f"of its {capacity}" if capacity else f"and the smallest segment has {MIN_SEGMENT_BYTES}"
-    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {nbytes}: it has {nbytes} bytes {whole}"))
+    expected = f"of its {capacity}" if capacity else f"and the smallest segment has {MIN_SEGMENT_BYTES}"
+    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {nbytes}: it has {nbytes} bytes {expected}"))
 
 
 def _lost_end_error(result: ScanResult, sealed: int) -> DamagedLog:

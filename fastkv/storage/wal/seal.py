@@ -46,8 +46,8 @@ def read_seal(directory: Path) -> Seal | None:
     if len(stored) != _SEAL.size:
         return None
     magic, position, salt, checksum = _SEAL.unpack(stored)
-    whole = magic == _MAGIC and checksum == xxh3_64_intdigest(stored[:_CHECKED])
-    return Seal(position, salt) if whole else None
+    intact = magic == _MAGIC and checksum == xxh3_64_intdigest(stored[:_CHECKED])
+    return Seal(position, salt) if intact else None
 
 
 def newer_seal_format(path: Path) -> int:

@@ -45,7 +45,7 @@ class SegmentFile:
     """One segment of the log, open."""
 
     __slots__ = (
-        "bare", "base_index", "base_term", "capacity", "fd", "first_ticket", "path", "segment_id",
+        "base_index", "base_term", "capacity", "fd", "first_ticket", "path", "segment_id", "sparse",
     )  # fmt: skip
 
     def __init__(self, segment_id: int, path: Path, *, sparse: bool = False) -> None:

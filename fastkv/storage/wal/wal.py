@@ -326,7 +326,7 @@ class Wal:
         """Entries in a group commit: see `WalWriter.batch_entries`."""
         return self._writer.batch_entries
 
-    def poll(self, passed: int = 1) -> None:
+    def poll(self, ticks: int = 1) -> None:
         """To be called when ticks have passed: raises what failed aside, and looks again at a disk that was full."""
         now = time.monotonic()
         retry = now >= self._retry_at and not self._writer.full
@@ -340,7 +340,7 @@ class Wal:
         if self._ticket != self._polled_ticket:
             self._polled_ticket, self._quiet_ticks = self._ticket, 0
             return
-        self._quiet_ticks += passed
+        self._quiet_ticks += ticks
         if self._quiet_ticks >= SEAL_AFTER_TICKS and self._sealed_ticket != self._ticket == self._writer.durable_ticket:
             self._seal()
 
@@ -436,9 +436,9 @@ class Wal:
     def close(self) -> None:
         """Make everything durable, and close. OSError where that has failed, or a full disk had no room for it."""
         if self._writer.error is None and self._sealed_ticket != self._ticket:
-            while not (there := self._writer.wait(self._ticket, CLOSE_POLL_S)) and not self._writer.full:
+            while not (durable := self._writer.wait(self._ticket, CLOSE_POLL_S)) and not self._writer.full:
                 pass
-            if there:
+            if durable:
                 self._seal()
         self._writer.close()
         self._preparer.close()
