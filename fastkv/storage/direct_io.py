@@ -14,6 +14,7 @@ import fcntl
 import mmap
 import os
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 from fastkv.storage.fsync import sync_file
@@ -37,6 +38,15 @@ def open_for_reading(path: Path) -> int:
             raise
         _set_direct(fd, False)
     return fd
+
+
+def read_into_memory(path: Path) -> memoryview:
+    """All bytes of a file that does not grow. OSError."""
+    with path.open("rb") as file:
+        memory = mmap.mmap(-1, os.fstat(file.fileno()).st_size or 1, flags=mmap.MAP_PRIVATE)
+        with suppress(OSError):     # a kernel may have none
+            memory.madvise(mmap.MADV_HUGEPAGE)
+        return memoryview(memory)[: file.readinto(memory)]
 
 
 def _set_direct(fd: int, on: bool) -> None:

@@ -27,9 +27,8 @@ from fastkv.storage.wal.format import (
     parse_segment_header,
     record_bytes,
 )
-from fastkv.storage.wal.recovery import ScanResult, records_after, scan, segment_path
+from fastkv.storage.wal.recovery import ScanResult, is_config_entry, records_after, scan, segment_path
 from fastkv.storage.wal.seal import read_seal
-from fastkv.storage.wal.tail import is_config_entry
 
 HEXADECIMAL = 16
 
