@@ -27,7 +27,6 @@ from fastkv.config.loader import (
     load_with_origins,
     parse_host_port,
 )
-from fastkv.config.security import SecuritySettings, TlsSettings
 from fastkv.config.settings import (
     BackupSettings,
     ClusterSettings,
@@ -38,8 +37,10 @@ from fastkv.config.settings import (
     NodeConfig,
     PostgresSettings,
     RaftSettings,
+    SecuritySettings,
     ServerSettings,
     StorageSettings,
+    TlsSettings,
 )
 from fastkv.config.validation import Origins, interfaces, is_loopback
 

@@ -13,9 +13,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from fastkv.config.fields import file, setting, whole
+from fastkv.config.fields import OFF, file, setting, whole
 from fastkv.config.parsers import Rule, read_host, to_the_letter
-from fastkv.config.security import AuthSettings, PeerTlsSettings, SecuritySettings, TlsSettings
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 KIB = 1024
@@ -354,6 +353,75 @@ class LoggingSettings:
     )
     format: str = setting(
         "console", Rule(str, "For a person, or one JSON object a line.", choices=("console", "json"))
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class SecuritySettings:
+    """Protection against exposing an unsecured node."""
+
+    insecure: bool = setting(
+        False,
+        Rule(
+            bool,
+            "Must be true to listen beyond this machine, unless every connection is encrypted and every client signs "
+            "in (`auth.enabled`) or has a certificate (`tls.verify_clients`).",
+        ),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class PeerTlsSettings:
+    """Certificates for connections between nodes, if they differ from those for clients."""
+
+    cert: str = file("This node's certificate for other nodes. `off`: that of `tls`.")
+    key: str = file("Its key. `off`: in the same file.", secret=True)
+    ca: str = file("Who signs the certificates of nodes. `off`: `tls.ca`.")
+
+
+@dataclass(frozen=True, slots=True)
+class TlsSettings:
+    """TLS encryption and certificate verification."""
+
+    cert: str = file("This node's certificate, in PEM, with those between it and the authority. `off`: no TLS.")
+    key: str = file("The certificate's key. `off`: it is in the same file.", secret=True)
+    ca: str = file("Who signs the certificates of nodes and clients. A cluster of several nodes needs it.")
+    required: bool = setting(
+        True,
+        Rule(
+            bool,
+            "Whether connections in clear text are refused. `false` is for the time in which a running cluster is "
+            "changed over.",
+        ),
+    )
+    verify_clients: bool = setting(
+        False,
+        Rule(bool, "Whether clients need a certificate that `tls.ca` has signed. Health checks need none."),
+    )
+    peers: PeerTlsSettings = field(default_factory=PeerTlsSettings)
+
+    @property
+    def enabled(self) -> bool:
+        """Whether this node has a certificate."""
+        return self.cert != OFF
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether TLS is enabled and plaintext connections are rejected."""
+        return self.enabled and self.required
+
+
+@dataclass(frozen=True, slots=True)
+class AuthSettings:
+    """Client authentication."""
+
+    enabled: bool = setting(
+        False,
+        Rule(bool, "Whether clients have to say who they are, and may do only what their [roles](security.md) allow."),
+    )
+    admin_file: str = file(
+        "A file with the first user, as `NAME:PASSWORD`. A cluster that has no users yet makes them its administrator.",
+        secret=True,
     )
 
 

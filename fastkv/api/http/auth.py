@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from fastkv.api.http.context import Context
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.service.principal import Caller
 

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from fastkv.api.http.context import Context
 from fastkv.api.http.params import MAX_REVISION, Params
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import METRICS, NO_STORE, RETRY_AFTER, HttpError, json_body
 from fastkv.version import __version__
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES

@@ -11,9 +11,8 @@ import gzip
 from pathlib import Path
 from typing import NamedTuple
 
-from fastkv.api.http.context import Context
 from fastkv.api.http.params import Params
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NO_STORE, HttpError
 
 DIRECTORY = Path(__file__).parent / "static"

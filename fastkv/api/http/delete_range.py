@@ -10,10 +10,9 @@ from __future__ import annotations
 from fastkv._core.codes import MAX_KEY_BYTES, Consistency, Opcode, Status
 from fastkv._core.log.command import prefix_end
 from fastkv._core.operations import OPERATIONS
-from fastkv.api.http.context import Context
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
 from fastkv.api.http.scan import Range
 from fastkv.wire.client import decode_scan_page

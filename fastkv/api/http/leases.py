@@ -7,11 +7,10 @@ from typing import Any
 
 from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.api.http.body_parser import json_of
-from fastkv.api.http.context import Context
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import MAX_LEASE, Params, idempotency_key, invalid, shown
 from fastkv.api.http.params import ttl_ms as checked_ttl_ms
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import error_from_status, json_body, set_bytes
 from fastkv.service.chunked import map_in_chunks
 from fastkv.wire.transactions import encode_lease_argument

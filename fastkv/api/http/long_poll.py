@@ -7,9 +7,8 @@ import asyncio
 from collections.abc import Callable
 
 from fastkv._core.codes import Consistency, Status
-from fastkv.api.http.context import Context
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
-from fastkv.api.http.request import Finish, Request
+from fastkv.api.http.request import Context, Finish, Request
 from fastkv.api.http.responses import read_error
 from fastkv.node.watches import Wanted
 from fastkv.service.interface import Deliver

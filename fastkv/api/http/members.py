@@ -6,9 +6,8 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv.api.http.body_parser import json_object
-from fastkv.api.http.context import Context
 from fastkv.api.http.params import Params, invalid, percent_decode, shown
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
 
 PREFIX = b"/cluster/members/"

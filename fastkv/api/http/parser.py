@@ -10,6 +10,7 @@ The parser does no I/O: it takes bytes and returns events.
 from __future__ import annotations
 
 import re
+from enum import Enum
 from typing import Final
 from urllib.parse import quote
 
@@ -21,7 +22,6 @@ from httptools import (
     HttpRequestParser,
 )
 
-from fastkv.api.http.parser_events import Asked, Event, Sign
 from fastkv.api.http.responses import RETRY_AFTER, HttpError
 
 HEAD_LIMIT_BYTES: Final = 16 * 1024
@@ -53,6 +53,36 @@ _KNOWN_HEADERS: Final = frozenset(
     }
 )
 """The headers that this server uses. All others are discarded."""
+
+
+class Asked:
+    """A complete request or, if it was rejected, the part that was received."""
+
+    __slots__ = ("body", "failure", "headers", "http_1_0", "keep_alive", "method", "path", "query")
+
+    def __init__(self, target: bytes) -> None:
+        self.method = b""
+        """Empty until the headers are complete."""
+        self.path = target
+        """Percent-encoded, like the query. While the request is incomplete, the whole target received so far."""
+        self.query = b""
+        self.headers: dict[bytes, bytes] = {}
+        """Known headers only, by lowercase name. Repeated headers are joined with a comma."""
+        self.body = b""
+        self.keep_alive = True
+        self.http_1_0 = False
+        self.failure: HttpError | None = None
+        """The error response, if the request was rejected before reaching a handler."""
+
+
+class Sign(Enum):
+    """An event about a request that is not complete yet."""
+
+    CONTINUE_DUE = "the client waits for a 100 Continue before it sends the body"
+    UNFINISHED = "a request has begun, and more of it is to come"
+
+
+Event = Asked | Sign
 
 
 class Budget:

@@ -17,8 +17,7 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final, Protocol, cast
 
-from fastkv.api.http.parser import Budget, RequestReader
-from fastkv.api.http.parser_events import Asked, Event, Sign
+from fastkv.api.http.parser import Asked, Budget, Event, RequestReader, Sign
 from fastkv.api.http.request import Request, Surroundings
 from fastkv.api.http.responses import CONTINUE
 from fastkv.config import Limits

@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
-from fastkv.api.http.parser_events import Asked
+from fastkv.api.http.parser import Asked
 from fastkv.api.http.responses import (
     EVENTS,
     JSON,
@@ -24,6 +24,8 @@ from fastkv.api.http.responses import (
     json_body,
     not_modified,
 )
+from fastkv.config import Limits
+from fastkv.service.interface import Service
 from fastkv.service.principal import Caller
 from fastkv.service.request_metrics import RequestMetrics
 
@@ -34,6 +36,13 @@ CLIENT_GONE = "CLIENT_GONE"
 
 Finish = Callable[["Request", int, int, int, bytes], None]
 """A handler's callback for the node's result: `finish(request, status, flags, revision, payload)`."""
+
+
+class Context(NamedTuple):
+    """The node's service and limits, passed to every handler."""
+
+    service: Service
+    limits: Limits
 
 
 class Spans(Protocol):

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from fastkv.api.http import cluster, console, delete_range, in_place, kv, leases, members, scan, txn, watch
+from fastkv.api.http import cluster, console, delete_range, kv, leases, members, scan, txn, watch
 from fastkv.api.http.auth import identify
-from fastkv.api.http.context import Context
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 
 Handler = Callable[[Context, Request], None]
@@ -30,7 +29,7 @@ def _route(**handlers: tuple[str, Handler]) -> Route:
 
 
 KEY_PREFIX: Final = b"/kv/"
-KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", in_place.change))
+KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", kv.change))
 LEASE = _route(
     GET=("lease_show", leases.lease),
     PUT=("lease_keep_alive", leases.keep_alive),

@@ -12,11 +12,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.http.context import Context
 from fastkv.api.http.kv import wants
 from fastkv.api.http.params import Params, invalid
 from fastkv.api.http.records import shown
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
 from fastkv.wire.client import ScanPage, ScanRequest, decode_scan_page, encode_scan_request
 from fastkv.wire.transaction_json import range_within

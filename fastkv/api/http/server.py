@@ -6,10 +6,9 @@ import asyncio
 import logging
 from email.utils import formatdate
 
-from fastkv.api.http.context import Context
 from fastkv.api.http.parser import Budget
 from fastkv.api.http.protocol import HttpProtocol, State
-from fastkv.api.http.request import Request, Spans
+from fastkv.api.http.request import Context, Request, Spans
 from fastkv.api.http.responses import JSON, RETRY_AFTER, HttpError, head
 from fastkv.api.http.routes import handle
 from fastkv.config import Limits, interfaces

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv.api.http.body_parser import json_of
-from fastkv.api.http.context import Context
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
-from fastkv.api.http.request import Request
+from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.txn_json import parse, results, written_twice
 from fastkv.wire.transactions import decode_outcome

@@ -12,12 +12,11 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.state.history import Cause
-from fastkv.api.http.context import Context
 from fastkv.api.http.kv import wants
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
 from fastkv.api.http.params import shown as excerpt
 from fastkv.api.http.records import shown
-from fastkv.api.http.request import Request, Surroundings
+from fastkv.api.http.request import Context, Request, Surroundings
 from fastkv.api.http.responses import (
     EVENTS,
     NDJSON,

@@ -9,8 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.parser import HEAD_LIMIT_BYTES, Budget, RequestReader
-from fastkv.api.http.parser_events import Asked, Event, Sign
+from fastkv.api.http.parser import HEAD_LIMIT_BYTES, Asked, Budget, Event, RequestReader, Sign
 
 BODY_LIMIT_BYTES = 1000
 
