@@ -85,7 +85,11 @@ class AuthDocument:
     def encode(self) -> bytes:
         """For the log. Keys are written as Latin-1, which has a letter for every byte."""
         roles = {
-            name: {"reads": _encode_ranges(role.reads), "writes": _encode_ranges(role.writes), "rights": sorted(role.rights)}
+            name: {
+                "reads": _encode_ranges(role.reads),
+                "writes": _encode_ranges(role.writes),
+                "rights": sorted(role.rights),
+            }
             for name, role in self.roles.items()
         }
         return orjson.dumps({"users": dict(self.users), "roles": roles, "tokens": dict(self.tokens)})
@@ -112,7 +116,11 @@ class AuthDocument:
                 name: {"roles": list(user.roles), "password": bool(user.password)} for name, user in self.users.items()
             },
             "roles": {
-                name: {"read": _format_ranges(role.reads), "write": _format_ranges(role.writes), "rights": sorted(role.rights)}
+                name: {
+                    "read": _format_ranges(role.reads),
+                    "write": _format_ranges(role.writes),
+                    "rights": sorted(role.rights),
+                }
                 for name, role in {ADMIN: ADMINISTRATOR, **self.roles}.items()
             },
             "tokens": {
@@ -160,7 +168,9 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     if "remove" in request:
         if name not in entries:
             if kind == "token" and "." in name:     # the secret follows the dot
-                raise AuthChangeRefusedError(f"invalid token name: pass the part before the dot, {name.partition('.')[0]}")
+                raise AuthChangeRefusedError(
+                    f"invalid token name: pass the part before the dot, {name.partition('.')[0]}"
+                )
             raise AuthChangeRefusedError(f"there is no {kind} {name}")
         del entries[name]
     else:

@@ -201,7 +201,9 @@ class StateMachine:
         try:
             status, payload = self.table.read_txn(steps, blocking=False)
         except WouldBlock as blocked:
-            self.disk_reader.defer(blocked.args[0], lambda: done(*self.table.read_txn(steps)), lambda why: done(why, b""))
+            self.disk_reader.defer(
+                blocked.args[0], lambda: done(*self.table.read_txn(steps)), lambda status: done(status, b"")
+            )
         else:
             done(status, payload)
 

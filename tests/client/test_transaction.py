@@ -139,7 +139,9 @@ async def test_the_wrong_kind_of_block_and_an_await_are_explained(address: str) 
 
 async def test_a_lost_answer_is_told_and_the_transaction_is_not_repeated() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
-        node.on[Opcode.TXN] = lambda request: request.reply(Status.OK, (7).to_bytes(8, "little"), FrameFlag.RESULT_DROPPED)
+        node.on[Opcode.TXN] = lambda request: request.reply(
+            Status.OK, (7).to_bytes(8, "little"), FrameFlag.RESULT_DROPPED
+        )
         t = kv.txn()
         t.put("k", "v")
         with pytest.raises(fastkv.AnswerLost, match="7"):

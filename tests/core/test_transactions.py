@@ -156,7 +156,7 @@ def random_entry(rng: random.Random, twin: State) -> tuple[int, bytes]:
 
 
 def encoded(event: Event, with_prev: bool) -> bytes:
-    former = event.former.encode() if event.former and with_prev else b""
+    former = event.prev.encode() if event.prev and with_prev else b""
     record = event.record.encode() if event.record else b""
     head = EVENT.pack(event.cause, 0, len(event.key), len(record), len(former), 0, event.revision)
     return head + event.key + former + record
@@ -249,7 +249,8 @@ def test_keys_end_at_their_deadline_and_not_before() -> None:
 
 def test_much_that_is_due_ends_in_several_entries() -> None:
     stored = Whole()
-    stored.apply([time(1)] + [ending(b"%04d" % number, 1 + number % 3) for number in range(2 * MAX_EXPIRED_PER_ENTRY + 10)])
+    puts = [ending(b"%04d" % number, 1 + number % 3) for number in range(2 * MAX_EXPIRED_PER_ENTRY + 10)]
+    stored.apply([time(1), *puts])
     for left in (MAX_EXPIRED_PER_ENTRY + 10, 10, 0):
         stored.apply([time(50)])
         assert stored.table.key_count == left

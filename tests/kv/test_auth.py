@@ -41,7 +41,8 @@ def test_of_two_changes_at_once_the_first_counts_and_a_restart_knows_it() -> Non
 def test_what_somebody_may_do_is_what_any_of_their_roles_allows() -> None:
     access = apply_change(FOUNDED, {"set": "role", "name": "app", "read": ["app/*", "shared"], "write": ["app/*"]})
     access = apply_change(access, {"set": "role", "name": "watch", "rights": ["status"]})
-    access = AuthDocument.decode(apply_change(access, {"set": "user", "name": "bob", "roles": ["app", "watch"]}).encode())
+    access = apply_change(access, {"set": "user", "name": "bob", "roles": ["app", "watch"]})
+    access = AuthDocument.decode(access.encode())
     assert access.effective_role("bob") == Role(
         ((b"app/", b"app0"), (b"shared", b"shared\0")), ((b"app/", b"app0"),), frozenset({"status"})
     )

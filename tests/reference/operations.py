@@ -16,13 +16,13 @@ class Change(NamedTuple):
     changes: bool = True
     value: bytes | None = None
     """The key's value from now on; None where there is no key any more."""
-    answer: bytes = b""
+    payload: bytes = b""
     returns_prev: bool = False
-    """Whether the answer is the record that there was."""
+    """Whether the payload is the record that there was."""
 
-    def payload_for(self, former: bytes) -> bytes:
-        """The answer, where the key's record was `former`; empty if there was none."""
-        return former if self.returns_prev else self.answer
+    def payload_for(self, prev: bytes) -> bytes:
+        """The payload, where the key's record was `prev`; empty if there was none."""
+        return prev if self.returns_prev else self.payload
 
 
 def put(value: bytes | None, argument: bytes) -> Change:
@@ -38,14 +38,14 @@ def incr(value: bytes | None, argument: bytes) -> Change:
     total = None if stored is None else stored + int.from_bytes(argument, "little", signed=True)
     if total is None or not LOW <= total <= HIGH:
         return Change(Status.NOT_A_NUMBER, changes=False)
-    return Change(value=b"%d" % total, answer=total.to_bytes(8, "little", signed=True))
+    return Change(value=b"%d" % total, payload=total.to_bytes(8, "little", signed=True))
 
 
 def append(value: bytes | None, argument: bytes) -> Change:
     longest, longer = int.from_bytes(argument[:4], "little"), (value or b"") + argument[4:]
     if len(longer) > longest:
         return Change(Status.VALUE_TOO_LARGE, changes=False)
-    return Change(value=longer, answer=len(longer).to_bytes(8, "little"))
+    return Change(value=longer, payload=len(longer).to_bytes(8, "little"))
 
 
 def completed(kind: int, argument: bytes, value_limit_bytes: int) -> bytes:

@@ -25,19 +25,19 @@ class Result(NamedTuple):
     status: int
     flags: int
     revision: int
-    answer: bytes = b""
+    payload: bytes = b""
 
     def encode(self) -> bytes:
-        return RESULT.pack(self.status, self.flags, 0, len(self.answer), self.revision) + self.answer
+        return RESULT.pack(self.status, self.flags, 0, len(self.payload), self.revision) + self.payload
 
     def remembered(self) -> Result:
         """What is told to whoever sends the same command again."""
-        long = len(self.answer) > MAX_SAVED_PAYLOAD_BYTES
-        return self._replace(flags=self.flags | FrameFlag.RESULT_DROPPED, answer=b"") if long else self
+        long = len(self.payload) > MAX_SAVED_PAYLOAD_BYTES
+        return self._replace(flags=self.flags | FrameFlag.RESULT_DROPPED, payload=b"") if long else self
 
     def add_to(self, digest: int) -> int:
-        """A digest that has the numbers of this result already, with its answer."""
-        return digest_bytes(self.answer, digest) if self.answer else digest
+        """A digest that has the numbers of this result already, with its payload."""
+        return digest_bytes(self.payload, digest) if self.payload else digest
 
     @property
     def status_flags(self) -> int:
@@ -58,15 +58,17 @@ class Session:
 
     def encode(self) -> bytes:
         record = struct.pack("<QQ", self.last_used, self.highest)
-        for sequence, (status, flags, revision, answer) in sorted(self.results.items()):
+        for sequence, (status, flags, revision, payload) in sorted(self.results.items()):
             distance = self.highest - sequence
-            record += struct.pack("<HHBBHQ", distance, status, flags, 0, len(answer), revision) + answer
+            record += struct.pack("<HHBBHQ", distance, status, flags, 0, len(payload), revision) + payload
         return record
 
     def digest(self) -> int:
         own = digest_numbers(self.session_id, self.last_used, self.highest, 0, OF_SESSION)
         return own + sum(
-            result.add_to(digest_numbers(self.session_id, sequence, result.revision, result.status_flags, OF_SESSION_RESULT))
+            result.add_to(
+                digest_numbers(self.session_id, sequence, result.revision, result.status_flags, OF_SESSION_RESULT)
+            )
             for sequence, result in self.results.items()
         )
 

@@ -55,7 +55,7 @@ class Event(NamedTuple):
     cause: int
     revision: int
     key: bytes
-    former: Record | None
+    prev: Record | None
     record: Record | None
 
 
@@ -167,10 +167,10 @@ class State:
                 lease = lease - ABSOLUTE_FLAG if lease & ABSOLUTE_FLAG else (lease + self.time_ms) % 2**64
             elif lease is not None and lease not in self.leases:
                 return Result(Status.LEASE_NOT_FOUND, 0, self.revision)
-        answer = change.payload_for(old.encode() if old else b"")
+        payload = change.payload_for(old.encode() if old else b"")
         self.change(Cause.CHANGED if change.value is not None else Cause.DELETED, key, change.value, lease or 0)
         created = FrameFlag.CREATED if old is None else 0
-        return Result(change.status, created, self.revision + 1, answer)
+        return Result(change.status, created, self.revision + 1, payload)
 
     def change(self, cause: int, key: bytes, value: bytes | None = None, lease: int = 0) -> None:
         old, now = self.records.pop(key, None), self.revision + 1
@@ -191,15 +191,15 @@ class State:
     def apply_txn(self, steps: bytes) -> Result:
         records, events = dict(self.records), len(self.events)
         try:
-            answer = self.run(decode(steps))
+            payload = self.run(decode(steps))
         except Failed as failed:
             self.records = records
             del self.events[events:]
             return Result(failed.args[0], 0, self.revision)
-        return Result(Status.OK, 0, self.revision + (len(self.events) > events), answer)
+        return Result(Status.OK, 0, self.revision + (len(self.events) > events), payload)
 
     def run(self, transaction: Transaction) -> bytes:
-        """The answer; Failed where something cannot be done."""
+        """The payload; Failed where something cannot be done."""
         held = all(self.holds(compare) for compare in transaction.compares)
         steps = transaction.then if held else transaction.otherwise
         return held.to_bytes(8, "little") + b"".join(self.step(step).encode() for step in steps)

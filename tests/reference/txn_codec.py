@@ -42,7 +42,8 @@ class Compare(NamedTuple):
     def holds(self, record: tuple[int, int, int, int, bytes] | None) -> bool:
         if self.what == CompareTarget.VALUE_OF:
             return record is not None and RELATIONS[self.relation](record[4], self.operand)
-        return RELATIONS[self.relation](record[self.what - CompareTarget.MOD_REVISION_OF] if record else 0, self.operand)
+        number = record[self.what - CompareTarget.MOD_REVISION_OF] if record else 0
+        return RELATIONS[self.relation](number, self.operand)
 
 
 class Step(NamedTuple):

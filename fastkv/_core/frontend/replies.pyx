@@ -11,7 +11,8 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, realloc
 
 from fastkv._core.codes cimport (
-    MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_TXN_RESULT_BYTES, MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, RESULT_BYTES, Status,
+    MAX_BYTES_PER_ENTRY, MAX_DEPTH, MAX_KEYS_PER_ENTRY, MAX_KEY_BYTES, MAX_STEPS, MAX_TXN_RESULT_BYTES, RESULT_BYTES,
+    Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u32, load_u64
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock

@@ -22,7 +22,7 @@ cdef struct Compare:
     uint16_t key_len
     uint16_t end_len
     bint is_range
-    uint8_t what                    # Compared
+    uint8_t what                    # CompareTarget
     uint8_t relation
 
 

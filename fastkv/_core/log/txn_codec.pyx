@@ -2,7 +2,7 @@
 
     u16 comparisons | u16 steps if all hold | u16 steps otherwise | u16 0 | comparisons | steps | steps
 
-A comparison is `u8 Compared | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u32 0 |
+A comparison is `u8 CompareTarget | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u32 0 |
 key | end | operand`: of one key, or with `range` 1 of all from there to the end, if there is one. A step is a request's
 frame without its number, `u32 length | u8 opcode | u8 0 | u16 0 | body`, of GET, SCAN, TXN or an operation on keys.
 

@@ -114,7 +114,7 @@ cdef class Table(Keyspace):
         cdef Result result = Result(0, NULL, 0, Status.OK, 0)
         self.blocking, blocking = blocking, self.blocking
         try:
-            if apply_txn(self, <const uint8_t*>PyBytes_AS_STRING(steps), PyBytes_GET_SIZE(steps), self.txn_payload, &result):
+            if apply_txn(self, <const uint8_t*>PyBytes_AS_STRING(steps), len(steps), self.txn_payload, &result):
                 raise AssertionError("a transaction that was to read only has changed something")
         finally:
             self.blocking = blocking

@@ -35,7 +35,10 @@ cdef class Arena:
         if nbytes > self.free_bytes:
             if nbytes > chunk_bytes // 4:      # it gets a chunk of its own, and leaves the open one open
                 chunk_bytes = nbytes
-            chunk = spare.pop() if spare and chunk_bytes == LARGE_CHUNK_BYTES else PyBytes_FromStringAndSize(NULL, chunk_bytes + 8)
+            if spare and chunk_bytes == LARGE_CHUNK_BYTES:
+                chunk = spare.pop()
+            else:
+                chunk = PyBytes_FromStringAndSize(NULL, chunk_bytes + 8)
             self.chunks.append(chunk)
             at = <void*>((<size_t>PyBytes_AS_STRING(chunk) + 7) & ~<size_t>7)
             if chunk_bytes == nbytes:

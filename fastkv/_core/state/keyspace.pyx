@@ -13,7 +13,9 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memmove, memset
 
-from fastkv._core.codes cimport MAX_BYTES_PER_ENTRY, CommandFlag, FrameFlag, MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport (
+    CommandFlag, FrameFlag, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, RECORD_HEADER_BYTES, Status,
+)
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.operations cimport Change, Command, Mutation, Found, Operation, KeyAccess
 from fastkv._core.state.digest cimport digest_record

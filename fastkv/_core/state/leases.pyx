@@ -49,7 +49,8 @@ cdef bint precedes(const Expiry* a, const Expiry* b) noexcept nogil:
     if a.is_lease:
         return (<const Lease*>a).lease_id < (<const Lease*>b).lease_id
     return compare_keys(
-        entry_key(<ExpiringKey*>a), (<const ExpiringKey*>a).key_len, entry_key(<ExpiringKey*>b), (<const ExpiringKey*>b).key_len) < 0
+        entry_key(<ExpiringKey*>a), (<const ExpiringKey*>a).key_len,
+        entry_key(<ExpiringKey*>b), (<const ExpiringKey*>b).key_len) < 0
 
 
 cdef void sift_up(Expiry** heap, uint32_t* positions, uint32_t hole, uint32_t position) noexcept nogil:
@@ -295,7 +296,8 @@ cdef class Leases:
             if expiry.is_lease:
                 keys += self.keys_of(<Lease*>expiry)
             else:
-                keys.append(PyBytes_FromStringAndSize(<const char*>entry_key(<ExpiringKey*>expiry), (<ExpiringKey*>expiry).key_len))
+                keys.append(PyBytes_FromStringAndSize(
+                    <const char*>entry_key(<ExpiringKey*>expiry), (<ExpiringKey*>expiry).key_len))
             at = 1                  # the hole sinks to the bottom, and the last one rises from there
             while 2 * at < count:
                 at = 2 * at + (

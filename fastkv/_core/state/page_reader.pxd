@@ -27,4 +27,6 @@ cdef class PageReader:
 
     cdef int open_window(self, Kind kind, size_t nbytes) except -1
     cdef int read(self, Kind kind, uint64_t page, uint8_t* into, size_t nbytes) noexcept nogil
-    cdef int fetch(self, uint64_t offset, uint8_t* into, size_t capacity, size_t min_bytes, size_t* nread) noexcept nogil
+    cdef int fetch(
+        self, uint64_t offset, uint8_t* into, size_t capacity, size_t min_bytes, size_t* nread,
+    ) noexcept nogil

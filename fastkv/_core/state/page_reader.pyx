@@ -63,7 +63,8 @@ cdef class PageReader:
             if not window.offset <= offset < window.offset + window.nbytes:
                 window.nbytes = 0
                 window.offset = offset - offset % self.page_bytes
-                error = self.fetch(window.offset, window.at, window.capacity, offset - window.offset + 1, &window.nbytes)
+                error = self.fetch(
+                    window.offset, window.at, window.capacity, offset - window.offset + 1, &window.nbytes)
                 if error:
                     return error
             nread = min(nbytes, <size_t>(window.offset + window.nbytes - offset))
@@ -73,7 +74,9 @@ cdef class PageReader:
             nbytes -= nread
         return 0
 
-    cdef int fetch(self, uint64_t offset, uint8_t* into, size_t capacity, size_t min_bytes, size_t* nread) noexcept nogil:
+    cdef int fetch(
+        self, uint64_t offset, uint8_t* into, size_t capacity, size_t min_bytes, size_t* nread,
+    ) noexcept nogil:
         """Read up to `capacity` bytes, and `min_bytes` of them. How many stands in `nread`."""
         cdef ssize_t got
         nread[0] = 0

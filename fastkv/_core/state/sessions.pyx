@@ -48,7 +48,8 @@ cdef inline uint64_t digest_of(Session* session) noexcept nogil:
 
 cdef inline uint64_t digest_result(Session* session, uint64_t sequence, SavedResult* result) noexcept nogil:
     cdef uint64_t status_flags = result.status | <uint64_t>result.flags << 16
-    return digest_payload(digest_numbers(session.session_id, sequence, result.revision, status_flags, OF_SESSION_RESULT), result)
+    return digest_payload(
+        digest_numbers(session.session_id, sequence, result.revision, status_flags, OF_SESSION_RESULT), result)
 
 
 cdef inline SavedResult* result_at(Session* session, uint64_t sequence) noexcept nogil:

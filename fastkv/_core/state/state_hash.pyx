@@ -54,7 +54,8 @@ def load_system_state(records):
 
     ValueError where they are none.
     """
-    sessions, idempotency_keys, leases, auth, deletions = Sessions(), IdempotencyKeys(), Leases(), AuthState(), DeleteRevisions()
+    sessions, idempotency_keys, leases = Sessions(), IdempotencyKeys(), Leases()
+    auth, deletions = AuthState(), DeleteRevisions()
     records = list(records)
     auth.load([pair for pair in records if pair[0] == _AUTH])
     deletions.load([pair for pair in records if pair[0] == _DELETIONS])

@@ -13,8 +13,8 @@ from libc.string cimport memcmp
 
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    MAX_BYTES_PER_ENTRY, CompareTarget, MAX_KEYS_PER_ENTRY, MAX_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES, RESULT_BYTES, Relation,
-    ScanFlag, Status,
+    CompareTarget, MAX_BYTES_PER_ENTRY, MAX_KEYS_PER_ENTRY, MAX_TXN_RESULT_BYTES, Opcode, RECORD_HEADER_BYTES,
+    RESULT_BYTES, Relation, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport Cursor, cursor_init, load_u16, load_u32, load_u64, store_u32, store_u64
 from fastkv._core.log.command cimport parse_command
@@ -76,7 +76,8 @@ cdef int queue_txn_reads(Keyspace keys, const uint8_t* at, size_t nbytes) except
         read_compare(&cursor, &compare)
         if compare.is_range:
             keys.queue_range_if_cold(
-                as_bytes(compare.key, compare.key_len), as_bytes(compare.end, compare.end_len), False, MAX_KEYS_PER_ENTRY, 0)
+                as_bytes(compare.key, compare.key_len), as_bytes(compare.end, compare.end_len), False,
+                MAX_KEYS_PER_ENTRY, 0)
         else:
             keys.queue_if_cold(compare.key, compare.key_len)
     for _ in range(txn_header.then + <int>txn_header.otherwise):
@@ -274,7 +275,8 @@ cdef int delete_range(
 ) except -1:
     cdef Py_ssize_t i
     cdef list found = keys.records_now(
-        as_bytes(start, start_len), as_bytes(end, end_len), MAX_KEYS_PER_ENTRY - usage.keys, MAX_BYTES_PER_ENTRY - usage.nbytes)
+        as_bytes(start, start_len), as_bytes(end, end_len),
+        MAX_KEYS_PER_ENTRY - usage.keys, MAX_BYTES_PER_ENTRY - usage.nbytes)
     if found is None:
         return Status.TOO_MANY_KEYS
     for i in range(0, len(found), 2):

@@ -354,7 +354,8 @@ class LmdbStore:
             with (self._path / DATA_FILE).open("r+b") as file:
                 end = os.fstat(file.fileno()).st_size
                 # New pages for what is written, which may be half full, and for what had to be copied on the way.
-                sizes = [len(key) + len(record or b"") for key, record in chain(changes.data(), changes.system_records())]
+                items = chain(changes.data(), changes.system_records())
+                sizes = [len(key) + len(record or b"") for key, record in items]
                 new, copied = 2 * sum(sizes), min(end, read_page_bytes(file.fileno()) * len(sizes))
                 wanted = new + copied + SPARE_BYTES
                 if free_bytes < wanted:
