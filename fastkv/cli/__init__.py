@@ -1,24 +1,17 @@
-"""The `fastkv` command: one module a command group.
+"""The `fastkv` command. `COMMANDS` maps each subcommand to the module that implements it.
 
-* `serve`: run one node; `cluster`: several nodes on this machine, kept by `local/`
-* `member`, `leader`: who belongs to a cluster, and who leads it
-* `inspect/`: what is in each node: health, data, log
-* `snapshot`: back a cluster up, and restore it
-* `config`: what a node's configuration means
-* `access`: user, role, token: who may do what
-* `cert`: certificates for development; `clients`: the clients of all commands, encrypted where that is asked for
-* `check`: check and repair the data directory of a stopped node
-* `kv`: get, mget, put, del, scan; `changes`: cas, incr, append; `bench`: measure; they use the client library
-* `lease`: times to live that many keys share; `lock`: commands that run while a lock is held, over `holding`
-* `transaction/`: txn: all of what is on standard input, or nothing
-* `watch`: what happens to keys, as lines or as commands to run
-* `transfer/`: export and import: keys and values as files
-* `chaos`: faults on a cluster of processes, and a verdict on what its clients saw
-* `completion`, `man`: for shells, and for who reads; both are made from the commands themselves (`manual/`)
-* `output`, `advice` and `options`: what all commands share: exit codes, errors and hints, `--json`, `--endpoints`
-* `texts`, `items`, `tables` and `ending`: keys and values as arguments and as output, tables, and how a command ends
-  whatever happens; `children`: commands that it runs
-* `installation`: the error for commands that need the server if only the client is installed; `json_codec`: JSON
+Shared by the commands:
+
+* `options`: common options and parameter types; `raw_args`: arguments that may start with a dash
+* `client_factory`: clients with TLS and credentials; `node_status`: queries every node; `backup_source`: selects the
+  node for a backup
+* `output`: exit statuses, errors, JSON, tables and progress bars; `item_format`: keys and values; `json_codec`: JSON
+  with or without orjson
+* `hints`: the hint for each error code; `error_handling`: usage, file and output errors
+* `subprocesses`: child processes; `lock_runner`: runs a child process while a lock is held
+* `installation`: rejects server commands in a client-only installation
+* `local_cluster/`: the node processes of `fastkv cluster up`
+* `docgen/`: generates the man page and the reference documentation
 """
 
 from __future__ import annotations
@@ -72,18 +65,18 @@ COMMANDS = {
     "man": "fastkv.cli.man:man",
     "version": "fastkv.cli.version:version",
 }
-"""Where each command is. A node that starts again, and a get from a script, wait for no other command's imports."""
+"""The import path of each command."""
 
 
 class Commands(click.Group):
-    """A group whose commands are imported when they are asked for: a node starts without the others' modules."""
+    """A group that imports commands on demand, so that `serve` and `get` start without the other commands' modules."""
 
     def list_commands(self, context: click.Context) -> list[str]:
-        """All names, as `--help` lists them."""
+        """Return the sorted command names."""
         return sorted(COMMANDS)
 
     def get_command(self, context: click.Context, name: str) -> click.Command | None:
-        """The command of that name, or None."""
+        """Import and return the named command, or return None if it does not exist."""
         if name not in COMMANDS:
             return None
         module, _, attribute = COMMANDS[name].partition(":")
@@ -99,7 +92,7 @@ class Commands(click.Group):
         standalone_mode: bool = True,
         **extra: Any,
     ) -> Any:
-        """click's own, which ends as `ending` says."""
+        """Run the command line, with errors handled by `error_handling`."""
         from fastkv.cli.error_handling import ended
 
         given = list(sys.argv[1:] if args is None else args)
@@ -112,7 +105,7 @@ class Commands(click.Group):
     def resolve_command(
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """click's own, and for a name that is nearly one, that one."""
+        """Resolve a command name, and suggest the closest match for a misspelled one."""
         near = [] if args[0] in COMMANDS else difflib.get_close_matches(args[0], COMMANDS, n=1)
         if near and not args[0].startswith("-") and not context.resilient_parsing:
             context.fail(f"No such command {args[0]!r}. Did you mean {near[0]!r}?")
@@ -133,7 +126,7 @@ def cli() -> None:
 
 
 def main() -> None:
-    """The console script's entry."""
+    """Run the `fastkv` console script."""
     if sys.argv[1:2] == ["serve"]:
         os.environ.pop(DISABLING_VARIABLE, None)  # a node always uses the compiled codec
     # Imported only now, because importing the codec reads that variable.

@@ -1,4 +1,4 @@
-"""`fastkv user`, `fastkv role` and `fastkv token`: who may do what."""
+"""`fastkv user`, `fastkv role` and `fastkv token`: access control."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ADMIN = "admin"
 
 @click.group()
 def user() -> None:
-    """Show and change the users of a cluster that asks who its clients are.
+    """Manage the users of a cluster that has authentication enabled.
 
     \b
     Example:
@@ -35,9 +35,10 @@ def user() -> None:
 @click.argument("name")
 @cluster_options
 def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Make NAME the administrator of a cluster that has no users yet. Asks for a password, or reads a line of it.
+    """Create the first user, NAME, with the admin role.
 
-    Until then the cluster takes this from its own machines, and from whoever has a certificate; and nothing else.
+    Prompts for a password, or reads it from the first line of standard input. Until a user exists, the cluster accepts
+    only this command, and only from its own machines or from a client with a certificate.
 
     \b
     Example:
@@ -45,7 +46,7 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
       fastkv user init alice < password.txt
     """
     asked = {"set": "user", "name": name, "roles": [ADMIN], "password": _password(name), "first": True}
-    _change(asked, endpoints, timeout_s, as_json, credentials=b"")      # there is nobody yet whose they could be
+    _change(asked, endpoints, timeout_s, as_json, credentials=b"")      # no user exists yet to authenticate as
 
 
 @user.command(name="set")
@@ -56,7 +57,9 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
 def set_user(
     name: str, roles: tuple[str, ...], new_password: bool, endpoints: str, timeout_s: float, as_json: bool
 ) -> None:
-    """Make or change a user. One without a password has a certificate of that name, or tokens.
+    """Create or update a user.
+
+    A user without a password authenticates with a token, or with a client certificate for that name.
 
     \b
     Example:
@@ -75,7 +78,9 @@ def set_user(
 @click.argument("name")
 @cluster_options
 def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Remove a user, and their tokens. Open connections of theirs may do nothing from then on.
+    """Remove a user and their tokens.
+
+    The user's open connections lose all permissions.
 
     \b
     Example:
@@ -87,7 +92,7 @@ def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
 @user.command(name="list")
 @cluster_options
 def list_users(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Show every user and their roles.
+    """List users and their roles.
 
     \b
     Example:
@@ -98,7 +103,7 @@ def list_users(endpoints: str, timeout_s: float, as_json: bool) -> None:
 
 @click.group()
 def role() -> None:
-    """Show and change roles: what their users may do.
+    """Manage roles and their permissions.
 
     \b
     Example:
@@ -125,7 +130,9 @@ def set_role(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Make or replace a role. `admin` is always there, and may do everything.
+    """Create or replace a role.
+
+    The built-in role `admin` has every permission.
 
     \b
     Example:
@@ -140,7 +147,7 @@ def set_role(
 @click.argument("name")
 @cluster_options
 def remove_role(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Remove a role. Its users keep their others.
+    """Remove a role. Its users keep their other roles.
 
     \b
     Example:
@@ -152,7 +159,7 @@ def remove_role(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
 @role.command(name="list")
 @cluster_options
 def list_roles(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Show every role and what it allows.
+    """List roles and their permissions.
 
     \b
     Example:
@@ -163,7 +170,7 @@ def list_roles(endpoints: str, timeout_s: float, as_json: bool) -> None:
 
 @click.group()
 def token() -> None:
-    """Show, make and remove tokens: what programs show instead of a password.
+    """Manage access tokens, which programs use instead of a password.
 
     \b
     Example:
@@ -180,7 +187,7 @@ def token() -> None:
 def create(
     user_name: str, ttl_s: float | None, note: str, endpoints: str, timeout_s: float, as_json: bool
 ) -> None:
-    """Make a token of USER, and print it: it is shown once, and nobody can find it out again.
+    """Create and print a token for USER. It is shown only once and cannot be recovered.
 
     \b
     Example:
@@ -203,7 +210,7 @@ def create(
 @click.argument("name")
 @cluster_options
 def remove_token(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Remove a token, by what stands before its dot.
+    """Remove a token. NAME is the part of the token before the dot.
 
     \b
     Example:
@@ -215,7 +222,7 @@ def remove_token(name: str, endpoints: str, timeout_s: float, as_json: bool) -> 
 @token.command(name="list")
 @cluster_options
 def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Show every token but its secret.
+    """List tokens, without their secrets.
 
     \b
     Example:
@@ -225,7 +232,7 @@ def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
 
 
 def _password(name: str) -> str:
-    """A new password: asked for twice on a terminal, else the first line of the input."""
+    """Prompt twice for a new password on a terminal; otherwise read the first line of standard input."""
     if sys.stdin.isatty():
         return str(click.prompt(f"new password of {name}", hide_input=True, confirmation_prompt=True, err=True))
     try:

@@ -1,6 +1,6 @@
-"""The node from which to take a backup: a follower if one answers, so that the leader has less to do.
+"""Selects the node to take a backup from, preferring a follower to keep load off the leader.
 
-A node that cannot, or that goes away meanwhile, is passed over; the next one makes a backup of its own.
+If a node refuses or fails during the transfer, the next node starts a new backup.
 """
 
 from __future__ import annotations

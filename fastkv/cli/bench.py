@@ -1,4 +1,4 @@
-"""`fastkv bench`: load from the compiled generator, against the leader."""
+"""`fastkv bench`: runs the compiled load generator against the leader."""
 
 from __future__ import annotations
 
@@ -59,11 +59,14 @@ def bench(
     endpoints: str,
     as_json: bool,
 ) -> None:
-    """Measure throughput and latency. The keys are called key-…; the command removes those that it creates.
+    """Measure throughput and latency.
 
-    The load is closed: each connection keeps --depth requests in flight. --connections 1 --depth 1 measures the latency
-    of one operation; more of both measure the cluster's throughput. With --rate the load is open: operations are due at
-    random moments, and their latency counts from then, even if they have to wait for a connection.
+    Keys are named key-…, and those that the run creates are deleted afterwards.
+
+    By default the load is closed-loop: each connection keeps --depth requests in flight. Use --connections 1 --depth 1
+    to measure the latency of one operation, and higher values to measure throughput. With --rate the load is open-loop:
+    operations are scheduled at random times, and latency is measured from the scheduled time, including any wait for a
+    connection.
 
     \b
     Example:
@@ -128,7 +131,7 @@ def bench(
 
 
 def _verdict(result: dict[str, Any]) -> Exit:
-    """The exit status: failed if any operation failed."""
+    """Return FAILED if any operation failed, otherwise DONE."""
     failed = sum(result["errors"].values()) + result["lost"] + result["unanswered"] + result["unexpected"]
     failed += result["unsent"]
     return Exit.FAILED if failed else Exit.DONE

@@ -1,4 +1,4 @@
-"""`fastkv cert`: certificates for development, and for clusters that have no authority of their own."""
+"""`fastkv cert`: certificates for development and for clusters without their own certificate authority (CA)."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ directory_option = click.option(
 
 
 def days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """How long what is made is valid."""
+    """Return the --days option with the given default."""
     return click.option(
         "--days", type=click.IntRange(1, 36_500), default=default, show_default=True, help="For how long it is valid."
     )
 
 
 class CertificateExistsError(FastKVError):
-    """There is an authority already, and what it has signed would be worth nothing without it."""
+    """A CA already exists. Replacing it would invalidate the certificates that it signed."""
 
     code = "CERTIFICATE_EXISTS"
 
 
 class NoAuthorityError(FastKVError):
-    """There is no authority: `fastkv cert ca` makes one."""
+    """The directory contains no CA."""
 
     code = "NO_AUTHORITY"
 
 
 class BadCertificateError(FastKVError):
-    """A certificate or a key cannot be used."""
+    """A certificate or private key is invalid or unreadable."""
 
     code = "BAD_CERTIFICATE"
 
@@ -67,10 +67,10 @@ def _say(made: Path, *, as_json: bool) -> None:
 
 @click.group()
 def cert() -> None:
-    """Make certificates, with an authority that is a directory.
+    """Create TLS certificates, signed by a CA that is stored in a directory.
 
-    Whoever has the authority's key can make nodes and clients. So keep the directory on one machine, and copy to each
-    node only ca.crt and the two files that are its own.
+    Anyone with the CA's key can issue node and client certificates. Keep the directory on one machine, and copy to each
+    node only ca.crt and the node's own certificate and key.
 
     \b
     Example:
@@ -86,7 +86,9 @@ def cert() -> None:
 @directory_option
 @json_option
 def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
-    """Make an authority: ca.crt, for every node and client, and ca.key, for nobody.
+    """Create a certificate authority (CA).
+
+    Copy ca.crt to every node and client. Keep ca.key secret.
 
     \b
     Example:
@@ -117,10 +119,10 @@ def node(
     directory: Path,
     as_json: bool,
 ) -> None:
-    """Make or renew a node's certificate; `*` is for one that all nodes of the cluster share.
+    """Create or renew a node certificate.
 
-    With --config, the name of the cluster and the node's own host come from there. A running node takes a renewed
-    certificate over by itself.
+    A NODE_ID of `*` creates one certificate for all nodes of the cluster. With --config, the cluster name and the
+    node's host are read from that file. A running node reloads a renewed certificate automatically.
 
     \b
     Example:
@@ -146,7 +148,7 @@ def node(
 @directory_option
 @json_option
 def client(name: str, days: int, directory: Path, as_json: bool) -> None:
-    """Make or renew the certificate of a person or a program that asks nodes.
+    """Create or renew a client certificate.
 
     \b
     Example:

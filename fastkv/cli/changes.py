@@ -17,11 +17,13 @@ from fastkv.wire.counter import HIGH, LOW
 @click.argument("value")
 @cluster_options
 def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Compare and set: store VALUE only if KEY is at REVISION; 0 means that KEY must not exist.
+    """Compare and set: store VALUE only if KEY is at REVISION.
 
-    `fastkv put` and `fastkv get --json` print a key's revision. A VALUE of "-" is read from standard input, as with
-    `put`. Prints the revision of the write. Exit status: 0 stored, 1 KEY is at another revision (the error names it)
-    and nothing was changed, 4 not done, 5 not known whether it was done.
+    A REVISION of 0 requires that KEY does not exist. `fastkv put` and `fastkv get --json` print a key's revision. A
+    VALUE of "-" is read from standard input, as with `put`. Prints the revision of the write.
+
+    Exit status: 0 stored, 1 KEY is at another revision (shown in the error) and is unchanged, 4 not done, 5 outcome
+    unknown.
 
     \b
     Example:
@@ -44,11 +46,11 @@ def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, a
 @ttl_option
 @cluster_options
 def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Add to the whole number that is stored under KEY as decimal text; a missing key counts as 0.
+    """Increment the decimal integer stored at KEY. A missing key counts as 0.
 
-    Prints the new number. --ttl counts from the first time: a key that ends by itself still ends when it would have.
-    Exit status: 0 added once, 1 the value is not a number, 4 not added, 5 not known whether it
-    was added.
+    Prints the new value. --ttl does not change the expiry of a key that already has one.
+
+    Exit status: 0 incremented once, 1 the value is not an integer, 4 not done, 5 outcome unknown.
 
     \b
     Example:
@@ -71,9 +73,10 @@ def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: floa
 @ttl_option
 @cluster_options
 def append(key: str, value: str, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Append VALUE to the value of KEY; "-" is read from standard input, as with `put`.
+    """Append VALUE to the value of KEY, creating the key if it is missing.
 
-    Prints the new length of the value in bytes. A missing key is created with VALUE. --ttl as with `incr`.
+    Prints the new length in bytes. A VALUE of "-" is read from standard input, as with `put`. --ttl does not change the
+    expiry of a key that already has one.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""`fastkv chaos`: a cluster under faults, and what its clients saw."""
+"""`fastkv chaos`: fault injection on a real cluster, and linearizability checks of client histories."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class _Group(click.Group):
-    """A group that names its modes if one does not exist."""
+    """A group that lists the valid modes when given an unknown one."""
 
     def resolve_command(
         self, context: click.Context, args: list[str]
@@ -30,10 +30,10 @@ class _Group(click.Group):
 
 @click.group(cls=_Group)
 def chaos() -> None:
-    """Break a cluster of real processes, and judge what its clients saw.
+    """Inject faults into a test cluster and check its clients' history.
 
-    Exit status 0 only if no acknowledged write was lost, the clients' history is linearizable, all nodes agree in the
-    end, and there were enough faults to prove it.
+    The exit status is 0 only if no acknowledged write was lost, the history is linearizable, all nodes converge, and
+    enough faults were injected for a conclusive result.
 
     \b
     Example:
@@ -52,9 +52,10 @@ for command in COMMANDS:
               help="Steps of the search for each key. [default: as many as the key's operations deserve]")  # fmt: skip
 @json_option
 def check(history: Path, max_steps: int | None, as_json: bool) -> None:
-    """Say whether HISTORY, a file of JSON lines, is linearizable, and show the smallest part of it that is not.
+    """Check whether HISTORY, a JSON Lines file, is linearizable.
 
-    Exit status: 0 linearizable; 1 not linearizable, or not known after --max-steps; 2 no history.
+    If it is not, prints a minimal counterexample. Exit status: 0 linearizable, 1 not linearizable or undecided after
+    --max-steps, 2 invalid history file.
 
     \b
     Example:

@@ -83,7 +83,7 @@ def _run(
 
 
 def _directory(output: Path | None, name: str) -> Path:
-    """An empty directory, made where there is none. Two runs are never mixed."""
+    """Return an empty output directory, creating it if needed, so that two runs never share one."""
     if output is None:
         names = itertools.chain((name,), (f"{name}-{number}" for number in itertools.count(2)))
         output = next(DEFAULT_OUTPUT / each for each in names if not (DEFAULT_OUTPUT / each).exists())
@@ -94,14 +94,15 @@ def _directory(output: Path | None, name: str) -> Path:
 
 
 def _carried_out(plan: Plan) -> Judgement:
-    """The run, on a loop of its own. KeyboardInterrupt where it is stopped by Ctrl-C or SIGTERM."""
+    """Execute the run on a new event loop. Raises KeyboardInterrupt on Ctrl-C or SIGTERM."""
     import uvloop
 
     from fastkv.chaos.progress import Progress
     from fastkv.chaos.run import run
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:     # as in the background of a shell: SIGTERM needs it
+        # Background jobs of a shell ignore SIGINT, but the SIGTERM handler below relies on it.
+        if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
             signal.signal(signal.SIGINT, signal.default_int_handler)
         before = signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
         try:
@@ -111,7 +112,7 @@ def _carried_out(plan: Plan) -> Judgement:
 
 
 def _show(said: dict[str, Any], directory: Path) -> None:
-    """The verdict for a person."""
+    """Print the human-readable result of a run."""
     figures = said["figures"]
     gap = figures["median_gap_after_leader_kill_ms"]
     faults = ", ".join(f"{kind} {count}" for kind, count in sorted(figures["faults"].items()))

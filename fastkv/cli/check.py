@@ -1,4 +1,4 @@
-"""`fastkv check` and `fastkv repair`: a stopped node's data directory, when its disk is in doubt."""
+"""`fastkv check` and `fastkv repair`: verify and repair a stopped node's data directory."""
 
 from __future__ import annotations
 
@@ -26,14 +26,14 @@ directory_argument = click.argument("directory", type=GivenPath(file_okay=False)
 @config_option
 @json_option
 def check(directory: Path, config: Path | None, as_json: bool) -> None:
-    """Check whether a stopped node's data in DIRECTORY is whole.
+    """Check a stopped node's data DIRECTORY for corruption.
 
-    Reads every record of the log, every page of the store and every snapshot, and verifies their checksums and the hash
-    of the content. Prints what is there and what is damaged, and changes nothing. Exit status: 0 whole, 1 damaged, 2
-    DIRECTORY has no node's data, cannot be read, or is in use by a node.
+    Reads every log record, store page and snapshot, and verifies their checksums and the state hash. Prints a summary
+    and any corruption found, and changes nothing. If the node is configured with `storage.engine: postgres`, its
+    PostgreSQL tables are verified too.
 
-    If the node's configuration says `storage.engine: postgres`, its tables there are read and verified as well. Exit
-    status 1 also if they cannot be reached.
+    Exit status: 0 intact, 1 corrupt or PostgreSQL is unreachable, 2 DIRECTORY is not a data directory, is unreadable,
+    or is in use.
 
     \b
     Example:
@@ -56,7 +56,7 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
 
 
 def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, Any] | None:
-    """What the node has in PostgreSQL; None with the other engine, or where nobody knows whose directory it is."""
+    """Verify the node's PostgreSQL tables. Return None for another engine, or if the node's identity is unknown."""
     from fastkv.offline import postgres
 
     if not identity or "disk" not in identity:
@@ -64,7 +64,7 @@ def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, A
     try:
         settings = load_config(config, os.environ, {"node_id": identity["node_id"]})
     except ConfigError:
-        if config is None:      # the environment may be another node's
+        if config is None:      # the environment may configure another node
             return None
         raise
     return postgres.examine(settings, identity["disk"]) if settings.storage.engine == "postgres" else None
@@ -82,13 +82,14 @@ def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, A
 @timeout_option
 @json_option
 def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, as_json: bool) -> None:
-    """Set the damaged files in DIRECTORY aside, so that the node gets their content back from the other members.
+    """Quarantine corrupt files in DIRECTORY so that the node can recover.
 
-    Stop the node first. Nothing is deleted: damaged files are moved to DIRECTORY/damaged-DATE. A damaged store is made
-    anew from the log, or fetched from another member. A node with a damaged log may have lost votes and writes that it
-    has confirmed to the others. It has to be removed from the cluster and added as a new member, which --endpoints
-    does. Exit status: 0 done, 1 failed, 2 DIRECTORY has no node's data or is in use by a node, or the repair was not
-    confirmed.
+    Stop the node first. Nothing is deleted: corrupt files are moved to DIRECTORY/damaged-DATE. A corrupt store is
+    rebuilt from the log or fetched from another member. A node with a corrupt log may have lost votes and writes that
+    it acknowledged, so it must be removed from the cluster and added as a new member. Pass --endpoints to do that
+    automatically.
+
+    Exit status: 0 done, 1 failed, 2 DIRECTORY is not a data directory or is in use, or the repair was not confirmed.
 
     \b
     Example:
@@ -126,7 +127,7 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
 
 
 def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberStatus]:
-    """Remove the node from its cluster, and add it as another member; the members then."""
+    """Remove the node from its cluster, add it as a new member, and return the resulting members."""
     from fastkv.cli.client_factory import connect
 
     node_id = (described["identity"] or {}).get("node_id", "")
@@ -211,7 +212,7 @@ def _line(heading: str, text: str, fg: str | None = None) -> None:
 
 @contextlib.contextmanager
 def _usable(as_json: bool) -> Iterator[None]:
-    """End with an error of usage if a directory cannot be read."""
+    """Exit with a usage error if the data directory is missing, unreadable or in use."""
     try:
         yield
     except (DirectoryInUse, NoDataDirectory, NotReadable) as error:

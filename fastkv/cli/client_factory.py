@@ -1,4 +1,4 @@
-"""The clients that commands use: encrypted as `--ca`, `--cert` and `--key` say, and with the user's credentials."""
+"""Creates clients with the TLS options (`--ca`, `--cert`, `--key`) and the user's credentials."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from fastkv.client import connect as connect_client
 from fastkv.client.tls import create_tls_context, encode_credentials
 
 SYSTEM = "system"
-"""What `--ca` says for the authorities that the system believes."""
+"""The `--ca` value that selects the system trust store."""
 
 
 def encryption() -> ssl.SSLContext | None:
-    """What was asked for; None for clear text. UsageError where it cannot be used."""
+    """Return the TLS context for the options, or None for plain text. Raises UsageError if they are invalid."""
     context = click.get_current_context(silent=True)
     given = context.meta if context else {}
     ca, cert, key = (given.get(f"fastkv.{name}") for name in ("ca_file", "cert_file", "key_file"))
@@ -31,13 +31,13 @@ def encryption() -> ssl.SSLContext | None:
         raise click.UsageError("--key needs --cert, the certificate that it belongs to")
     try:
         return create_tls_context(ca is not None if ca in (None, SYSTEM) else ca, (cert, key) if cert and key else cert)
-    except OSError as error:        # ssl.SSLError is one
+    except OSError as error:        # includes ssl.SSLError
         reason = error.strerror or getattr(error, "reason", None) or error
         raise click.UsageError(f"--ca, --cert, --key: a certificate cannot be used: {reason}") from None
 
 
 def credentials() -> bytes:
-    """Who asks, from the environment, a file or a terminal: secrets are no arguments, which every process can read."""
+    """Read credentials from the environment, a file or a prompt; never from arguments, which any process can see."""
     user, password, token = os.environ.get("FASTKV_USER", ""), _secret("PASSWORD"), _secret("ACCESS_TOKEN")
     if user and not password and sys.stdin.isatty():
         password = os.environ["FASTKV_PASSWORD"] = click.prompt(f"password of {user}", hide_input=True, err=True)
@@ -48,7 +48,7 @@ def credentials() -> bytes:
 
 
 def _secret(name: str) -> str:
-    """What is in the file that FASTKV_NAME_FILE names, or else in FASTKV_NAME."""
+    """Return the contents of the file named by FASTKV_<name>_FILE if that is set, otherwise FASTKV_<name>."""
     variable = f"FASTKV_{name}_FILE"
     if file := os.environ.get(variable):
         try:
@@ -62,9 +62,9 @@ def _secret(name: str) -> str:
 
 @functools.cache
 def _read_secret(file: Path) -> str:
-    """The text of a file, which is read once: it may be a pipe.
+    """Read a secret from a file. The result is cached because the file may be a pipe.
 
-    One that everybody may read is not refused, because that is how containers get their secrets by default.
+    A world-readable file only causes a warning, because containers mount secrets that way by default.
     """
     if os.name == "posix" and file.stat().st_mode & stat.S_IROTH:  # Windows reports this bit for every file
         click.echo(f"warning: everybody on this machine may read {file}: chmod 600 it", err=True)
@@ -72,10 +72,10 @@ def _read_secret(file: Path) -> str:
 
 
 def load_options() -> dict[str, Any]:
-    """The same for the load generator, as the parameters `tls` and `credentials` of `client.load`."""
+    """Return the `tls` and `credentials` arguments for the load generator."""
     from fastkv.loadgen.tls import LoadTls
 
-    context = encryption()      # what is wrong with the files shows here
+    context = encryption()      # validates the certificate files
     given = click.get_current_context().meta
     ca, cert, key = (given.get(f"fastkv.{name}") or "" for name in ("ca_file", "cert_file", "key_file"))
     if ca == SYSTEM:
@@ -84,12 +84,12 @@ def load_options() -> dict[str, Any]:
 
 
 def connect(endpoints: str, **options: Any) -> Client:
-    """A client, as `fastkv.connect`. Whoever gives `credentials` is not asked for others."""
+    """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
     return connect_client(endpoints, **{"tls": encryption() or False, **options})
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:
-    """A client for a coroutine."""
+    """Return an asyncio client."""
     return AsyncClient(endpoints, tls=encryption() or False, credentials=credentials(), **options)

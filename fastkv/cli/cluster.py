@@ -1,4 +1,4 @@
-"""`fastkv cluster up`, `status` and `stop`: a cluster on this machine, or a look at one anywhere."""
+"""`fastkv cluster`: start and stop a local cluster, or show the status of any cluster."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ DEFAULT_DATA_DIR = str(DEFAULT_CLUSTER["cluster"]["data_dir"])
 
 @click.group()
 def cluster() -> None:
-    """Run a cluster on this machine, or look at one.
+    """Run a local cluster, or show a cluster's status.
 
     \b
     Example:
@@ -87,10 +87,10 @@ def up(
     log_format: str | None,
     as_json: bool,
 ) -> None:
-    """Start a cluster of nodes on this machine, and wait until it has a leader.
+    """Start a cluster on this machine and wait for a leader.
 
-    In the foreground it shows the nodes' logs until Ctrl-C, which stops all of them. If a node ends meanwhile, it
-    prints the command that starts the node again.
+    In the foreground, prints the nodes' logs until Ctrl-C, which stops all nodes. If a node exits, prints the command
+    that restarts it.
 
     \b
     Example:
@@ -154,10 +154,10 @@ def _up_detached(plan: Plan, deadline_s: float, as_json: bool) -> None:
 @data_dir_option
 @json_option
 def stop(data_dir: Path | None, as_json: bool) -> None:
-    """Stop the cluster that `cluster up --detach` started.
+    """Stop a cluster started by `cluster up --detach`.
 
-    Also stops those of its nodes that were started again by hand. Leaves a cluster alone that was not started with
-    --detach, and names its processes. Does nothing if none is running.
+    Also stops any of its nodes that were restarted manually. If the cluster was started without --detach, lists its
+    processes and leaves them running. Does nothing if no cluster is running.
 
     \b
     Example:
@@ -197,7 +197,9 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
 @timeout_option
 @json_option
 def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: bool) -> None:
-    """Show every node, also those that --endpoints does not name. Exit status 0 with a leader, 4 without.
+    """Show the state of every member, including those not in --endpoints.
+
+    Exit status: 0 the cluster has a leader, 4 no leader.
 
     \b
     Example:
@@ -223,8 +225,8 @@ def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: boo
 
 
 def _ask(endpoints: str, timeout_s: float) -> dict[str, Any]:
-    """Every member's status of itself, and the leader that they name."""
-    # Here and not above: neither `up` nor `stop` needs a client.
+    """Return each member's own status and the leader that the members report."""
+    # Imported here because `up` and `stop` do not need the client.
     from fastkv.cli.node_status import ask_members, leader_among, own_state
 
     answers = ask_members(endpoints, timeout_s)
@@ -241,7 +243,7 @@ def _ask(endpoints: str, timeout_s: float) -> dict[str, Any]:
 
 
 def _versions(answer: dict[str, Any]) -> dict[str, Any]:
-    """A node's release, its newest version of the protocol, and its cluster's; all None before release 0.2.0."""
+    """Return a node's release, its protocol version and the cluster's protocol version; all None before 0.2.0."""
     known = answer["nodes"].get(answer["local_node_id"], {})
     return {
         "release": known.get("release"),

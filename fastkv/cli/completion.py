@@ -1,4 +1,4 @@
-"""`fastkv completion`: what a shell needs to complete the command line."""
+"""`fastkv completion`: shell completion scripts."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ SHELLS = ("bash", "zsh", "fish")
 @click.argument("shell", type=click.Choice(SHELLS))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print a script for SHELL (bash 4.4 or newer, zsh or fish) that completes commands, options and their values.
+    """Print a completion script for SHELL: bash (4.4 or newer), zsh or fish.
 
     \b
-    For bash, into ~/.bashrc:             eval "$(fastkv completion bash)"
-    For zsh, into ~/.zshrc:               eval "$(fastkv completion zsh)"
-    For fish, into a file that it reads:  fastkv completion fish > ~/.config/fish/completions/fastkv.fish
+    bash, in ~/.bashrc:  eval "$(fastkv completion bash)"
+    zsh, in ~/.zshrc:    eval "$(fastkv completion zsh)"
+    fish, run once:      fastkv completion fish > ~/.config/fish/completions/fastkv.fish
 
     \b
     Example:
@@ -28,5 +28,5 @@ def completion(context: click.Context, shell: str) -> None:
     assert kind is not None, "click knows these shells"
     name = context.find_root().info_name or "fastkv"
     script = kind(context.find_root().command, {}, name, f"_{name}_COMPLETE".replace("-", "_").upper())
-    # Not `source()`: for bash it runs one to look at its version, and complains about where there is none.
+    # Avoid `source()`: it runs bash to check the version, and warns if bash is not installed.
     click.echo(script.source_template % script.source_vars())

@@ -1,4 +1,4 @@
-"""`fastkv config`: what a node's configuration means, without starting the node."""
+"""`fastkv config`: validate and print a node's configuration without starting the node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from fastkv.config.settings import SECTIONS
 
 @click.group()
 def config() -> None:
-    """Look at a node's configuration.
+    """Validate a node's configuration.
 
     \b
     Example:
@@ -30,10 +30,12 @@ def config() -> None:
 @node_options
 @json_option
 def check(config: Path | None, as_json: bool, **flags: object) -> None:
-    """Show the settings that `fastkv serve` would use with the same options, variables and file.
+    """Validate and print the settings that `fastkv serve` would use.
 
-    Starts nothing. Shows each setting with its value, and where that comes from. Refuses what a start would refuse, in
-    the same words: a bad setting with exit status 2, data in another directory with 1.
+    Prints each setting with its value and source, without starting a node. Reports the same errors as `fastkv serve`
+    would with the same options, environment and file.
+
+    Exit status: 0 valid, 1 the node's data is in another directory, 2 invalid setting.
 
     \b
     Example:
@@ -64,7 +66,7 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
 
 
 def _settings(understood: NodeConfig) -> dict[str, Any]:
-    """Every setting by its flat name, as a plain value."""
+    """Return the value of every setting, keyed by its dotted name."""
     settings: dict[str, Any] = {}
     for section, kind in SECTIONS.items():
         values = understood.section(section)
@@ -78,7 +80,7 @@ def _settings(understood: NodeConfig) -> dict[str, Any]:
 
 
 def _source(name: str, understood: NodeConfig, origins: Origins) -> str:
-    """The place of a setting, or of the node's address from which it follows."""
+    """Return the source of a setting, or of the node address that the setting is derived from."""
     if name.startswith("cluster.nodes."):
         name = name.rpartition(".")[0]
     elif name.startswith("server.") and origins.place(name) == "default":

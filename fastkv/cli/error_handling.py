@@ -1,7 +1,7 @@
-"""How a command ends if a file, the output or the terminal fails: with one line, never with a traceback.
+"""Turns usage, file and output errors into a one-line message and an exit status.
 
-A bug keeps its traceback. What a user, a file, a disk or a closed pipe can cause gets a sentence and an exit status,
-and with `--json` a document, wrong usage too.
+An error caused by the user, a file, a disk or a closed pipe is printed without a traceback, as JSON with `--json`. A
+bug keeps its traceback.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ from fastkv.redaction import HIDDEN, redact
 STANDARD_ERROR = 2
 ESCAPED = "fastkv-escaped"
 NOT_WRITTEN = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
-"""What a write can fail with because of where it goes."""
+"""Write errors that are caused by the output's destination."""
 
 
 def prepare_streams() -> None:
-    """Make sure that the process can read its input and write its output.
+    """Make the standard streams safe to use.
 
-    A closed one is filled with /dev/null: the next socket would take its number, and libuv ends a process that closes
-    such a one. Letters that the terminal's encoding does not have appear as escapes. Output has a buffer even under
-    PYTHONUNBUFFERED, which container images set: without one, Python loses the rest of what a disk takes in part.
+    A closed descriptor is opened on /dev/null. Otherwise the next socket would get its number, and libuv aborts a
+    process that closes such a socket. Characters that the terminal cannot encode are escaped. Output is buffered even
+    under PYTHONUNBUFFERED, which container images set, because unbuffered Python drops the remainder of a short write.
     """
     while (descriptor := os.open(os.devnull, os.O_WRONLY)) <= STANDARD_ERROR:
         pass
     os.close(descriptor)
     codecs.register_error(ESCAPED, escaped)
-    if sys.stdin is None:  # closed: reading it is an error, and asking whether it is a terminal is none
+    if sys.stdin is None:  # closed: reads must fail, but isatty() must work
         sys.stdin = open(0, closefd=False)  # noqa: SIM115 -- for good
     sys.stdout = _writer(1, sys.stdout)
     sys.stderr = _writer(STANDARD_ERROR, sys.stderr)
@@ -49,7 +49,7 @@ def _writer(descriptor: int, before: TextIO | None) -> TextIO:
 
 
 def ended(run: Callable[[], object], *, as_json: bool) -> NoReturn:
-    """Run a command that leaves errors of usage to its caller, and end with the status that stands for its outcome."""
+    """Call `run`, which raises usage errors instead of printing them, and exit with the resulting status."""
     try:
         status = _status_of(run, as_json)
         sys.stdout.flush()
@@ -91,7 +91,7 @@ def _without_secrets(error: click.ClickException) -> click.ClickException:
 
 
 def _told(error: OSError, as_json: bool) -> Exit:
-    """Say what was wrong with a file or with the output. Any other error of the system is a bug."""
+    """Report a file or output error and return the exit status. Any other OSError is a bug and is re-raised."""
     if error.filename is not None:
         say_error(f"{os.fsdecode(error.filename)}: {error.strerror}", "FAILED", as_json=as_json)
         return Exit.FAILED
@@ -105,6 +105,6 @@ def _told(error: OSError, as_json: bool) -> Exit:
 
 
 def abandon_output() -> None:
-    """Let what is left in the output's buffer go nowhere: it would fail once more when the interpreter ends."""
+    """Discard buffered output, because flushing it would fail again when the interpreter exits."""
     with contextlib.suppress(OSError):
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

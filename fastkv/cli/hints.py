@@ -1,7 +1,7 @@
-"""What to do about an error, by its code: the second line that a command prints, and `hint` in its JSON.
+"""The hint for each error code: the `hint:` line after an error, and the `hint` field with `--json`.
 
-Where the error's own text says what to do already (a bad configuration, a damaged log, a refused change), there is none
-here: "" stands for that, so that no code is forgotten. docs/failures.md says more about each.
+Every code is listed so that a test can detect a missing one. The hint is empty if the error message already explains
+what to do. docs/failures.md describes each code.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ RAISE_TIMEOUT = "--timeout SECONDS waits longer, and `fastkv inspect status` sho
 
 ADVICE = {
     "ERROR": "",
-    # of the command line itself
+    # command line
     "FAILED": "",
     "WRONG_USAGE": "--help shows an example; a key or value that begins with two dashes goes behind a -- of its own",
     "KEY_NOT_FOUND": "",
     "ANSWER_LOST": "the write was done; `fastkv get KEY` shows what is there",
     "NOT_A_NUMBER": "`fastkv get KEY` shows what is there; `fastkv put KEY 0` makes it a counter that begins at 0",
-    # of transactions, leases and the past
+    # transactions, leases and history
     "WRITTEN_TWICE": "write the key once; steps of which only one side is done may write the same key",
     "TRANSACTION_TOO_LARGE": "split it",
     "TOO_MANY_KEYS": "take the range in parts, each with a longer prefix",
@@ -32,7 +32,7 @@ ADVICE = {
     "FUTURE_REVISION": "is that revision of this cluster? `fastkv get KEY --json` shows one",
     "TOO_MANY_WATCHES": "--endpoints names another node; limits.watches says how many one takes",
     "WATCH_ENDED": "",
-    # of the configuration and of data directories: their texts name the place and the remedy
+    # configuration and data directories
     "INVALID_CONFIG": "",
     "STORAGE_ERROR": "",
     "WRONG_DIRECTORY": "give the node its own --data-dir, or start it under the id and cluster that it belongs to",
@@ -43,14 +43,14 @@ ADVICE = {
     "DAMAGED_LOG": "",
     "DAMAGED_STORE": "",
     "NEWER_VERSION": "",
-    # of backups, likewise
+    # backups
     "BAD_BACKUP": "take another one; `fastkv snapshot status FILE` says of each whether it is whole",
     "BACKUP_EXISTS": "give another name, or --directory, which names each file by its date",
     "BAD_ARCHIVE": "",
     "RESTORE_REFUSED": "",
-    # of files to import, whose texts name the line and the cause
+    # import
     "BAD_IMPORT": "",
-    # of requests
+    # requests
     "INVALID_REQUEST": "",
     "INVALID_KEY": f"a key has 1 to {MAX_KEY_BYTES} bytes, any bytes",
     "TOO_LARGE": "split what you send, or raise limits.client_frame_bytes on every node",
@@ -61,7 +61,7 @@ ADVICE = {
         "FASTKV_USER=NAME says who you are, and a terminal asks for the password; programs have FASTKV_ACCESS_TOKEN"
     ),
     "PERMISSION_DENIED": "`fastkv role list` shows what each role may do, `fastkv user list` who has which",
-    # of certificates, whose texts say what to do
+    # certificates, membership and conflicts
     "CERTIFICATE_EXISTS": "",
     "NO_AUTHORITY": "",
     "BAD_CERTIFICATE": "",
@@ -86,15 +86,15 @@ ADVICE = {
     "TIMEOUT": f"{SAFE}; {RAISE_TIMEOUT}",
     "CURSOR_EXPIRED": "start the scan again; limits.snapshot_ttl_s says how long one may pause",
     "CLIENT_CLOSED": "",
-    # unknown
+    # outcome unknown
     "OUTCOME_UNKNOWN": UNKNOWN,
     "PROTOCOL_ERROR": "is that a fastkv node's raw-TCP port (9001, …), and not its HTTP port (8081, …)?",
-    # of clusters on this machine: their texts name the remedy
+    # local clusters
     "CANNOT_START": "",
     "BAD_RECORD": "",
 }
 
 
 def advice(code: str) -> str:
-    """What to do about an error with this code; empty where its text says it."""
+    """Return the hint for an error code, or an empty string if it has none."""
     return ADVICE.get(code, "")

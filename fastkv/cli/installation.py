@@ -18,7 +18,7 @@ SERVER_PACKAGES = {
     "prometheus_client": "prometheus-client",
     "uvloop": "uvloop",
 }
-"""The distribution of each module that a node cannot start without."""
+"""Maps each module that the server requires to its distribution name."""
 REMEDY = (
     "The server runs on Linux only. There, install a C compiler and Python's headers (Debian: apt install gcc "
     "python3-dev), then reinstall from the fastkv checkout with `pip install .`; or install a server wheel of "

@@ -1,4 +1,4 @@
-"""Keys with what is stored under them, as commands print them: JSON fields, lines, and how long a key still lives."""
+"""Formats items as JSON fields or text lines, with their remaining TTLs."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from fastkv.client import Client, Item, SyncScan
 
 
 class Deadlines:
-    """How long keys with a lease or a time of their own still live, by the cluster's time.
+    """Computes the remaining TTL of expiring keys in cluster time.
 
-    The cluster is asked once, for the first such key: there may be none.
+    The cluster is queried lazily and at most once, because a result may contain no expiring key.
     """
 
     def __init__(self, kv: Client) -> None:
@@ -26,7 +26,7 @@ class Deadlines:
         self._left_ms: dict[int, int] = {}
 
     def left_s(self, item: Item) -> float:
-        """The seconds that are left of an item's lease, or of its own time; 0 if it has ended meanwhile."""
+        """Return the seconds left on the item's lease or TTL, or 0 if it has expired."""
         if self._asked_at is None:
             leases = self._kv.leases()
             self._asked_at, self._time_ms = time.monotonic(), leases.time_ms
@@ -36,7 +36,7 @@ class Deadlines:
 
 
 def item_fields(item: Item, deadlines: Deadlines | None = None) -> dict[str, object]:
-    """An item as JSON has it. With `deadlines`, also how many seconds a key that ends by itself has left."""
+    """Return an item's JSON fields. With `deadlines`, include the remaining TTL of an expiring key."""
     value = {} if item.value is None else as_fields("value", item.value)
     numbers = {"revision": item.revision, "version": item.version, "create_revision": item.create_revision}
     lease = {"lease": item.lease} if item.lease else {}
@@ -46,9 +46,9 @@ def item_fields(item: Item, deadlines: Deadlines | None = None) -> dict[str, obj
 
 
 def say_items(scan: SyncScan, deadlines: Deadlines | None, *, as_json: bool) -> None:
-    """Print each item on a line of its own. How long a key still lives is for people and for JSON.
+    """Print one item per line.
 
-    A program that reads lines gets the key and the value alone, whoever gives a key a time to live.
+    The remaining TTL appears only in JSON and on a terminal, so that scripts always get just the key and the value.
     """
     if as_json:
         while page := scan.next_page():
@@ -66,7 +66,7 @@ def _line(item: Item) -> str:
 
 
 def _write(text: bytes) -> None:
-    """Print UTF-8 in the output's encoding. Not by click, which would look for colours in all of it."""
+    """Print UTF-8 in the output's encoding. Bypasses click, which would scan all of the text for colour codes."""
     if codecs.lookup(sys.stdout.encoding).name == "utf-8":
         sys.stdout.buffer.write(text)
     else:

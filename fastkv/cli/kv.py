@@ -1,4 +1,4 @@
-"""`fastkv get`, `mget`, `put`, `del` and `scan`."""
+"""Key-value commands: `fastkv get`, `mget`, `put`, `del`, `scan`, `cas`, `incr` and `append`."""
 
 from __future__ import annotations
 
@@ -50,11 +50,10 @@ def get(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Print the value of KEY; exit status 3 if there is none.
+    """Print the value of KEY. Exit status 3 if the key is not found.
 
-    A file or a pipe gets the value itself, byte for byte. On a terminal a newline follows, and control
-    characters are escaped. With --json there are its revisions, too, and "ttl" is how many seconds a key that ends by
-    itself has left.
+    A file or pipe receives the exact bytes. On a terminal, control characters are escaped and a newline is added. With
+    --json the output includes the key's revisions and, for an expiring key, the remaining seconds as "ttl".
 
     \b
     Example:
@@ -82,11 +81,11 @@ def get(
 @consistency_option
 @cluster_options
 def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Print the values of several keys; exit status 3 if any of them is missing.
+    """Print the values of several keys. Exit status 3 if any key is not found.
 
-    Prints one line for each key, in the order given: the key, a tab, and the value, escaped as `fastkv scan` does it.
-    Missing keys are named on standard error. With --json each line is an object, and that of a missing key has "value":
-    null. Up to 1024 keys are read as of one moment, unless --consistency asks for less.
+    Prints one line per key, in the order given: the key, a tab and the value, escaped as in `fastkv scan`. Missing keys
+    are reported on standard error. With --json each line is an object, and a missing key has "value": null. Up to 1024
+    keys are read atomically, unless --consistency selects a weaker level.
 
     \b
     Example:
@@ -129,10 +128,10 @@ def put(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Store VALUE under KEY. Prints the revision of the write.
+    """Store VALUE at KEY and print the revision of the write.
 
-    A VALUE of "-" is read from standard input, but not from a file whose lines a loop is reading: there it is the
-    value. In a loop over a pipe --value keeps the two apart.
+    A VALUE of "-" is read from standard input. The exception is a shell loop that is reading lines from a file: there
+    "-" is stored literally. In a loop that reads from a pipe, use --value.
 
     \b
     Example:
@@ -186,10 +185,10 @@ def delete(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Delete KEY; exit status 3 if there is none.
+    """Delete KEY. Exit status 3 if the key is not found.
 
-    With --prefix or --all it prints how many keys it has deleted. All are gone at one revision; more than 25,000 are
-    deleted in parts. An empty PREFIX acts like --all, with a warning.
+    With --prefix or --all, prints the number of deleted keys. Up to 25,000 keys are deleted atomically at one revision;
+    more are deleted in batches. An empty PREFIX acts like --all, with a warning.
 
     \b
     Example:
@@ -243,11 +242,10 @@ def scan(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Print keys and values from one consistent view, in the order of the keys.
+    """Print keys and values in key order, from one consistent view.
 
-    Each line has the key, a tab, and the value. Bytes that are not printable are escaped, as in \\n or \\xff, and a
-    backslash is written twice. With --json each line is an object. There, and on a terminal, a key that ends by itself
-    has the seconds that it has left.
+    Each line has the key, a tab and the value. Unprintable bytes are escaped, as in \\n or \\xff, and a backslash is
+    doubled. With --json each line is an object. JSON and terminal output include the remaining TTL of expiring keys.
 
     \b
     Example:
@@ -272,7 +270,7 @@ def scan(
 
 
 def _say_former(former: Item, as_json: bool) -> None:
-    """What a key held before it was written. Nothing is printed where there was no key."""
+    """Print a key's previous value. Without --json, print nothing if the key did not exist."""
     if as_json:
         prev = item_fields(former) if former.exists else None
         say_json({**as_fields("key", former.key), "revision": former.replaced_at, "prev": prev})

@@ -1,4 +1,4 @@
-"""`fastkv lease`: times to live that many keys share."""
+"""`fastkv lease`: TTLs that are shared by several keys."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from fastkv.errors import NotDone, OutcomeUnknown
 from fastkv.wire.watches import Lease
 
 KEEP_ALIVES = 3
-"""How many fit into a lease's time, so that one may fail."""
+"""Keep-alives per TTL, enough for one to fail."""
 PAUSE_S = 0.2
-"""Before another try, if the cluster has no leader."""
+"""The delay before retrying a failed keep-alive."""
 
 
 @click.group()
 def lease() -> None:
-    """Grant leases, keep them alive, and end them. Keys that are stored with a lease end together with it.
+    """Grant, renew and revoke leases. Keys attached to a lease expire with it.
 
     \b
     Example:
@@ -38,7 +38,9 @@ def lease() -> None:
 @click.argument("ttl_s", metavar="TIME", type=Duration())
 @cluster_options
 def grant(ttl_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Grant a lease, and print its ID. It ends after TIME, as in 30s or 5min, unless it is kept alive.
+    """Grant a lease and print its ID.
+
+    The lease expires after TIME, such as 30s or 5min, unless it is kept alive.
 
     \b
     Example:
@@ -57,7 +59,7 @@ def grant(ttl_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None
 @click.option("--forever", is_flag=True, help="Go on until Ctrl-C or SIGTERM, or until the lease has ended.")
 @cluster_options
 def keep_alive(lease_id: int, forever: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Let the time of the lease ID begin anew, once. Exit status 1 if it has ended.
+    """Renew lease ID for its full TTL. Exit status 1 if the lease is not found.
 
     \b
     Example:
@@ -79,7 +81,7 @@ def keep_alive(lease_id: int, forever: bool, endpoints: str, timeout_s: float, a
 
 
 def _begun_anew(kv: Client, lease_id: int, ttl_s: float) -> float:
-    """Keep a lease alive, and return after how many seconds again. LeaseNotFound if it has ended."""
+    """Renew a lease and return the seconds until the next renewal. Raises LeaseNotFound if it no longer exists."""
     try:
         return kv.keep_alive(lease_id) / KEEP_ALIVES
     except (NotDone, OutcomeUnknown):
@@ -90,7 +92,7 @@ def _begun_anew(kv: Client, lease_id: int, ttl_s: float) -> float:
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
 @cluster_options
 def revoke(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """End the lease ID, and delete all its keys. Exit status 1 if it has ended already.
+    """Revoke lease ID and delete its keys. Exit status 1 if the lease is not found.
 
     \b
     Example:
@@ -108,7 +110,7 @@ def revoke(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> No
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
 @cluster_options
 def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Show how long the lease ID has left, and its keys. Exit status 1 if it has ended.
+    """Show the remaining TTL and the keys of lease ID. Exit status 1 if the lease is not found.
 
     \b
     Example:
@@ -128,7 +130,7 @@ def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None
 @lease.command(name="list")
 @cluster_options
 def list_leases(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Show every lease: how long it has left, and how many keys.
+    """List leases with their remaining TTLs and key counts.
 
     \b
     Example:

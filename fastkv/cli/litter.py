@@ -22,12 +22,12 @@ TIMEOUT_S = 30.0
 
 @contextlib.contextmanager
 def removed(endpoints: str, *, quiet: bool) -> Iterator[None]:
-    """Delete, at the end, what a load within has created; also where it was interrupted, or ended by `timeout`."""
+    """On exit, delete the benchmark keys created inside the block, even after Ctrl-C or SIGTERM."""
     since = asyncio.run(_revision(endpoints))
     before = signal.signal(signal.SIGTERM, _end)
     try:
         yield
-    except (KeyboardInterrupt, SystemExit):     # after any other error the cluster would not answer here, either
+    except (KeyboardInterrupt, SystemExit):     # after any other error, the cleanup would fail too
         _remove(endpoints, since, quiet=quiet)
         raise
     finally:
@@ -45,7 +45,7 @@ def _remove(endpoints: str, since: int, *, quiet: bool) -> None:
 
 
 async def _revision(endpoints: str) -> int:
-    """The cluster's revision: every key that is created from now on has a later one."""
+    """Return the cluster's current revision. Keys created from now on have a higher one."""
     async with async_client(endpoints, timeout=TIMEOUT_S) as kv:
         scan = kv.scan(limit=1, keys_only=True)
         await scan.next_page()
@@ -54,7 +54,7 @@ async def _revision(endpoints: str) -> int:
 
 async def _delete(endpoints: str, since: int, report: Report) -> None:
     async with async_client(endpoints, timeout=TIMEOUT_S) as kv:
-        # Again until none is left: an interrupted load has writes under way, which come after the first look.
+        # Repeat until none is left: an interrupted run has writes in flight that can commit after the first scan.
         while keys := await _created(kv, since):
             for begin in range(0, len(keys), BATCH):
                 report(begin, len(keys))

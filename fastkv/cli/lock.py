@@ -36,7 +36,7 @@ wait_option = click.option(
 
 
 class Holder(Held, Protocol):
-    """What can be held, and given back."""
+    """A lock or election campaign that can be acquired and released."""
 
     @property
     def token(self) -> int: ...
@@ -64,18 +64,18 @@ def lock(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Run COMMAND while nobody else holds the lock NAME. Without COMMAND, hold it until Ctrl-C or SIGTERM.
+    """Run COMMAND while holding the lock NAME.
 
-    The exit status is that of COMMAND. If the cluster cannot be reached for most of the --ttl, COMMAND and its process
-    group get SIGTERM, and SIGKILL before the lock expires.
+    Without COMMAND, holds the lock until Ctrl-C or SIGTERM. The exit status is that of COMMAND. If the cluster is
+    unreachable for most of the --ttl, COMMAND's process group gets SIGTERM, then SIGKILL before the lock expires.
 
-    If the lock's lease is revoked or its key is deleted, the lock is free immediately. COMMAND gets SIGKILL as soon as
-    this process learns of that, but the next holder may have started by then. COMMAND also keeps running if only this
+    If the lock's lease is revoked or its key is deleted, the lock is released immediately. COMMAND gets SIGKILL as soon
+    as this process is notified, but the next holder may have started by then. COMMAND also keeps running if only this
     process is paused. Use the fencing token if an overlap would do harm.
 
-    In COMMAND's environment, FASTKV_TOKEN is a number that grows with each holder: let storage refuse a smaller one
-    than it has seen. FASTKV_KEY is a key that is at the revision FASTKV_TOKEN for as long as the lock is held, which
-    `fastkv txn` can require.
+    COMMAND's environment has the fencing token in FASTKV_TOKEN. It increases with each holder, so storage can reject a
+    token lower than one it has already seen. FASTKV_KEY is a key that stays at revision FASTKV_TOKEN while the lock is
+    held, which `fastkv txn` can use as a condition.
 
     \b
     Example:
@@ -105,10 +105,10 @@ def elect(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Have CANDIDATE lead NAME, once those who came before do not, and run COMMAND meanwhile.
+    """Campaign in election NAME as CANDIDATE, and run COMMAND while elected.
 
-    Everything is as with `fastkv lock`, and others can see who leads. Without CANDIDATE, print who does, as CANDIDATE
-    has called itself; exit status 3 if nobody does.
+    Candidates are elected in order of arrival. This works like `fastkv lock`, except that other clients can see the
+    leader. Without CANDIDATE, prints the current leader; the exit status is 3 if there is no leader.
 
     \b
     Example:
@@ -143,7 +143,7 @@ def _say_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
 def _hold(
     kv: Client, held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool
 ) -> int:
-    """Take what can be held, run the command or wait, and give it back. Returns the exit status."""
+    """Acquire `held`, run the command or wait, then release it. Return the exit status."""
     name = escape_bytes(who["name"])
     if command and not hasattr(os, "killpg"):
         message = (

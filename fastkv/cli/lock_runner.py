@@ -1,8 +1,8 @@
-"""Commands that run for as long as something is held: a lock, or a term as the leader.
+"""Runs a command while a lock or an election's leadership is held.
 
-A command has a process group of its own, so that whatever it has started ends with it. Who holds something for most of
-its time without a word from the cluster tells the command to end, and kills it before the lease expires. A
-revoked lease gives no such warning: the command is killed when the deletion of the holder's key is reported.
+The command gets its own process group, so that its children are stopped with it. If the lease cannot be renewed for
+most of its TTL, the group gets SIGTERM, then SIGKILL before the lease expires. A revoked lease gives no such warning:
+the group is killed when a watch reports that the holder's key was deleted.
 """
 
 from __future__ import annotations
@@ -23,26 +23,27 @@ from fastkv.client import Client
 from fastkv.errors import FastKVError
 
 GRACE = 0.3
-"""The part of the ttl that a command has to end by itself. A keep-alive comes three times in a ttl, so that two can
-fail before that."""
+"""The fraction of the TTL that a command gets to exit after SIGTERM. There are three keep-alives per TTL, so two can
+fail before that.
+"""
 GRACE_S = 10.0
-"""And how long it is at most."""
+"""The upper limit of that grace period."""
 LOOKS = 30
-"""How often in a ttl we look whether it is still held."""
+"""How many times per TTL to check that the lock is still held."""
 LOOK_S = 0.05
 REWATCH_S = 1.0
-"""The pause after a watch has failed."""
+"""The delay before retrying a failed watch."""
 PASSED_ON = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
 _GROUP_IS_GONE = (ProcessLookupError, PermissionError) if sys.platform == "darwin" else (ProcessLookupError,)
 """macOS reports EPERM for a process group that contains only zombies."""
 
 
 class Held(Protocol):
-    """A lock, or a term as the leader."""
+    """A lock, or leadership of an election."""
 
     @property
     def left(self) -> float:
-        """For how many seconds it cannot expire; 0 once it is known to be lost."""
+        """The seconds for which it is guaranteed not to expire; 0 once it is known to be lost."""
 
 
 class WatchedKey:
@@ -63,7 +64,7 @@ class WatchedKey:
         return 0.0 if self.deleted else self._held.left
 
     def close(self) -> None:
-        """Ignore deletions from now on. The thread ends with the next change of the key, or with the client."""
+        """Ignore further deletions. The thread exits on the key's next change, or when the client closes."""
         self._closed.set()
 
     def _watch(self) -> None:
@@ -81,9 +82,10 @@ class WatchedKey:
 
 
 def run_while_held(held: Held, ttl_s: float, command: Sequence[str], told: Variables) -> tuple[int, bool]:
-    """Run a command until it ends, or until what is `held` is lost.
+    """Run a command until it exits or `held` is lost.
 
-    Returns its exit status as a shell has it, and whether it was told to end.
+    Returns the shell-style exit status, and whether the command was signalled because `held` was lost or about to
+    expire.
     """
     ends_early_s, look_s = min(ttl_s * GRACE, GRACE_S), min(ttl_s / LOOKS, LOOK_S)
     group = _Group()
@@ -103,10 +105,10 @@ def run_while_held(held: Held, ttl_s: float, command: Sequence[str], told: Varia
                     status = child.wait(min(look_s, left_s) or None)
                 except subprocess.TimeoutExpired:
                     if _may_be_stopped(child.pid):
-                        group.tell(signal.SIGCONT)      # after Ctrl-Z, which would leave the lock to a sleeper
+                        group.tell(signal.SIGCONT)      # undo Ctrl-Z: a stopped command would keep the lock
                 else:
                     if asked_to_end:
-                        group.tell(signal.SIGKILL)      # what it has started may have heard, and gone on
+                        group.tell(signal.SIGKILL)      # its children may have survived SIGTERM
                     return status if status >= 0 else 128 - status, asked_to_end or not left_s
 
 
@@ -116,13 +118,13 @@ def _may_be_stopped(pid: int) -> bool:
 
 
 def wait_while_held(held: Held, ttl_s: float) -> None:
-    """Return once what is `held` is lost."""
+    """Block until `held` is lost."""
     while left_s := held.left:
         time.sleep(min(left_s, ttl_s / LOOKS, LOOK_S))
 
 
 class _Group:
-    """The processes of a command, which are told of signals together. One that comes before they begin waits."""
+    """A command's process group. Signals sent before the command starts are queued."""
 
     def __init__(self) -> None:
         self._id = 0
@@ -143,7 +145,7 @@ class _Group:
 
 @contextlib.contextmanager
 def _passing_on(tell: Callable[[int], None]) -> Iterator[None]:
-    """Pass on the signals that would end us. Those that we ignore, the command ignores as well."""
+    """Forward termination signals to the command, except those that this process ignores."""
 
     def passed_on(number: int, _frame: FrameType | None) -> None:
         tell(number)
@@ -159,7 +161,7 @@ def _passing_on(tell: Callable[[int], None]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _ending_with_us(group_id: int) -> Iterator[None]:
-    """See to it that the command does not go on without us if we are killed: another process notices, by a pipe."""
+    """Kill the process group if this process dies. A guard process detects that by EOF on a pipe."""
     notice = "import os, sys; sys.stdin.read(); os.killpg(int(sys.argv[1]), 9)"
     guard = subprocess.Popen(
         [sys.executable, "-I", "-S", "-c", notice, str(group_id)],
@@ -177,13 +179,13 @@ def _ending_with_us(group_id: int) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _terminal_of(group_id: int) -> Iterator[None]:
-    """If the terminal is ours, it is the command's meanwhile: it can read, and a Ctrl-C is for it."""
+    """Make the group the terminal's foreground group, if this process is, so that it gets input and Ctrl-C."""
     if not sys.stdin.isatty() or os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp():
         yield
         return
-    before = signal.signal(signal.SIGTTOU, signal.SIG_IGN)      # who takes the terminal back is in the background
+    before = signal.signal(signal.SIGTTOU, signal.SIG_IGN)      # reclaiming the terminal raises SIGTTOU
     try:
-        with contextlib.suppress(OSError):      # the command has ended already
+        with contextlib.suppress(OSError):      # the command has already exited
             os.tcsetpgrp(sys.stdin.fileno(), group_id)
             os.killpg(group_id, signal.SIGCONT)
         yield

@@ -1,4 +1,4 @@
-"""`fastkv man`: the manual, made from the commands."""
+"""`fastkv man`: the manual, generated from the commands."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ VARIABLES = (
 @click.option("--markdown", is_flag=True, help="The same as Markdown: the page docs/cli.md.")
 @click.pass_context
 def man(context: click.Context, markdown: bool) -> None:
-    """Print the man page of fastkv, for `man` to show or to be installed as fastkv.1.
+    """Print the man page, to view with `man` or install as fastkv.1.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""`fastkv member` and `fastkv leader`: who belongs to a cluster, and who leads it."""
+"""`fastkv member` and `fastkv leader`: membership changes and leadership transfer."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from fastkv.wire.members import MemberStatus
 
 @click.group()
 def member() -> None:
-    """Show and change the members of the cluster.
+    """List and change the members of the cluster.
 
     \b
     Example:
@@ -28,7 +28,7 @@ def member() -> None:
 @member.command(name="list")
 @cluster_options
 def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Show every member: its role, its addresses, and how much of the log it has.
+    """List members with their roles, addresses and replication progress.
 
     \b
     Example:
@@ -47,9 +47,10 @@ def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
 def add(
     node_id: str, raft: str, http: str, learner: bool, replaces: str, endpoints: str, timeout_s: float, as_json: bool
 ) -> None:
-    """Add NODE_ID to the cluster, with its raw-TCP address RAFT and its HTTP address HTTP, both host:port.
+    """Add NODE_ID to the cluster.
 
-    Start it with `fastkv serve --join`. It begins as a learner, and votes once it has caught up.
+    RAFT is its binary protocol address and HTTP is its HTTP address, both as host:port. Start the node with `fastkv
+    serve --join`. It joins as a learner and becomes a voter once it has caught up.
 
     \b
     Example:
@@ -64,7 +65,7 @@ def add(
 @click.argument("node_id")
 @cluster_options
 def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Make the learner NODE_ID a voter. Refused until it has caught up with the log.
+    """Promote the learner NODE_ID to voter. Fails until the learner has caught up with the log.
 
     \b
     Example:
@@ -77,7 +78,7 @@ def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> No
 @click.argument("node_id")
 @cluster_options
 def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Remove NODE_ID from the cluster. Its process stops by itself; its data directory cannot be used again.
+    """Remove NODE_ID from the cluster. Its process exits, and its data directory cannot be reused.
 
     \b
     Example:
@@ -92,7 +93,7 @@ def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> Non
 @click.argument("http", default="")
 @cluster_options
 def update(node_id: str, raft: str, http: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Tell the cluster that NODE_ID has moved to RAFT (and HTTP), both host:port.
+    """Change the addresses of NODE_ID to RAFT and optionally HTTP, both as host:port.
 
     \b
     Example:
@@ -103,7 +104,7 @@ def update(node_id: str, raft: str, http: str, endpoints: str, timeout_s: float,
 
 @click.group()
 def leader() -> None:
-    """Have another node lead; `fastkv cluster status` says which one does.
+    """Transfer leadership. `fastkv cluster status` shows the current leader.
 
     \b
     Example:
@@ -116,7 +117,7 @@ def leader() -> None:
 @click.option("--from", "leaving", default="", metavar="NODE_ID", help="Only if this node leads; done, if it does not.")
 @cluster_options
 def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Hand leadership over to NODE_ID, or to the follower that can take it best.
+    """Transfer leadership to NODE_ID, or by default to the most suitable follower.
 
     \b
     Example:
@@ -127,7 +128,7 @@ def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_js
 
 
 def _ask(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, *, leaving: str = "") -> None:
-    """Have a request carried out and show the members. With `leaving`, only where that node leads."""
+    """Execute an admin request and print the members. With `leaving`, execute it only if that node is the leader."""
     with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         answer = kv.admin({"do": "members"}) if leaving else {}
         if not leaving or any(one["id"] == leaving and one["is_leader"] for one in answer["members"]):

@@ -1,4 +1,4 @@
-"""The status of each node of a cluster, over the raw-TCP port."""
+"""Queries each node of a cluster over the binary protocol."""
 
 from __future__ import annotations
 
@@ -17,14 +17,17 @@ Answer = TypeVar("Answer")
 
 ACCEPT_S = 2.0
 ACCEPT_SHARE = 0.2
-"""How long a node may take to let us in, which on a busy machine a password alone takes half a second of: so many
-seconds, or this part of a longer timeout. That it is down is an answer, too, and the others' are not to wait for it."""
+"""The connect timeout is the larger of this fraction of the request timeout and the minimum above.
+
+Password authentication alone can take half a second on a busy machine. The limit keeps a node that is down from
+delaying the results of the others.
+"""
 
 
 def ask_each(
     endpoints: str, timeout_s: float, question: Callable[[AsyncClient], Awaitable[Answer]]
 ) -> dict[str, Answer | FastKVError]:
-    """Ask all endpoints side by side: their answers or errors, in the endpoints' order."""
+    """Query all endpoints concurrently, and return each result or error in the order of the endpoints."""
 
     return asyncio.run(_ask_all(parse_endpoints(endpoints), timeout_s, question))
 
@@ -33,7 +36,7 @@ def ask_each(
 async def each_connected(
     addresses: Sequence[Address], timeout_s: float
 ) -> AsyncIterator[dict[str, AsyncClient | FastKVError]]:
-    """A client of each node, or why there is none. They are connected side by side, and closed at the end."""
+    """Connect to the nodes concurrently and yield a client or an error for each. Close the clients on exit."""
     clients = [async_client(str(address), timeout=timeout_s, follow_leader=False) for address in addresses]
     accept_s = min(timeout_s, max(ACCEPT_S, timeout_s * ACCEPT_SHARE))
 
@@ -66,33 +69,33 @@ async def _ask_all(
 
 
 async def ask_status_of(addresses: Sequence[Address], timeout_s: float) -> dict[str, dict[str, Any] | FastKVError]:
-    """Each address's own status, or why there is none."""
+    """Return each address's status, or the error from requesting it."""
     return await _ask_all(addresses, timeout_s, AsyncClient.status)
 
 
 def ask_status(endpoints: str, timeout_s: float) -> dict[str, dict[str, Any] | FastKVError]:
-    """Every endpoint's own status."""
+    """Return each endpoint's status, or the error from requesting it."""
     return ask_each(endpoints, timeout_s, AsyncClient.status)
 
 
 def ask_members(endpoints: str, timeout_s: float) -> dict[str, dict[str, Any] | FastKVError]:
-    """The status of every member of the cluster, of which the endpoints name some."""
+    """Return the status of every member, including those not among the endpoints."""
     answers = ask_status(endpoints, timeout_s)
     others = _not_asked(answers)
     return {**answers, **ask_status(",".join(others), timeout_s)} if others else answers
 
 
 async def member_addresses(endpoints: str, timeout_s: float) -> list[Address]:
-    """Where every member of the cluster is, of which the endpoints name some; those first."""
+    """Return the endpoints, followed by the addresses of the other members."""
     named = parse_endpoints(endpoints)
     return [*named, *map(Address.parse, _not_asked(await ask_status_of(named, timeout_s)))]
 
 
 def _not_asked(answers: dict[str, dict[str, Any] | FastKVError]) -> list[str]:
-    """The addresses of members that are not among the endpoints.
+    """Return the addresses of members that are not among the endpoints.
 
-    A member that does not answer may have been named by another address than its own, so that there are others only
-    where there are more members than endpoints.
+    An unreachable member may be listed in the endpoints under another address, so return addresses only if there are
+    more members than endpoints.
     """
     statuses = [answer for answer in answers.values() if not isinstance(answer, FastKVError)]
     heard = {status["local_node_id"] for status in statuses}
@@ -103,23 +106,23 @@ def _not_asked(answers: dict[str, dict[str, Any] | FastKVError]) -> list[str]:
 
 
 def own_state(status: dict[str, Any]) -> tuple[str, int]:
-    """State and term of the node that has answered.
+    """Return the state and term of the node that sent `status`.
 
-    It knows no members while it waits to be added, and is none of them any more once it is removed.
+    A node is missing from its own member list while it waits to join and after it is removed.
     """
     own = status["nodes"].get(status["local_node_id"])
     return (own["state"], own["term"]) if own else ("Not a member", 0)
 
 
 def leader_among(answers: Iterable[dict[str, Any] | FastKVError]) -> str | None:
-    """The leader: a node that says so of itself, or else the one that others name."""
+    """Return the node that claims to be the leader, or else the leader that another node reports."""
     statuses = [answer for answer in answers if not isinstance(answer, FastKVError)]
     named = (str(status["leader"]["id"]) for status in statuses if status["leader"])
     return leader_of(statuses) or next(named, None)
 
 
 def leader_address(endpoints: str, timeout_s: float) -> Address:
-    """The leader's address. Unavailable if no node knows one."""
+    """Return the leader's address. Raises Unavailable if no node knows a leader."""
     answers = ask_status(endpoints, timeout_s)
     statuses = [answer for answer in answers.values() if not isinstance(answer, FastKVError)]
     for status in sorted(statuses, key=lambda status: not status["is_leader"]):

@@ -1,4 +1,4 @@
-"""Options that several commands share, so that they are spelled and explained the same everywhere."""
+"""Options and parameter types that several commands share."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LEASE_ID = click.IntRange(min=1, max=(1 << 63) - 1)
 
 
 def check_endpoints(context: click.Context, parameter: click.Parameter, value: str) -> str:
-    """Check that every address in a text is valid, and return the text."""
+    """Validate a comma-separated list of addresses and return it unchanged."""
     from fastkv.client.addresses import parse_endpoints
 
     try:
@@ -27,10 +27,10 @@ def check_endpoints(context: click.Context, parameter: click.Parameter, value: s
 
 
 class NumberRange(click.FloatRange):
-    """A number within bounds; click's own type accepts `nan`."""
+    """A float range that rejects `nan`, which click's own type accepts."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Convert a text to a number."""
+        """Convert an argument to a number."""
         number = float(super().convert(value, param, ctx))
         if math.isnan(number):
             self.fail(f"{value!r} is not a number.", param, ctx)
@@ -38,7 +38,7 @@ class NumberRange(click.FloatRange):
 
 
 def seconds_in(text: str, *, or_none: bool = False) -> float:
-    """The seconds that a time spells, as in `30s`, `5min` or `1.5`. ValueError if it is none; 0 is one if `or_none`."""
+    """Parse a duration such as `30s`, `5min` or `1.5` into seconds. Raises ValueError if it is invalid."""
     from fastkv.config.parsers import measured
 
     seconds = measured(text.strip(), "s")
@@ -49,7 +49,7 @@ def seconds_in(text: str, *, or_none: bool = False) -> float:
 
 
 class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in later versions of click only
-    """A time as people write it, as a number of seconds."""
+    """A human-readable duration, converted to seconds."""
 
     name = "duration"
 
@@ -57,7 +57,7 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in later v
         self._or_none = or_none
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        """Convert a text to seconds."""
+        """Convert an argument to seconds."""
         try:
             return value if isinstance(value, float) else seconds_in(value, or_none=self._or_none)
         except ValueError as error:
@@ -65,13 +65,13 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in later v
 
 
 class GivenPath(click.Path):
-    """A path that is not empty; click's own type takes an empty text for the working directory."""
+    """A path that must not be empty. click's own type treats an empty string as the working directory."""
 
     def __init__(self, **what: bool) -> None:
         super().__init__(path_type=Path, **what)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Convert a text to a path."""
+        """Convert an argument to a path."""
         if not os.fspath(value):
             self.fail("a path is expected, and this is an empty text.", param, ctx)
         return super().convert(value, param, ctx)
@@ -90,7 +90,7 @@ _endpoints = click.option(
 
 
 def _kept(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
-    """Keep an option for `clients`, so that it need not go through every command."""
+    """Store an option in the context for `client_factory`, so that commands need not pass it along."""
     assert parameter.name is not None
     context.meta[f"fastkv.{parameter.name}"] = value
 
@@ -113,7 +113,7 @@ _encryption = (
 
 
 def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add --endpoints, and how to reach them: --ca, --cert and --key, which `clients` knows of."""
+    """Add --endpoints and the TLS options --ca, --cert and --key, which `client_factory` reads."""
     for option in reversed((_endpoints, *_encryption)):
         command = option(command)
     return command
@@ -170,12 +170,12 @@ log_format_option = click.option("--log-format", help="console or json. Also KV_
 
 
 def cluster_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options of every command that asks a running cluster: --endpoints, --timeout and --json."""
+    """Add the options of every command that connects to a cluster: --endpoints, --timeout and --json."""
     return endpoints_option(timeout_option(json_option(command)))
 
 
 def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Add the options that say which node this is to be, and how it is set."""
+    """Add the options that identify and configure a node."""
     for option in reversed(_NODE_OPTIONS):
         command = option(command)
     return command

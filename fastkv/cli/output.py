@@ -1,4 +1,4 @@
-"""The output of commands: exit codes, errors with hints, JSON with `--json`, colour only on a terminal."""
+"""Command output: exit statuses, errors with hints, JSON, tables and progress bars."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ from fastkv.redaction import redact
 
 
 class Exit(enum.IntEnum):
-    """What a command's exit status says."""
+    """The exit statuses of commands."""
 
     DONE = 0
     FAILED = 1
     USAGE = 2
     NOT_FOUND = 3
     UNREACHABLE = 4
-    """No leader, or no node that answers. A write that ends so was certainly not done."""
+    """No leader, or no reachable node. A write that fails with this status was definitely not applied."""
     UNKNOWN = 5
-    """A write that may or may not have been done."""
+    """A write may or may not have been applied."""
 
 
 def exit_for(error: FastKVError) -> Exit:
-    """The exit status for an error."""
+    """Return the exit status for an error."""
     if isinstance(error, OutcomeUnknown):
         return Exit.UNKNOWN
     if isinstance(error, (Unavailable, Timeout, Overloaded)):
@@ -43,20 +43,20 @@ def exit_for(error: FastKVError) -> Exit:
 
 
 def say_json(value: Any) -> None:
-    """Print one JSON document on a line of its own, in UTF-8 whatever the terminal's encoding is."""
+    """Print a JSON document on one line, in UTF-8 regardless of the terminal's encoding."""
     click.echo(dumps(value))
 
 
 def fail(message: str, code: str, status: Exit, *, as_json: bool = False, **more: Any) -> NoReturn:
-    """End with an error and what to do about it: lines on stderr for a person, or a JSON document on stdout."""
+    """Print an error and exit with `status`."""
     say_error(message, code, as_json=as_json, **more)
     sys.exit(status)
 
 
 def say_error(message: str, code: str, *, as_json: bool = False, **more: Any) -> None:
-    """Print an error, and a hint unless its own text says what to do."""
+    """Print an error and its hint, if any: as text on stderr, or as JSON on stdout."""
     hint = advice(code)
-    message = redact(message).encode(errors="backslashreplace").decode()  # arguments may be no text at all
+    message = redact(message).encode(errors="backslashreplace").decode()  # arguments may not be valid UTF-8
     if as_json:
         say_json({"error": message, "code": code, **({"hint": hint} if hint else {}), **more})
         return
@@ -67,7 +67,7 @@ def say_error(message: str, code: str, *, as_json: bool = False, **more: Any) ->
 
 @contextlib.contextmanager
 def reported(*, as_json: bool = False) -> Iterator[None]:
-    """Turn fastkv's errors into an error line and an exit status. A bug keeps its traceback."""
+    """Print a FastKVError raised in the block and exit with its status. Other exceptions propagate."""
     try:
         yield
     except FastKVError as error:
@@ -77,30 +77,30 @@ def reported(*, as_json: bool = False) -> Iterator[None]:
 
 
 def argument_bytes(text: str) -> bytes:
-    """A command-line argument as the bytes that the shell passed, whatever they are."""
+    """Return the exact bytes that the shell passed for an argument."""
     return os.fsencode(text)
 
 
 def readable(data: bytes) -> str:
-    """Bytes as text for a terminal: lines and tabs as they are, and nothing that would command the terminal."""
+    """Decode bytes for a terminal, escaping all unprintable characters except newlines and tabs."""
     text = data.decode(errors="surrogateescape")
     return "".join(c if c.isprintable() or c in "\n\t" else escape(c) for c in text)
 
 
 def escaped(error: UnicodeError) -> tuple[str, int]:
-    """The same escapes for what an encoding has no letters for; a handler for `codecs.register_error`."""
+    """Escape characters that an encoding cannot represent. This is a handler for `codecs.register_error`."""
     if not isinstance(error, UnicodeEncodeError):
         raise error
     return "".join(map(escape, error.object[error.start : error.end])), error.end
 
 
 def on_terminal() -> bool:
-    """Whether a person reads the output, and no file or program."""
+    """Return whether standard output is a terminal."""
     return sys.stdout.isatty()
 
 
 def as_fields(name: str, data: bytes) -> dict[str, str]:
-    """`{name: text}`, or `{name_base64: …}` where the bytes are not UTF-8: as on the HTTP face."""
+    """Return `{name: text}`, or `{name_base64: …}` if the bytes are not UTF-8, as the HTTP API does."""
     try:
         return {name: data.decode()}
     except UnicodeDecodeError:

@@ -11,7 +11,7 @@ from fastkv.cli.output import as_fields, escape_bytes, reported, say_json
 
 
 def delete_prefix(prefix: bytes, *, sure: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Delete the keys that begin with `prefix`, and say how many. On a terminal it asks first, unless `sure`."""
+    """Delete the keys with `prefix` and print the count. On a terminal, prompt first unless `confirmed`."""
     asks = sys.stdin.isatty() and not sure
     if not prefix and not sure and not asks:
         raise click.UsageError("this would delete every key; if that is intended, use --all and add --yes")

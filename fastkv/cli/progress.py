@@ -7,12 +7,12 @@ import sys
 from collections.abc import Callable, Iterator
 
 Report = Callable[[int, int | None], None]
-"""Takes how much is done, and how much there is; None where that is not known."""
+"""Takes the amount done and the total, which is None if unknown."""
 
 
 @contextlib.contextmanager
 def progress(what: str, *, quiet: bool) -> Iterator[Report]:
-    """A progress bar, on a terminal only. What is told begins anew where another part begins."""
+    """Show a progress bar if stderr is a terminal, and yield a callback that sets its absolute position."""
     if quiet or not sys.stderr.isatty():
         yield lambda done, total: None
         return

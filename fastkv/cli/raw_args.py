@@ -1,4 +1,4 @@
-"""Keys and values as arguments, which are data even if they look like options."""
+"""Parses key and value arguments, which are data even if they look like options."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ _LONG_OPTION = re.compile(r"--[A-Za-z][A-Za-z0-9-]*")
 
 
 class TextCommand(click.Command):
-    """A command whose arguments are the user's texts, which may begin with a dash.
+    """A command whose positional arguments may start with a dash.
 
-    `put balance -5` and `put flags -Xmx1g` need no `--`. What looks like a long option and is none stays an error, so
-    that a misspelt `--if-revision` does not become a value.
+    `put balance -5` and `put flags -Xmx1g` need no `--`. An unknown long option is still an error, so that a misspelled
+    `--if-revision` does not become a value.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """click's own, with texts and options told apart."""
+        """Separate options from positional arguments, then let click parse them."""
         known = [option for option in self.get_params(ctx) if isinstance(option, click.Option)]
         names = {name for option in known for name in (*option.opts, *option.secondary_opts)}
         with_value = {name for option in known if not option.is_flag for name in option.opts}
@@ -46,12 +46,12 @@ class TextCommand(click.Command):
 
 
 class RunningCommand(TextCommand):
-    """A command that runs another one, which stands behind a `--`, and comes as the argument `command`."""
+    """A command that runs a child command, given after `--` and passed as the `command` parameter."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """click's own, with both told apart."""
+        """Split off the child command, then parse the remaining arguments."""
         own, behind = _cut(args)
-        if behind and behind[0].startswith("-"):    # no command is called so: a text, behind a -- of its own
+        if behind and behind[0].startswith("-"):    # not a program name, but an argument after its own --
             texts, behind = _cut(behind)
             own = [*own, "--", *texts]
         rest = super().parse_args(ctx, own)
@@ -64,17 +64,16 @@ class RunningCommand(TextCommand):
 
 
 def _cut(args: list[str]) -> tuple[list[str], list[str]]:
-    """What stands before the first `--`, and what behind it."""
+    """Return the arguments before and after the first `--`."""
     at = args.index("--") if "--" in args else len(args)
     return args[:at], args[at + 1 :]
 
 
 def value_bytes(argument: str) -> bytes:
-    """The value that an argument stands for: its own bytes, or, for "-", those of standard input.
+    """Return the bytes of a value argument, or of standard input if the argument is "-".
 
-    In `while read key value; do fastkv put "$key" "$value"; done < FILE` standard input is the loop's, and a "-" there
-    is a value like any other. That is told by the file's position: whoever gives a command a file gives it from its
-    beginning.
+    In `while read key value; do fastkv put "$key" "$value"; done < FILE`, standard input belongs to the loop, and "-"
+    is a literal value. The file position reveals this case: a file redirected to this command alone is at offset 0.
     """
     if argument != STANDARD_INPUT or _others_read_standard_input():
         return argument_bytes(argument)
@@ -82,7 +81,7 @@ def value_bytes(argument: str) -> bytes:
 
 
 def content_of(file: BinaryIO) -> bytes:
-    """Read the rest of a file. An error names the file."""
+    """Read the rest of a file. Raises OSError with the file's name on failure."""
     try:
         return file.read()
     except OSError as error:
@@ -95,4 +94,4 @@ def _others_read_standard_input() -> bool:
         descriptor = sys.stdin.fileno()
         return stat.S_ISREG(os.fstat(descriptor).st_mode) and os.lseek(descriptor, 0, os.SEEK_CUR) > 0
     except io.UnsupportedOperation:
-        return False  # no file at all: a test's
+        return False  # not a real file, as in tests

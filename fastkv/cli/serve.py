@@ -1,4 +1,4 @@
-"""`fastkv serve`: run one node until it is told to stop."""
+"""`fastkv serve`: runs one node."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from fastkv.config import load_config
 def serve(config: Path | None, **flags: object) -> None:
     """Run one node.
 
-    Without a configuration it is a single durable node on 127.0.0.1: HTTP on 8081, raw TCP on 9001, data in
-    ./data/node-1. SIGTERM or Ctrl-C stops it cleanly.
+    Without a configuration, runs a single durable node on 127.0.0.1, with HTTP on port 8081, the binary protocol on
+    port 9001 and data in ./data/node-1. SIGTERM or Ctrl-C shuts it down gracefully.
 
     \b
     Example:
@@ -31,7 +31,7 @@ def serve(config: Path | None, **flags: object) -> None:
     require_server()
     with reported():
         settings = load_config(config, os.environ, flags)
-        # Here and not above: every other command does without the server's half of the program.
+        # Imported here because no other command needs the server.
         from fastkv.server.startup import run
 
         status = run(settings)

@@ -1,4 +1,4 @@
-"""`fastkv snapshot`: back a cluster up while it runs, look at a backup, restore one."""
+"""`fastkv snapshot`: save, verify and restore backups."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ UNVERIFIED = (
 
 @click.group()
 def snapshot() -> None:
-    """Back up and restore.
+    """Save, verify and restore backups.
 
     \b
     Example:
@@ -85,10 +85,10 @@ def save(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Save everything that a running cluster has acknowledged to FILE.
+    """Back up all acknowledged writes of a running cluster to FILE.
 
-    One of the nodes that --endpoints names makes the snapshot, a follower if it can. FILE is verified before it gets
-    its name, and never replaces another file. The command runs at a low priority (nice 10).
+    One of the nodes in --endpoints creates the snapshot, preferably a follower. FILE appears only after it is verified,
+    and never overwrites an existing file. The command runs at low priority (nice 10).
 
     \b
     Example:
@@ -108,7 +108,7 @@ def save(
     with _reported(as_json), progress("save", quiet=as_json) as on_progress:
         if file is not None and file.exists():
             raise BackupExists(f"{file} is there already, and is left as it is")
-        place.stat()        # says which directory is missing, before a file in it is
+        place.stat()        # report a missing directory by its own name, not by that of a file in it
         _give_way()
 
         def name(backup: Any) -> Path:
@@ -134,7 +134,7 @@ def save(
 @file_argument
 @json_option
 def status(file: Path, as_json: bool) -> None:
-    """Verify FILE down to the last byte, and say what is in it. Needs no cluster.
+    """Verify the backup FILE and describe its contents. Does not need a cluster.
 
     \b
     Example:
@@ -219,15 +219,15 @@ def restore(
     yes: bool,
     as_json: bool,
 ) -> None:
-    """Make the data directory of one node of a new cluster from FILE.
+    """Restore FILE into the data directory of one node of a new cluster.
 
-    Do this for every node that the configuration names, with the same FILE and the same options, and start them. The
-    directory must not exist yet. The new cluster needs another name than the old one.
+    Run this for every node in the configuration, with the same FILE and options, then start the nodes. The data
+    directory must not exist yet. The new cluster's name must differ from the old one.
 
-    If a majority of the nodes is lost for good, FILE may be the data directory of a stopped node that is left: the new
-    cluster gets all its data, the whole log included. Writes that only the other nodes had are lost.
+    If a majority of the nodes is permanently lost, FILE may be the data directory of a stopped surviving node. The new
+    cluster gets all of that node's data, including its entire log. Writes that only the other nodes had are lost.
 
-    If only PostgreSQL is left, --from-postgres restores the last checkpoint in a node's schema, with TTLs, leases and
+    If only PostgreSQL survives, --from-postgres restores the last checkpoint in a node's schema, with TTLs, leases and
     users. Restore every node from the same schema before you start any of them.
 
     \b
@@ -256,7 +256,7 @@ def restore(
         target = RestoreTarget(to_index, to_revision, to_time)
         plan = RestorePlan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
         with contextlib.ExitStack() as shown:
-            bar = cache(lambda: shown.enter_context(progress("restore", quiet=as_json)))     # not before the question
+            bar = cache(lambda: shown.enter_context(progress("restore", quiet=as_json)))     # after the prompt
             done = restore(
                 plan,
                 lambda done, total: bar()(done, total),
@@ -272,7 +272,7 @@ def restore(
 
 
 def _confirm(remains: SurvivingNode, *, yes: bool, as_json: bool) -> None:
-    """Say what it costs to go on with what one node has, and end where nobody agrees to it."""
+    """Explain the consequences of restoring from one surviving node, and exit unless the user confirms."""
     others = ", ".join(remains.others) or "nobody else"
     unsure = remains.last_index - remains.committed
     for line in (
@@ -291,7 +291,7 @@ def _confirm(remains: SurvivingNode, *, yes: bool, as_json: bool) -> None:
 
 
 def _give_way() -> None:
-    """Let the nodes and clients that share this machine go first."""
+    """Lower this process's CPU priority below that of nodes and clients on the same machine."""
     if hasattr(os, "setpriority"):  # not on Windows
         os.setpriority(os.PRIO_PROCESS, 0, max(NICE, os.getpriority(os.PRIO_PROCESS, 0)))
 
@@ -305,7 +305,7 @@ def _summary(saved: dict[str, Any]) -> str:
 
 @contextlib.contextmanager
 def _reported(as_json: bool) -> Iterator[None]:
-    """A file or directory that cannot be used is an error of its own."""
+    """Report errors like `exit_on_error`, and an OSError as STORAGE_ERROR."""
     try:
         with reported(as_json=as_json):
             yield

@@ -1,4 +1,4 @@
-"""Commands that a command runs: what they are told in their environment, and how both end together."""
+"""Child processes: their environment variables and their termination."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from collections.abc import Iterator, Mapping, Sequence
 from types import FrameType
 
 LONGEST_BYTES = 96_000
-"""What may stand in a variable. Linux starts no command with one of 128 KiB, and base64 needs a third more."""
+"""The largest value passed in a variable. Linux rejects a variable of 128 KiB, and base64 adds a third."""
 
 Variables = Mapping[str, str | None]
-"""What a command finds in its environment. None: not even if we have found it in ours."""
+"""Environment variables for a child process. None removes an inherited variable."""
 
 
 class Terminated(KeyboardInterrupt):
-    """SIGTERM, which ends what is under way as Ctrl-C does."""
+    """Raised on SIGTERM, so that it is handled like Ctrl-C."""
 
 
 @contextlib.contextmanager
 def until_stopped() -> Iterator[None]:
-    """Let Ctrl-C and SIGTERM end the block, and go on behind it."""
+    """Leave the block on Ctrl-C or SIGTERM, and continue after it."""
 
     def stop(_number: int, _frame: FrameType | None) -> None:
         raise Terminated
@@ -38,25 +38,25 @@ def until_stopped() -> Iterator[None]:
 
 
 def variables(name: str, data: bytes) -> Variables:
-    """`name` with a text, or `name_BASE64` with bytes that are none, as in JSON. Neither with what is too long."""
+    """Encode bytes as the variable `name` if they are text, otherwise as `name_BASE64`. Set neither if too long."""
     found: dict[str, str | None] = {name: None, f"{name}_BASE64": None}
     if len(data) <= LONGEST_BYTES:
         try:
-            found[name] = data.replace(b"\0", b"\xff").decode()    # no variable can have a zero byte
+            found[name] = data.replace(b"\0", b"\xff").decode()    # force base64: a variable cannot contain NUL
         except UnicodeDecodeError:
             found[f"{name}_BASE64"] = base64.b64encode(data).decode()
     return found
 
 
 def environment(told: Variables) -> dict[str, str]:
-    """Our own environment, and what a command is told."""
+    """Return this process's environment with `extra_env` applied."""
     return {name: text for name, text in {**os.environ, **told}.items() if text is not None}
 
 
 def run(command: Sequence[str], told: Variables, content: bytes) -> int:
-    """Run a command to its end, with `content` as its standard input. Returns its exit status as a shell has it.
+    """Run a command with `content` as its standard input, and return its shell-style exit status.
 
-    If we are to stop meanwhile, so is the command, and we wait for it; it is killed if we are told once more.
+    On Ctrl-C or SIGTERM, stop the command and wait for it. A second signal kills it.
     """
     with tempfile.TemporaryFile() as file:
         file.write(content)
@@ -66,7 +66,7 @@ def run(command: Sequence[str], told: Variables, content: bytes) -> int:
         try:
             status = child.wait()
         except KeyboardInterrupt as stop:
-            if isinstance(stop, Terminated):    # of Ctrl-C, the terminal has told the command as well
+            if isinstance(stop, Terminated):    # on Ctrl-C, the terminal has already signalled the child
                 child.terminate()
             child.wait()
             raise

@@ -8,10 +8,10 @@ GAP = "  "
 
 
 def table(headings: Sequence[str], rows: Iterable[tuple[Sequence[str], str | None]]) -> None:
-    """Print rows, each with its style (None for plain), under headings.
+    """Print a table. Each row is a pair of its cells and its style, which may be None.
 
-    Every cell is shown whole, and as the text that it is. Where that is wider than the terminal, the terminal wraps the
-    lines: a number that lacks its last digits is another number.
+    Cells are never truncated or interpreted as markup, because a truncated number would be misread. The terminal wraps
+    lines that are too wide.
     """
     from rich.cells import cell_len
     from rich.console import Console

@@ -14,7 +14,7 @@ from fastkv.version import PROTOCOL_VERSION, __version__
 @click.command()
 @json_option
 def version(as_json: bool) -> None:
-    """Say which fastkv this is.
+    """Print the fastkv version.
 
     \b
     Example:

@@ -1,5 +1,5 @@
-"""Pages that are made from the code, so that they cannot fall behind it: the man page, docs/cli.md, the settings.
+"""Generates reference documentation from the code, so that it stays current.
 
-* `described`: every command as plain data: usage, text, arguments, options
-* `roff`: the man page; `markdown`: docs/cli.md; `configuration`: the tables of docs/configuration.md
+* `model`: every command as plain data
+* `roff`: the man page; `markdown`: docs/cli.md; `config_tables`: the tables of docs/configuration.md
 """

@@ -1,4 +1,4 @@
-"""`python -m fastkv.cli.docgen`: write the generated pages of the repository anew. `scripts/docs.sh update` is this."""
+"""Regenerates the reference pages. `scripts/docs.sh update` runs this module."""
 
 from __future__ import annotations
 

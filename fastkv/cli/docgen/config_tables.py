@@ -1,4 +1,4 @@
-"""The tables of docs/configuration.md, made of the settings themselves; the text between them is written by hand."""
+"""Generates the tables of docs/configuration.md from the settings, and preserves the text between them."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from fastkv.config.settings import GIB, KIB, MIB, SECTIONS
 
 ROW = re.compile(r"\| `([a-z_.]+)\.([a-z_]+)` \|")
 BY_HAND = {"cluster.data_dir", "cluster.nodes"}
-"""Rows of settings that are no plain values."""
+"""Settings that are not simple values. Their rows are not generated."""
 
 
 def rewritten(page: str) -> str:
-    """The page with every section's table anew. ValueError where a section has none: it needs a heading and a text."""
+    """Return the page with every section's table regenerated. Raises ValueError if a section has no table yet."""
     missing = SECTIONS.keys() - {match[1] for match in map(ROW.match, page.splitlines()) if match}
     if missing:
         raise ValueError(f"docs/configuration.md has no table for {', '.join(sorted(missing))}")

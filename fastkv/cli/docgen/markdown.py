@@ -1,4 +1,4 @@
-"""The manual as a page of Markdown: docs/cli.md."""
+"""Renders the command reference as Markdown: docs/cli.md."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ page.
 
 
 def markdown_page(described: Iterable[Command]) -> str:
-    """The whole page."""
+    """Return the text of docs/cli.md."""
     every = list(described)[1:]
     lines = [HEAD, "| command | does |", "|---|---|"]
     lines += [f"| [`{command.name}`](#{_anchor(command.name)}) | {_cell(command.summary)} |" for command in every]
@@ -71,7 +71,7 @@ def _paragraph(paragraph: Paragraph) -> Iterator[str]:
 
 
 def _escaped(text: str) -> str:
-    """Text in which Markdown sees no emphasis and no HTML; what stands in backquotes stays."""
+    """Escape Markdown emphasis and HTML outside of backquotes."""
     parts = text.split("`")
     parts[::2] = [part.replace("*", r"\*").replace("<", "&lt;").replace("_", r"\_") for part in parts[::2]]
     return "`".join(parts)

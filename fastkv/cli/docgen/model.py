@@ -1,4 +1,4 @@
-"""Every command as plain data, for whoever renders it."""
+"""Describes the commands as plain data for the renderers."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from dataclasses import dataclass
 import click
 
 VERBATIM = "\b"
-"""click's mark of a paragraph whose lines are to stay as they are."""
+"""click's marker for a paragraph that must not be rewrapped."""
 
 
 @dataclass(frozen=True, slots=True)
 class Paragraph:
-    """Some text: to be filled, or, where it is `verbatim`, line by line."""
+    """A paragraph of help text, which may be rewrapped unless it is `verbatim`."""
 
     lines: tuple[str, ...]
     verbatim: bool
 
     @property
     def text(self) -> str:
-        """The lines as one."""
+        """The lines joined by spaces."""
         return " ".join(self.lines)
 
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """An option as a person types it."""
+    """A command-line option."""
 
     spelling: str
-    """As in `-h, --help` or `--limit INTEGER RANGE`."""
+    """For example, `--limit N`."""
     help: str
-    """What it does, with default, range and variable."""
+    """The description, with the default, range and environment variable."""
 
     @property
     def is_help(self) -> bool:
@@ -42,12 +42,12 @@ class Option:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """One command or group of them."""
+    """A command or command group."""
 
     name: str
-    """With its groups, as in `fastkv cluster up`."""
+    """The full name, such as `fastkv cluster up`."""
     usage: str
-    """What comes behind the name, as in `[OPTIONS] KEY VALUE`."""
+    """The usage after the name, such as `[OPTIONS] KEY VALUE`."""
     paragraphs: tuple[Paragraph, ...]
     options: tuple[Option, ...]
 
@@ -66,12 +66,12 @@ class Command:
 
 
 def is_example(paragraph: Paragraph) -> bool:
-    """Whether a paragraph is the command's example."""
+    """Return whether a paragraph is the command's example."""
     return paragraph.verbatim and paragraph.lines[0].strip() == "Example:"
 
 
 def commands(group: click.Command, name: str = "fastkv", parent: click.Context | None = None) -> Iterator[Command]:
-    """`group` and all below it, in the order of the alphabet, each group before its own."""
+    """Yield `group`, then all of its subcommands, depth first in alphabetical order."""
     context = click.Context(group, info_name=name.rpartition(" ")[2], parent=parent, **group.context_settings)
     below: list[tuple[str, click.Command]] = []
     if isinstance(group, click.Group):
@@ -104,7 +104,7 @@ def _paragraphs(text: str) -> Iterator[Paragraph]:
 
 
 def _options(command: click.Command, context: click.Context) -> Iterator[Option]:
-    """Written here and not by click, whose wording of defaults and ranges is another in each of its versions."""
+    """Yield a command's options. click's own formatting of defaults and ranges differs between its versions."""
     for parameter in command.get_params(context):
         if isinstance(parameter, click.Option) and not parameter.hidden:
             names = ", ".join([*parameter.opts, *parameter.secondary_opts])

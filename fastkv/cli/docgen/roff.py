@@ -1,4 +1,4 @@
-"""The manual as a man page, in the man(7) macros."""
+"""Renders the command reference as a man page, using the man(7) macros."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ FILES = (
 
 
 def man_page(described: Iterable[Command], version: str, environment: Iterable[tuple[str, str]]) -> str:
-    """The page `fastkv.1`. `environment` are the variables that nodes and commands read, and what each sets."""
+    """Return the text of `fastkv.1`. `environment` lists each environment variable with its description."""
     every = list(described)
     root = every[0]
     lines = [
@@ -72,7 +72,7 @@ def _terms(pairs: Iterable[tuple[str, str]]) -> Iterator[str]:
 
 
 def _plain(text: str) -> str:
-    """Text that roff takes for nothing else: its escapes, quotes and control lines."""
+    """Escape backslashes, quotes and control lines so that roff prints the text literally."""
     text = text.replace("\\", r"\e").replace("-", r"\-").replace('"', r"\(dq").replace("'", r"\(aq")
     text = text.replace("`", r"\(ga").replace("…", "...").replace("~", r"\(ti").replace("^", r"\(ha")
     return r"\&" + text if text.startswith(".") else text

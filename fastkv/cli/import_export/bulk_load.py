@@ -1,4 +1,4 @@
-"""Entries of a file into the cluster: many at a time, only what differs, and a count of what became of them."""
+"""Writes imported entries to the cluster in batches, skips unchanged keys, and counts the results."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from fastkv.wire.transactions import LONGEST_TTL_MS
 BATCH_ENTRIES = 1000
 BATCH_BYTES = 4 << 20
 NAMED = 10
-"""Refused entries that are named with their cause; the others are counted."""
+"""The number of refused entries that are reported individually. The rest are only counted."""
 MOST_WARNINGS = 100
 SAME_DEADLINE_S = 2.0
 """Deadlines this close count as equal, if that is also within 5% of the TTL: a write takes time to be applied."""
@@ -53,13 +53,13 @@ class Outcome:
 
     counts: Counter[str] = field(default_factory=Counter)
     refused: list[Refused] = field(default_factory=list)
-    """The first refused ones."""
+    """The first refused entries."""
     warnings: Counter[str] = field(default_factory=Counter)
-    """Each warning, with the number of entries that it concerns."""
+    """Each warning, with the number of entries that it applies to."""
 
     @property
     def total(self) -> int:
-        """How many entries have been dealt with."""
+        """The number of entries processed."""
         return sum(self.counts.values())
 
     def refuse(self, refused: Refused) -> None:
@@ -78,10 +78,10 @@ class Outcome:
 async def store(
     kv: AsyncClient, entries: Iterable[Entry | Refused], outcome: Outcome, report: Report, total: int, policy: Policy
 ) -> None:
-    """Store the entries in their order, batch by batch, and count them in `outcome`.
+    """Store the entries in order, in batches, and count them in `outcome`.
 
-    An entry that the cluster refuses for its own sake, such as a value that is too large, is counted, and the others go
-    on. Every other error ends it; the batches before are stored, and some of the last one may be.
+    If the cluster refuses one entry, such as a value that is too large, it is counted and the import continues. Any
+    other error is raised; earlier batches are then stored, and the current batch may be partly stored.
     """
     writer = _Writer(kv, policy, outcome)
     for batch in _batches(entries, outcome):
@@ -94,7 +94,7 @@ async def store(
 
 
 def _batches(entries: Iterable[Entry | Refused], outcome: Outcome) -> Iterator[dict[bytes, Entry]]:
-    """Entries of different keys, to be stored side by side. A key that comes again begins the next batch."""
+    """Yield batches of distinct keys that can be written concurrently. A repeated key starts a new batch."""
     batch: dict[bytes, Entry] = {}
     size = 0
     for entry in entries:

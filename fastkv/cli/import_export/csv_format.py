@@ -1,8 +1,8 @@
-"""Keys and values as CSV: a column for each, as fastkv, other programs and spreadsheets write it.
+"""Reads and writes keys and values as CSV.
 
-fastkv writes a header, `key,value`, followed by the expiry columns if any key expires, and a row for each key. A row
-whose key or value is not UTF-8 has both in base64, and one more cell, `base64`. Others use semicolons or tabs, name
-more columns, or write a title above them.
+An export has the header `key,value`, followed by the expiry columns if any key expires, and one row per key. If a key
+or value is not UTF-8, both are written in base64 and the row gets an extra cell, `base64`. The reader also accepts
+other delimiters, additional columns and a title above the header, as other programs and spreadsheets write them.
 """
 
 from __future__ import annotations
@@ -30,9 +30,9 @@ from fastkv.cli.import_export.records import (
 CODED = "base64"
 DELIMITERS = ",;\t|"
 LOOKED_AT = 50
-"""Rows from which the delimiter is told."""
+"""The number of rows used to detect the delimiter."""
 TITLE_ROWS = 5
-"""How far down a header is looked for."""
+"""The number of rows searched for a header."""
 EXPECTED = "expected two columns, key and value, or a header that names them"
 KEY_NAMES = ("key", "keys", "name", "key_name", "setting", "parameter", "property", "variable", "option", "path", "id")
 VALUE_NAMES = ("value", "values", "val")
@@ -46,11 +46,11 @@ ASSIGNMENT = re.compile(r"\s*(export\s+)?[\w./-]+(\s*=|: )")
 
 @dataclass(frozen=True, slots=True)
 class _Layout:
-    """Where a table has what."""
+    """The delimiter, header position and columns of a table."""
 
     delimiter: str
     spaced: bool = False
-    """Whether a space after a delimiter belongs to it."""
+    """Whether a space after a delimiter is ignored."""
     begins: int = 1
     """The first line below the header."""
     key: int = 0
@@ -89,7 +89,7 @@ def _quoted(cell: str) -> str:
 def read_table(
     text: TextIO, head: str, *, header: bool | None = None, certain: bool = False
 ) -> Iterator[Entry | Refused]:
-    """Yield the entries of a table that begins with `head`. `certain`: the user has specified that it is a table."""
+    """Yield the entries of a table that starts with `head`. `certain` means that the user specified the format."""
     csv.field_size_limit((1 << 31) - 1)  # a C long, which has 32 bits on Windows
     layout = _layout_of(head, header, certain)
     first = True
@@ -115,7 +115,7 @@ def _terminated(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _doubt(entry: Entry, layout: _Layout, *, first: bool) -> str | None:
-    """Return a warning for a row that is stored as it is, but may not be meant that way."""
+    """Return a warning if a row is stored as is but looks unintended."""
     key, value = entry.key.lower(), entry.value.lower() if first else entry.value
     if first and layout.guessed and (not value or b"value" in value or key.decode(errors="replace") in KEY_NAMES):
         return f"line {entry.line} is stored as data; pass --header if it is a header or title"
@@ -131,7 +131,7 @@ def _doubt(entry: Entry, layout: _Layout, *, first: bool) -> str | None:
 def _entry(line: int, cells: list[str], layout: _Layout) -> Entry | Refused:
     width = len(layout.names)
     while len(cells) > width and not cells[-1]:
-        cells.pop()                                     # spreadsheets fill rows up to the widest
+        cells.pop()                                     # spreadsheets pad rows to the widest one
     coded = cells[width:] == [CODED]
     if not max(layout.key, layout.value) < len(cells) <= width + coded:
         hint = "; a value with the delimiter in it has to be in quotes" if len(cells) > width else ""
@@ -148,7 +148,7 @@ def _entry(line: int, cells: list[str], layout: _Layout) -> Entry | Refused:
 
 
 def _rows(lines: Iterable[str], delimiter: str, *, spaced: bool = False) -> Iterator[tuple[int, list[str]]]:
-    """Every row, and the line on which it begins."""
+    """Yield each row with its starting line number."""
     reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=spaced, strict=True)
     begins = 1
     try:
@@ -159,12 +159,12 @@ def _rows(lines: Iterable[str], delimiter: str, *, spaced: bool = False) -> Iter
         raise BadImportError(f"line {begins}: a value in quotes does not end as it should ({error})") from None
 
 
-# -- what kind of table it is ------------------------------------------------------------------------------------------
+# -- layout detection --------------------------------------------------------------------------------------------------
 
 
 def _layout_of(head: str, has_header: bool | None, certain: bool) -> _Layout:
-    """How the table is laid out. BadImportError where that cannot be told for certain."""
-    said = re.match(r"sep=(.)\r?\n", head, re.IGNORECASE)       # a spreadsheet's own first line
+    """Detect the table's layout. Raises BadImportError if it is ambiguous or the file is not a table."""
+    said = re.match(r"sep=(.)\r?\n", head, re.IGNORECASE)       # a spreadsheet's delimiter declaration
     scores: dict[str, int] = {}
     spaced: dict[str, bool] = {}
     second_row: dict[str, int] = {}
@@ -202,9 +202,9 @@ def _refuse_assignments(head: str) -> None:
 
 
 def _beginning(head: str, delimiter: str) -> list[tuple[int, list[str]]]:
-    """The first rows that have anything in them, as this delimiter separates them."""
+    """Return the first non-empty rows, split at `delimiter`."""
     rows: list[tuple[int, list[str]]] = []
-    with contextlib.suppress(BadImportError):       # the head may end within quotes; and another delimiter may fit
+    with contextlib.suppress(BadImportError):       # the head may end inside quotes, or use another delimiter
         for line, cells in _rows(io.StringIO(head, newline=""), delimiter):
             while len(cells) > 2 and not cells[-1]:
                 cells.pop()
@@ -216,7 +216,7 @@ def _beginning(head: str, delimiter: str) -> list[tuple[int, list[str]]]:
 
 
 def _header(rows: list[tuple[int, list[str]]], delimiter: str) -> _Layout | None:
-    """Return the layout that a header names. Above it there may be comments, or a title that is alone in its row."""
+    """Return the layout defined by a header row, if any. Comments and single-cell titles may precede it."""
     comments = 0
     for number, (line, cells) in enumerate(rows):
         escaped = cells[0] == ESCAPED_KEY

@@ -1,4 +1,4 @@
-"""Which kind of file it is, by what it begins with; and its entries."""
+"""Detects whether a text file is JSON or CSV, and reads its entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What `etcdctl -w json` prints: responses to `get`, and to `lease timetolive` for the leases that their keys name."""
+"""Reads the output of `etcdctl -w json`: responses to `get`, and to `lease timetolive` for the keys' leases."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused, UnreadableError, from_base64, incomplete
 
 Document = tuple[int, dict[str, Any]]
-"""A response, after the line on which it begins."""
+"""A starting line number and the response at that line."""
 
 
 def is_etcd(found: object) -> bool:
@@ -44,7 +44,7 @@ def read_etcd(documents: Sequence[Document], *, partial: bool) -> Iterator[Entry
 
 
 def _check_complete(ranges: Sequence[Document]) -> None:
-    """Check that every response that was cut by a limit is followed by its next page."""
+    """Check that every response truncated by a limit is followed by its next page."""
     for (line, found), following in zip(ranges, [*ranges[1:], None], strict=False):
         kvs, count = found.get("kvs") or [], _integer(line, found, "count")
         # `count` is the number of keys from the page's first key on.

@@ -1,4 +1,4 @@
-"""`fastkv export`: every key and value, of one consistent view, as a file that people and programs can read."""
+"""`fastkv export`: writes keys and values from one consistent view as JSON Lines or CSV."""
 
 from __future__ import annotations
 
@@ -45,15 +45,14 @@ def export(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Write the keys that begin with PREFIX, and their values, to FILE or to standard output.
+    """Export the keys with PREFIX to FILE or standard output.
 
-    A PREFIX of "" means all keys. They are from one consistent view. Keys and values that are not text are written
-    as base64, so that `fastkv import` restores the same bytes. FILE appears only when it is complete; until then, an
-    earlier file of that name stays. An export is not a backup of the cluster, because it has no revisions: see
-    `fastkv snapshot save`.
+    A PREFIX of "" selects all keys. All keys are read from one consistent view. Keys and values that are not UTF-8 are
+    written as base64, so that `fastkv import` restores the same bytes. FILE is created or replaced only when the export
+    is complete. An export has no revisions, so it is not a cluster backup; use `fastkv snapshot save` for that.
 
-    A key that expires has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
-    would compute or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
+    An expiring key has `ttl` and `expires_at`, and a leased key also has `lease`. In CSV, a cell that a spreadsheet
+    would evaluate or convert is written as ="TEXT", which the spreadsheet shows as TEXT. Use --raw for other programs.
 
     \b
     Example:
@@ -112,7 +111,7 @@ class _Expiries:
             self._ask()
         if not item.lease:
             return expiry.fields(item.deadline_ms / 1000 - self._offset_s)
-        if item.lease not in self._lease_deadlines:     # not visible to this user, or ended since the scan began
+        if item.lease not in self._lease_deadlines:     # not visible to this user, or gone since the scan began
             return {"lease": item.lease}
         return {**expiry.fields(self._lease_deadlines[item.lease]), "lease": item.lease}
 
@@ -151,7 +150,7 @@ def _bytes(record: dict[str, Any], name: str) -> bytes:
 
 @contextlib.contextmanager
 def _written(file: Path) -> Iterator[BinaryIO]:
-    """Standard output for "-"; else a file that takes its name once it is whole."""
+    """Yield standard output for "-", otherwise a temporary file that is renamed to `file` on success."""
     if str(file) == "-":
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
@@ -159,7 +158,7 @@ def _written(file: Path) -> Iterator[BinaryIO]:
         with file.open("wb") as out:
             yield out
     else:
-        file = file.resolve()                       # a link stays one
+        file = file.resolve()                       # preserve a symbolic link
         partial = file.with_name(file.name + ".partial")
         with partial.open("wb") as out:
             yield out

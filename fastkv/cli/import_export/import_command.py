@@ -1,8 +1,7 @@
-"""`fastkv import`: store what a file has.
+"""`fastkv import`: loads keys and values from a file or from Redis.
 
-The file is read twice. The first time nothing is written: a file that breaks off in the middle, or is of no known kind,
-changes nothing, and the progress bar knows how much there is. What is stored already is not written again, so an import
-that was interrupted goes on when it is started again.
+A file is read twice. The first pass writes nothing, so a truncated or unrecognized file changes nothing, and it counts
+the entries for the progress bar. Unchanged keys are not rewritten, so rerunning an interrupted import resumes it.
 """
 
 from __future__ import annotations
@@ -34,10 +33,10 @@ REDIS = ("redis://", "rediss://", "unix://")
 
 
 class Source(GivenPath):
-    """A file, or the address of a Redis."""
+    """A file path or a Redis URL."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        """Convert a text to a path, unless it is an address."""
+        """Convert an argument to a path, unless it is a Redis URL."""
         return value if isinstance(value, str) and value.startswith(REDIS) else super().convert(value, param, ctx)
 
 
@@ -68,23 +67,24 @@ def import_(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Store the keys and values of FILE; "-" reads standard input.
+    """Import keys and values from FILE; "-" reads standard input.
 
-    FILE may be what `fastkv export` writes (JSON Lines or CSV), what `consul kv export` or
-    `etcdctl get --prefix -w json` prints, a JSON object of strings, or a table. A table has two columns, or more and a
-    header that names key and value. If a key has several entries, the last one counts. An entry that cannot be stored
-    is reported with its line, and the others are stored. A truncated or incomplete source is refused as a whole.
+    FILE may be the output of `fastkv export` (JSON Lines or CSV), `consul kv export` or `etcdctl get --prefix -w json`,
+    a JSON object of strings, or a CSV table. A table has two columns, or more if a header names the key and value
+    columns. If a key appears several times, the last entry wins. An entry that cannot be stored is reported with its
+    line number, and the others are stored. A truncated or incomplete source is refused entirely.
 
     A key expires as its `ttl` (seconds) or `expires_at` specifies, and is permanent if it has neither. Leases are not
     imported: a leased key gets a TTL, or is refused if the remaining time is unknown.
 
-    From Redis, FILE is what `redis-cli --rdb` gives, or the address of a running server: redis://HOST:PORT/DATABASE, or
-    rediss:// with TLS. Strings are stored with the time that they have left. A password is read from the variable
-    REDISCLI_AUTH.
+    To import from Redis, pass an RDB file from `redis-cli --rdb`, or the URL of a running server:
+    redis://HOST:PORT/DATABASE, or rediss:// for TLS. Strings are imported with their remaining TTLs. The password is
+    read from REDISCLI_AUTH.
 
-    Each key is written on its own, so an import is not a transaction. Keys that already have the same value and
-    expiry are not written again, so the same command resumes after an interruption. Exit status: 0 nothing was refused,
-    1 the source or some entries were refused.
+    Keys are written individually, so an import is not a transaction. Keys that already have the same value and expiry
+    are not rewritten, so rerunning the command resumes an interrupted import.
+
+    Exit status: 0 nothing was refused, 1 the source or some entries were refused.
 
     \b
     Example:
@@ -120,7 +120,7 @@ def import_(
 def _read(
     file: Path | str, kind: Format, encoding: str | None, timeout_s: float, *, header: bool | None, partial: bool
 ) -> Iterator[tuple[int, Iterable[Entry | Refused]]]:
-    """How many entries there are, and each of them."""
+    """Yield the number of entries in the source and an iterable of them."""
     if isinstance(file, str):
         redis = RunningRedis(file, timeout_s)
         if not partial:
@@ -141,7 +141,7 @@ def _read(
 
 
 def _opened(file: Path) -> BinaryIO:
-    """The file, or a copy of standard input, to be read twice."""
+    """Open the file, or copy standard input to a temporary file, so that it can be read twice."""
     if str(file) != "-":
         return file.open("rb")
     copy = tempfile.TemporaryFile()     # noqa: SIM115 - closed by who reads it

@@ -1,7 +1,7 @@
-"""Keys and values as JSON: fastkv's own lines, plain objects, and the documents that Consul and etcd export.
+"""Reads keys and values from JSON: fastkv's JSON Lines, plain objects, and Consul and etcd exports.
 
-One object a line is read line by line, however long the file is. Anything else, such as an array or an object over
-several lines, is read whole.
+JSON Lines is streamed, so the file may be of any size. Other layouts, such as an array or a multi-line object, are
+loaded into memory.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ FIELDS = frozenset({"key", "key_base64", "value", "value_base64"})
 BLANK = re.compile(r"(?:\s|(?:#|//)[^\r\n]*+)*+")
 """White space and comment lines."""
 SEPARATORS = re.compile(r"(?:[\s,]|(?:#|//)[^\r\n]*+)*+")
-"""What stands between the elements of an array, and around them."""
+"""White space, commas and comments between array elements."""
 
 
 def is_json(head: str) -> bool:
@@ -52,7 +52,7 @@ def read_json(text: TextIO, *, partial: bool = False) -> Iterator[Entry | Refuse
 
 
 def _loaded(text: str) -> Any:
-    return loads(text) if text.isascii() else json.loads(text)    # orjson knows no lone surrogates
+    return loads(text) if text.isascii() else json.loads(text)    # orjson rejects lone surrogates
 
 
 def _content(text: TextIO) -> Iterator[tuple[int, str]]:
@@ -128,7 +128,7 @@ def _pair(line: int, key: str, value: object) -> Entry | Refused:
 
 
 def _entry(line: int, found: object) -> Entry | Refused:
-    """One of fastkv's objects, or one of Consul's, which has flags, and its value in base64."""
+    """Convert a fastkv object, or a Consul object, which has `flags` and a base64 value."""
     if not isinstance(found, dict):
         return Refused(line, NAMES)
     named = {name.lower(): value for name, value in found.items()}
@@ -140,7 +140,7 @@ def _entry(line: int, found: object) -> Entry | Refused:
             value = named.get("value")
             entry = Entry(line, _text(named, "key"), b"" if value is None else from_base64(value, "value"))
             others["flags"] = others["flags"] or None
-            others["lease"] = others.pop("session", None)       # Consul's name for it
+            others["lease"] = others.pop("session", None)       # Consul's term for a lease
         return expiry.apply(entry, others) if others else entry
     except UnreadableError as error:
         return Refused(line, str(error))

@@ -1,7 +1,7 @@
-"""The file that Redis saves and `redis-cli --rdb` fetches (RDB): its strings, with the time that they have left.
+"""Reads the strings and their TTLs from a Redis RDB file.
 
-A file is a row of records, each behind a byte that says its kind. Records do not say how long they are, so even a list
-or a stream, which fastkv cannot store, has to be walked through. A `Shape` says how.
+The file is a sequence of records, each starting with a type byte. Records have no length prefix, so types that fastkv
+cannot store, such as lists and streams, must be parsed in order to skip them. A `Skipper` does that.
 """
 
 from __future__ import annotations
@@ -21,13 +21,13 @@ HEADER = re.compile(rb"REDIS00\d\d|VALKEY\d\d\d")
 HEADER_BYTES = 9
 FIRST_WITH_CHECKSUM = b"REDIS0005"
 END_MARK_BYTES = 40
-"""What `redis-cli --rdb -` leaves behind the file."""
+"""The length of the marker that `redis-cli --rdb -` writes after the file."""
 STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
 SLOT_INFO, AUX = 244, 250
 ASK_REDIS = "start a Redis on it, and import from its address"
 
 Shape = Callable[[Cursor], object]
-"""Goes past something."""
+"""Advances a cursor past one element."""
 
 _string: Shape = partial(Cursor.string, wanted=False)
 _length: Shape = Cursor.length
@@ -42,7 +42,7 @@ def _row(*shapes: Shape) -> Shape:
 
 
 def _counted(*shapes: Shape) -> Shape:
-    """A count, and so many rows."""
+    """Return a skipper for a count followed by that many rows."""
     row = _row(*shapes)
 
     def skip(cursor: Cursor) -> None:
@@ -53,13 +53,13 @@ def _counted(*shapes: Shape) -> Shape:
 
 
 def _score(cursor: Cursor) -> None:
-    """A number as text; the three highest lengths stand for those that have no digits."""
+    """Skip a score stored as text. The three highest lengths mean NaN or infinity and have no digits."""
     nbytes = cursor.number(1)
     cursor.take(nbytes if nbytes < 253 else 0)
 
 
 def _module(cursor: Cursor) -> None:
-    """A module's id, and its fields, each behind its kind."""
+    """Skip a module ID and the module's fields, each of which starts with its type."""
     fields = (_length, _length, _fixed(4), _fixed(8), _string)
     cursor.length()
     while kind := cursor.length():
@@ -69,7 +69,7 @@ def _module(cursor: Cursor) -> None:
 
 
 def _stream(version: int) -> Shape:
-    """Entries, and groups with their pending entries and consumers. Each version adds something."""
+    """Return a skipper for a stream: entries, then groups with their pending entries and consumers."""
 
     def since(first: int, *shapes: Shape) -> Shape:
         return _row(*shapes) if version >= first else _row()
@@ -92,28 +92,28 @@ TYPES: dict[str, dict[int, Shape]] = {
         9: _string,
         13: _string,
         16: _string,
-        22: _counted(_string, _string, _fixed(8)),      # with fields that end: Valkey's, then Redis' two
+        22: _counted(_string, _string, _fixed(8)),      # with expiring fields: one Valkey type, two Redis types
         24: _row(_fixed(8), _counted(_length, _string, _string)),
         25: _row(_fixed(8), _string),
     },
     "stream": {15: _stream(1), 19: _stream(2), 21: _stream(3), 26: _stream(4), 27: _stream(5)},
     "module's value": {7: _module},
 }
-"""What else a key may hold, in each of the kinds of record that there are for it."""
+"""The skipper for each record type of each non-string Redis type."""
 VALUES = {kind: (name, shape) for name, kinds in TYPES.items() for kind, shape in kinds.items()}
 NOTES: dict[int, Shape] = {
     SLOT_INFO: _row(_length, _length, _length),
-    245: _string,                               # a library of functions
+    245: _string,                               # a function library
     247: _module,
-    248: _length,                               # how long the next key was not used
-    249: _fixed(1),                             # how often it was
+    248: _length,                               # the next key's idle time (LRU)
+    249: _fixed(1),                             # the next key's access frequency (LFU)
     251: _row(_length, _length),                # the size of a database
 }
 """Records that have no key."""
 
 
 def is_rdb(file: BinaryIO) -> bool:
-    """Whether a file begins as one of these."""
+    """Return whether a file starts with an RDB header."""
     file.flush()
     # Bypasses the file's buffer, because `open_text` shares the descriptor. Windows has no `os.pread`.
     descriptor = file.fileno()
@@ -125,9 +125,9 @@ def is_rdb(file: BinaryIO) -> bool:
 
 
 def read_rdb(file: BinaryIO, *, verify: bool, partial: bool = False) -> Iterator[Entry | Refused]:
-    """Every key that has not ended. BadImportError if the file is not whole; `verify` compares its checksum too.
+    """Yield every unexpired key. Raises BadImportError if the file is truncated or corrupt.
 
-    `partial` accepts the file of one shard of a Redis Cluster.
+    `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster.
     """
     cursor = Cursor(file)
     header = cursor.take(HEADER_BYTES)

@@ -1,4 +1,4 @@
-"""What the files of Redis (RDB) are made of: lengths, strings that may be compressed, and a checksum at the end."""
+"""The primitives of the Redis RDB format: lengths, LZF-compressed strings and the CRC-64 checksum."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ CHUNK_BYTES = 1 << 20
 LONGEST_STRING_BYTES = 512 << 20
 """Redis' own limit."""
 NUMBER_BYTES = {0xC0: 1, 0xC1: 2, 0xC2: 4}
-"""The first bytes of strings that are stored as a number, and how long that is."""
+"""Maps the first byte of an integer-encoded string to the integer's size."""
 COMPRESSED = 0xC3
 JONES = 0x95AC9329AC4BC9B5
-"""The polynomial of the CRC-64, lowest bit first."""
+"""The CRC-64 polynomial, in reflected form."""
 
 
 class Cursor:
-    """Reads a file from its beginning. BadImportError where the bytes cannot be what is asked for."""
+    """Reads an RDB file from its start. Methods raise BadImportError on truncated or invalid data."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = file
@@ -27,22 +27,22 @@ class Cursor:
         file.seek(0)
 
     def damaged(self, why: str) -> BadImportError:
-        """The error for what is wrong at this place."""
+        """Return the error for corruption at the current offset."""
         return BadImportError(f"the file is damaged before byte {self._file.tell():,}: {why}")
 
     def take(self, nbytes: int) -> bytes:
-        """So many bytes."""
+        """Read exactly `nbytes` bytes."""
         if nbytes > self.left_bytes:
             raise BadImportError("the file ends too early: it was not written or copied to its end")
         self.left_bytes -= nbytes
         return self._file.read(nbytes)
 
     def number(self, nbytes: int) -> int:
-        """A number of a fixed size, without a sign."""
+        """Read a fixed-size, little-endian unsigned integer."""
         return int.from_bytes(self.take(nbytes), "little")
 
     def length(self) -> int:
-        """A number of 6, 14, 32 or 64 bits, as its first byte says."""
+        """Read a length of 6, 14, 32 or 64 bits, depending on its first byte."""
         return self._length(self.number(1))
 
     def _length(self, first: int) -> int:
@@ -55,7 +55,7 @@ class Cursor:
         return int.from_bytes(self.take(4 if first == 0x80 else 8), "big")
 
     def string(self, *, wanted: bool = True) -> bytes:
-        """A string. One that is not `wanted` stays compressed."""
+        """Read a string, and decompress it only if it is `wanted`."""
         first = self.number(1)
         if first in NUMBER_BYTES:
             return b"%d" % int.from_bytes(self.take(NUMBER_BYTES[first]), "little", signed=True)
@@ -71,7 +71,7 @@ class Cursor:
         return data
 
     def checksum(self) -> int:
-        """The CRC-64 of all that was read."""
+        """Return the CRC-64 of all bytes read so far."""
         table, crc, end = _crc_table(), 0, self._file.tell()
         self._file.seek(0)
         for at in range(0, end, CHUNK_BYTES):
@@ -81,11 +81,11 @@ class Cursor:
 
 
 def _expanded(packed: bytes, limit_bytes: int) -> bytes | None:
-    """Undo LZF, which has runs of plain bytes and references to what came before. None if that is impossible."""
+    """Decompress LZF, which consists of literal runs and back-references. Return None if the data is invalid."""
     data, at = bytearray(), 0
     while at < len(packed) and len(data) <= limit_bytes:
         count, low = divmod(packed[at], 32)
-        end = at + 2 + (low if count == 0 else count == 7)      # the longest count goes on in another byte
+        end = at + 2 + (low if count == 0 else count == 7)      # the maximum count continues in the next byte
         if end > len(packed):
             return None
         if count == 0:
@@ -96,7 +96,7 @@ def _expanded(packed: bytes, limit_bytes: int) -> bytes | None:
             if start < 0:
                 return None
             piece = data[start : start + count]
-            data += (piece * (count // len(piece) + 1))[:count]     # it may reach into what it adds
+            data += (piece * (count // len(piece) + 1))[:count]     # a back-reference may overlap its own output
         at = end
     return bytes(data)
 

@@ -1,4 +1,4 @@
-"""What is read from a file: pairs to store, and places where there is none."""
+"""The entries and errors that all import readers produce."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def incomplete(cause: str) -> BadImportError:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A key and its value, and the line of the file where they begin, or the how-many-th it is."""
+    """A key and its value. `line` is the starting line number, or the ordinal if the source has no lines."""
 
     line: int
     key: bytes
@@ -35,28 +35,28 @@ class Entry:
     leased: bool = False
     """Whether the key was attached to a lease in the source."""
     warnings: tuple[str, ...] = ()
-    """What the import does not take over. Equal texts are reported once, with a count."""
+    """Warnings about this entry, such as ignored fields. Identical warnings are reported once, with a count."""
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A place in the file that cannot be stored, and why."""
+    """An entry that cannot be stored, and the reason."""
 
     line: int
     cause: str
 
 
 def refused_key(line: int, key: bytes, why: object) -> Refused:
-    """An entry that cannot be stored, named by the beginning of its key."""
+    """Return a `Refused` that names the first 60 bytes of the key."""
     return Refused(line, f"{escape_bytes(key[:60])!r}: {why}")
 
 
 class UnreadableError(ValueError):
-    """A key or value is not what its place in the file says it is."""
+    """A field of one entry is invalid."""
 
 
 def plain(text: str, what: str) -> bytes:
-    """The bytes of a text. UnreadableError where the file had bytes there that its encoding does not know."""
+    """Encode text as UTF-8. Raises UnreadableError if it contains bytes that were invalid in the file's encoding."""
     try:
         return text.encode()
     except UnicodeEncodeError as error:
@@ -67,7 +67,7 @@ def plain(text: str, what: str) -> bytes:
 
 
 def from_base64(text: object, what: str) -> bytes:
-    """The bytes that a base64 text stands for."""
+    """Decode base64. Raises UnreadableError if it is invalid."""
     try:
         return binascii.a2b_base64(text, strict_mode=True)  # type: ignore[arg-type]
     except (ValueError, TypeError):
@@ -75,5 +75,5 @@ def from_base64(text: object, what: str) -> bytes:
 
 
 def to_base64(data: bytes) -> str:
-    """Bytes as base64, with padding."""
+    """Encode bytes as padded base64."""
     return base64.b64encode(data).decode()

@@ -1,4 +1,4 @@
-"""A running Redis, read with what every version and fork of it knows: SCAN, GET and PTTL."""
+"""Reads a running Redis with commands that every version and fork supports: SCAN, GET and PTTL."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from fastkv.cli.import_export.records import BadImportError, Entry, Refused, inc
 
 AT_A_TIME = 1000
 NO_DEADLINE, NO_KEY = -1, -2
-"""What PTTL answers where there is no time to tell."""
+"""PTTL's replies for a permanent key and for a missing key."""
 
 
 class RunningRedis:
-    """One database of a server, at an address such as `redis://localhost:6379/0`."""
+    """One database of a Redis server, at a URL such as `redis://localhost:6379/0`."""
 
     def __init__(self, url: str, timeout_s: float) -> None:
         try:
@@ -70,12 +70,12 @@ class RunningRedis:
         return info["cluster_state"] == "ok" and int(info["cluster_size"]) == 1
 
     def count(self) -> int:
-        """How many keys there are."""
+        """Return the number of keys."""
         with _told(self._url):
             return int(self._redis.dbsize())
 
     def entries(self) -> Iterator[Entry | Refused]:
-        """Every key that holds a string, with the time that it has left. Others are refused."""
+        """Yield every string key with its deadline. Keys of other types are refused."""
         number, cursor = 0, 0
         while True:
             with _told(self._url):
@@ -92,7 +92,7 @@ class RunningRedis:
                     yield refused_key(number, key, "fastkv stores strings, and this key has another type")
                 elif errors := [answer for answer in (value, left_ms) if isinstance(answer, Exception)]:
                     yield refused_key(number, key, f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}")
-                elif value is not None and left_ms != NO_KEY:       # it may have ended since SCAN
+                elif value is not None and left_ms != NO_KEY:       # it may have expired since SCAN
                     yield Entry(number, key, value, expires_at=None if left_ms == NO_DEADLINE else now + left_ms / 1000)
             if not cursor:
                 return
@@ -118,7 +118,7 @@ def _public(url: str) -> str:
 
 @contextmanager
 def _told(url: str) -> Iterator[None]:
-    """Have what goes wrong told without the password that an address may have."""
+    """Convert Redis and connection errors to BadImportError, omitting any password in the URL."""
     from redis import RedisError
 
     try:

@@ -1,8 +1,11 @@
-"""`fastkv inspect`: what is in a cluster, node by node.
+"""`fastkv inspect`: per-node diagnostics.
 
-* `status`: each node's health; * `data`: every pair on every node, and whether the nodes agree;
-* `raft`: the log itself, of nodes that run and of one that does not; * `test`: put, get and delete across the nodes
-* `disk`: how long a disk takes for what a node's log asks of it
+* `status`: each node's health
+* `data`, `comparison`: each node's keys, and whether the nodes agree
+* `raft`: the Raft log of running nodes or of a stopped node
+* `smoke_test`: put, get and delete through every node
+* `disk`: fsync latency
+* `formatting`: table cells and `--watch`
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from fastkv.cli.inspect.status import status
 
 @click.group()
 def inspect() -> None:
-    """Look at every node of a cluster: its health, its data, its log.
+    """Inspect the health, data and log of each node.
 
     \b
     Example:

@@ -1,8 +1,8 @@
-"""Whether nodes have the same data: their ordered listings, walked side by side.
+"""Compares the data of several nodes by merging their ordered scans.
 
-Each listing is one snapshot, and says of which revision. Nodes that apply the same log have the same state at the same
-revision; at different ones, what the older snapshot must have too is all that the newer one shows from before it. So a
-cluster can be compared while it is written to, and only what cannot be explained by that is a difference.
+Each scan reads one view at a known revision. Nodes that apply the same log have the same state at the same revision. At
+different revisions, the older view must contain every item of the newer view that is not newer than itself. A cluster
+can therefore be compared while it accepts writes: only a mismatch that lag cannot explain counts as a difference.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from fastkv.errors import FastKVError
 
 
 class Agreement(enum.Enum):
-    """Of one key, or of all of them together; the worst counts."""
+    """The result of comparing one key across nodes. The worst result of any two nodes applies."""
 
     SAME = "same"
     BEHIND = "behind"
-    """A node has not come as far as another, as far as one can tell."""
+    """The mismatch can be explained by replication lag."""
     DIFFERENT = "different"
 
 
 @dataclass(frozen=True, slots=True)
 class Pair:
-    """A key as each node has it; None where it has not."""
+    """A key and each node's item for it; None if the node lacks the key."""
 
     key: bytes
     items: Mapping[str, Item | None]
@@ -38,17 +38,17 @@ class Pair:
 
 @dataclass(slots=True)
 class Comparison:
-    """What came of the walk so far."""
+    """The running totals of a comparison."""
 
     revisions: dict[str, int] = field(default_factory=dict)
     keys: dict[str, int] = field(default_factory=dict)
     unread: dict[str, FastKVError] = field(default_factory=dict)
-    """Nodes that gave no listing, and why; they are not compared."""
+    """The error of each node that could not be scanned. These nodes are not compared."""
     behind: int = 0
     different: int = 0
 
     def count(self, pair: Pair) -> None:
-        """Take one key into account."""
+        """Add one key to the totals."""
         for node, item in pair.items.items():
             self.keys[node] += item is not None
         self.behind += pair.agreement is Agreement.BEHIND
@@ -56,10 +56,10 @@ class Comparison:
 
 
 async def compare(nodes: Mapping[str, AsyncClient], prefix: bytes, result: Comparison) -> AsyncIterator[Pair]:
-    """Every key that any node has, in order. `result` is complete once the walk has ended.
+    """Yield every key that any node has, in order. `result` is complete once the iterator is exhausted.
 
-    Reads what each node has of its own. A node that cannot be read from the beginning is left out; the errors of any
-    scan that ends later are raised.
+    Uses stale reads to get each node's local state. A node whose scan fails to start is left out; a later scan error is
+    raised.
     """
     scans = {name: client.scan(prefix or None, consistency="stale") for name, client in nodes.items()}
     firsts = await asyncio.gather(*map(_next, scans.values()), return_exceptions=True)
@@ -84,7 +84,7 @@ async def compare(nodes: Mapping[str, AsyncClient], prefix: bytes, result: Compa
 
 
 def agreement_of(items: Mapping[str, Item | None], revisions: Mapping[str, int]) -> Agreement:
-    """Whether the nodes' items of one key can be of one history, each at the node's revision."""
+    """Return whether the nodes' items for one key are consistent with one history, given each node's revision."""
     agreement = Agreement.SAME
     order = sorted(items, key=revisions.__getitem__)
     for at, older in enumerate(order):

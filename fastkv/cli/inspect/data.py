@@ -1,4 +1,4 @@
-"""`fastkv inspect data`: every stored pair, from each node, and whether the nodes agree."""
+"""`fastkv inspect data`: lists each node's keys and checks that the nodes agree."""
 
 from __future__ import annotations
 
@@ -30,11 +30,12 @@ DIFFERENCES_SHOWN = 1000
 @watch_option
 @json_option
 def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
-    """Show what each node has stored, and whether the nodes agree.
+    """Show each node's data and check that the nodes agree.
 
-    Each node answers from its own store. A node may be behind while the cluster is written to; that is no difference.
-    Where one cannot be read, the others are compared. Exit status 0 where they agree, 1 where they do not, 4 where a
-    node cannot be read.
+    Each node reads from its own store. Replication lag during writes does not count as a difference. If a node cannot
+    be read, the others are still compared.
+
+    Exit status: 0 the nodes agree, 1 they differ, 4 a node cannot be read.
 
     \b
     Example:
@@ -86,7 +87,7 @@ async def _walk(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> 
 
 
 def _missing(unread: dict[str, FastKVError]) -> dict[str, Any]:
-    """What is said of nodes that could not be read; like an error, since the answer is not whole."""
+    """Return error fields for the nodes that could not be read, because the result is incomplete without them."""
     if not unread:
         return {}
     errors = {name: {"error": str(error), "code": error.code} for name, error in unread.items()}
@@ -95,7 +96,7 @@ def _missing(unread: dict[str, FastKVError]) -> dict[str, Any]:
 
 
 def _described(pair: Pair) -> dict[str, Any]:
-    """A pair in plain values: what the first node has that has it, and who has something else."""
+    """Return a key's JSON fields: the item of the first node that has it, and the nodes whose item differs."""
     having = {name: item for name, item in pair.items.items() if item is not None}
     first = next(iter(having.values()))
     described: dict[str, Any] = {

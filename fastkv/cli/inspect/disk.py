@@ -1,4 +1,4 @@
-"""`fastkv inspect disk`: which timeouts suit a disk."""
+"""`fastkv inspect disk`: measures fsync latency and recommends Raft timeouts."""
 
 from __future__ import annotations
 
@@ -21,11 +21,10 @@ if TYPE_CHECKING:
 @click.option("--seconds", type=click.FloatRange(min=0.1, max=3600), default=10.0, show_default=True, help="How long.")
 @json_option
 def disk(directory: Path, seconds: float, as_json: bool) -> None:
-    """Measure the disk under DIRECTORY as a node's log uses it, and say which timeouts suit it.
+    """Measure fsync latency in DIRECTORY and recommend Raft timeouts.
 
-    Appends and syncs 4 KiB at a time, first alone, then while a checkpoint is written beside it. It takes 80 MiB, in
-    files that it removes. A node and other programs may use the disk meanwhile, and slow the measurement down: run it
-    at a busy hour.
+    Appends and syncs 4 KiB at a time, as a node's log does: first alone, then during a simulated checkpoint. Uses 80
+    MiB of temporary files. Other disk activity affects the result, so run this under peak load.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""How the inspections speak: values as a table shows them, one look or a look every so often."""
+"""Table cells and the `--watch` option of the `inspect` commands."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fastkv.cli.options import NumberRange
 from fastkv.cli.output import Exit, escape_bytes
 
 VALUE_SHOWN = 60
-"""Characters of a value in a table."""
+"""The maximum number of characters of a value in a table."""
 
 watch_option = click.option(
     "--watch", "every_s", type=NumberRange(min=0.1), metavar="SECONDS",
@@ -22,19 +22,19 @@ watch_option = click.option(
 
 
 def shortened(text: str) -> str:
-    """A value as a table shows it."""
+    """Truncate a value for a table cell."""
     return text if len(text) <= VALUE_SHOWN else f"{text[:VALUE_SHOWN - 1]}…"
 
 
 def text_of(fields: Mapping[str, Any], name: str) -> str:
-    """What `output.as_fields` made of bytes, as one line; empty where there is none of that name."""
+    """Return a field from `output.as_fields` as one line of text, or an empty string if it is absent."""
     if name in fields:
         return escape_bytes(str(fields[name]).encode())
     return f"base64:{fields[f'{name}_base64']}" if f"{name}_base64" in fields else ""
 
 
 def looked(look: Callable[[], Exit], every_s: float | None) -> None:
-    """Look once, and end with what that says; or again and again, on a screen that is cleared before each look."""
+    """Call `show_once` and exit with its status. With `every_s`, clear the screen and repeat until Ctrl-C."""
     while True:
         if every_s is not None and sys.stdout.isatty():
             click.clear()

@@ -1,4 +1,4 @@
-"""`fastkv inspect raft`: the log itself, of nodes that run and of one that does not."""
+"""`fastkv inspect raft`: shows the Raft log of running nodes or of a stopped node."""
 
 from __future__ import annotations
 
@@ -33,9 +33,9 @@ def raft(
     first: int | None, limit: int, data_dir: Path | None, endpoints: str, timeout_s: float, every_s: float | None,
     as_json: bool,
 ) -> None:
-    """Show the Raft log of each node: index, term, kind, size, key.
+    """Show each node's Raft log: index, term, kind, size and key.
 
-    Exit status 0, or 4 where a node cannot be reached.
+    Exit status 4 if a node is unreachable.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""`fastkv inspect test`: put, get and delete across the nodes, with a verdict."""
+"""`fastkv inspect test`: a smoke test of put, get and delete through every node."""
 
 from __future__ import annotations
 
@@ -26,10 +26,9 @@ PREFIX = "fastkv-inspect-test/"
 @click.command(name="test")
 @cluster_options
 def trial(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Write through each node, read it on every node, delete it again.
+    """Write a key through each node, read it on every node, and delete it.
 
-    The keys begin with "fastkv-inspect-test/" and are gone afterwards. Exit status 0 where every step did what it
-    must, 1 otherwise.
+    The keys start with "fastkv-inspect-test/". Exit status: 0 every step passed, 1 a step failed.
 
     \b
     Example:
@@ -52,7 +51,7 @@ def trial(endpoints: str, timeout_s: float, as_json: bool) -> None:
 
 
 async def _walk(endpoints: str, timeout_s: float) -> list[Step]:
-    """What every node makes of a put through each of them, and of a delete; of a node that is down, only that."""
+    """Run the test through every member. An unreachable member gets only a failed `connect` step."""
     from fastkv.cli.node_status import each_connected, member_addresses
 
     async with each_connected(await member_addresses(endpoints, timeout_s), timeout_s) as nodes:
@@ -63,7 +62,7 @@ async def _walk(endpoints: str, timeout_s: float) -> list[Step]:
 
 
 async def _walk_from(writer: str, clients: dict[str, AsyncClient]) -> list[Step]:
-    """A put through one node, and what every node reads then; a delete, and what every node reads then."""
+    """Put a key through one node and read it on every node, then delete it and read it again."""
     key, value = f"{PREFIX}{secrets.token_hex(8)}", secrets.token_hex(8)
 
     async def read_everywhere(name: str, expected: str | None) -> list[Step]:
@@ -73,14 +72,14 @@ async def _walk_from(writer: str, clients: dict[str, AsyncClient]) -> list[Step]
     put = await _outcome(clients[writer].put(key, value))
     steps = [_judged("put", writer, put, ...)]
     if isinstance(put, FastKVError) and not isinstance(put, OutcomeUnknown):
-        return steps  # nothing was done
+        return steps  # the put was not applied
     steps += await read_everywhere(f"get what was put on {writer}", value)
     steps.append(_judged("delete", writer, await _outcome(clients[writer].delete(key)), True))
     return steps + await read_everywhere(f"see it gone after {writer}", None)
 
 
 def _judged(name: str, node: str, found: object, expected: object) -> Step:
-    """A step, and whether it did what it must; `...` expects anything but an error."""
+    """Return the result of a step. An `expected` of `...` accepts anything but an error."""
     right = found == expected or (expected is ... and not isinstance(found, FastKVError))
     return {"step": name, "node": node, "passed": right, "found": "" if right else str(found)}
 

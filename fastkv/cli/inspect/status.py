@@ -1,4 +1,4 @@
-"""`fastkv inspect status`: each node's health, and who leads."""
+"""`fastkv inspect status`: each node's health and the current leader."""
 
 from __future__ import annotations
 
@@ -21,9 +21,9 @@ HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision",
 @watch_option
 @json_option
 def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: bool) -> None:
-    """Show each node's health, and who leads.
+    """Show each node's health and the current leader.
 
-    Exit status 0 if all is well, 1 if a node has a problem, 4 without a leader.
+    Exit status: 0 all nodes are healthy, 1 a node has a problem, 4 no leader.
 
     \b
     Example:
@@ -46,7 +46,7 @@ def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: boo
 
 
 def view_of(endpoints: str, timeout_s: float) -> dict[str, Any]:
-    """Every member's word about itself, and together who leads."""
+    """Return each member's own health report and the leader that the members report."""
     from fastkv.cli.node_status import ask_members, leader_among
 
     answers = ask_members(endpoints, timeout_s)
@@ -69,7 +69,7 @@ def _node(endpoint: str, answer: dict[str, Any] | FastKVError) -> dict[str, Any]
         "state": own_state(answer)[0],
         "term": health["term"],
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
-        "engine": health.get("engine"),     # an older release does not say
+        "engine": health.get("engine"),     # older releases do not report it
         "health": health["status"],
         "problems": [*(f"check {name!r} fails" for name in failed), *health["problems"]],
     }

@@ -1,9 +1,9 @@
-"""A cluster of several nodes on this machine, as `fastkv cluster` runs it.
+"""The local cluster that `fastkv cluster up` runs.
 
-* `plan`: which nodes, on which ports, with which configuration; what stands in the way
-* `probe`: what the nodes say of themselves, and who leads
-* `supervisor`: the nodes in the foreground, with their logs
-* `detached`: the nodes in the background, and the record by which they are found again
-* `running`: the nodes that use a directory, whoever started them
-* `processes`: a process that stays the same one, however process ids are reused
+* `plan`: the nodes, their ports and configuration, and checks before the start
+* `readiness`: polls the nodes until they agree on a leader
+* `supervisor`: runs the nodes in the foreground
+* `detached`: runs the nodes in the background, and records them so that they can be stopped
+* `processes`: finds and signals node processes, safely against PID reuse
+* `postgres`: converts `--postgres` to settings
 """

@@ -1,7 +1,7 @@
-"""Nodes in the background: started, recorded in a file beside their data, found again, and stopped.
+"""Starts, records and stops nodes that run in the background.
 
-The record is `<data-dir>/cluster.json`. `cluster stop` stops a cluster that has one, with those of its nodes that
-somebody has started again by hand. It leaves every other alone: one that runs in the foreground, or that systemd keeps.
+The record is `<data-dir>/cluster.json`. `cluster stop` stops only a cluster that has a record, including nodes of it
+that were restarted manually. It never stops a cluster that runs in the foreground or under systemd.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ class DetachedNode:
 
 
 def read_record(data_dir: Path) -> dict[str, DetachedNode]:
-    """The nodes that were started here; empty where none were. BadRecordError where the file is not one of ours."""
+    """Return the recorded nodes; empty if there is no record. Raises BadRecordError if the file is invalid."""
     path = data_dir / RECORD
     try:
         nodes = json.loads(path.read_bytes())["nodes"]
@@ -73,7 +73,7 @@ def _write_record(data_dir: Path, nodes: Mapping[str, DetachedNode]) -> None:
 
 
 def check_not_running(data_dir: Path) -> None:
-    """CannotStartError where nodes are still running here, whoever started them."""
+    """Raise CannotStartError if any node is running in `data_dir`, however it was started."""
     processes = {name: node.process for name, node in read_record(data_dir).items()} | running_nodes(data_dir)
     alive = [f"{name} (process {process.pid})" for name, process in processes.items() if process.running]
     if alive:
@@ -84,7 +84,7 @@ def check_not_running(data_dir: Path) -> None:
 
 
 def log_path(data_dir: Path, node_id: str) -> Path:
-    """Where a detached node's log lines go."""
+    """Return the path of a detached node's log file."""
     return data_dir / f"{node_id}.log"
 
 
@@ -103,10 +103,10 @@ def start(plan: Plan) -> None:
                     env=node_environment(os.environ),
                     start_new_session=True,
                 )
-            process.returncode = 0  # it outlives us on purpose: nobody is to wait for it, or to warn that nobody did
+            process.returncode = 0  # the node outlives this process: suppress Popen's ResourceWarning
             address = node.cluster.nodes[name]
             started[name] = DetachedNode(ProcessRecord.of(process.pid), address.raft, address.http)
-            # After each one, so that not even a kill -9 of this command leaves a node that `stop` does not know.
+            # Write after each node, so that `stop` knows the started nodes even if this command gets SIGKILL.
             _write_record(plan.data_dir, started)
     except BaseException:
         stop(plan.data_dir)
@@ -114,9 +114,9 @@ def start(plan: Plan) -> None:
 
 
 def wait_for_leader(plan: Plan, *, deadline_s: float) -> str | None:
-    """Wait until every running node knows the leader. None where that does not come to pass in time.
+    """Wait until every running node knows the leader, and return it. Return None on timeout.
 
-    CannotStartError, at once, when too few nodes are left for a majority.
+    Raises CannotStartError as soon as too few nodes are left for a majority.
     """
     nodes = read_record(plan.data_dir)
     deadline = time.monotonic() + deadline_s
@@ -145,9 +145,9 @@ def wait_for_leader(plan: Plan, *, deadline_s: float) -> str | None:
 
 
 def stop(data_dir: Path, *, deadline_s: float = STOP_DEADLINE_S) -> dict[str, str]:
-    """Stop the cluster that was started here; what became of each node. Empty where none was started here.
+    """Stop the recorded cluster and return each node's outcome; empty if there is no record.
 
-    The record is removed once nothing of it runs any more.
+    The record is removed once all nodes have stopped.
     """
     nodes = read_record(data_dir)
     if not nodes:

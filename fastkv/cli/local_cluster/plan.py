@@ -1,4 +1,4 @@
-"""Which nodes a local cluster has, where they listen, and with which configuration file they are started."""
+"""Determines a local cluster's nodes, ports and configuration file, and checks that it can start."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ DEFAULT_CLUSTER: dict[str, Any] = {
     "raft": {"election_timeout_ms": 100, "heartbeat_timeout_ms": 25},
     "logging": {"level": "info"},
 }
-"""config/multi-node-cluster.yaml, for an installation without it; a test holds the two together."""
+"""A copy of config/multi-node-cluster.yaml, for installations without that file. A test compares the two."""
 
 WRITTEN = "cluster.yaml"
 MEMBERS = "members"
@@ -42,14 +42,14 @@ NOT_INHERITED = ("RAFT_NODE_ID", "KV_CONFIG", "KV_DATA_DIR", "KV_HTTP_PORT", "KV
 
 
 class CannotStartError(FastKVError):
-    """The cluster cannot be started as asked."""
+    """The local cluster cannot be started."""
 
     code = "CANNOT_START"
 
 
 @dataclass(frozen=True)
 class Plan:
-    """A local cluster that can be started: every node's configuration has been read and found good."""
+    """A local cluster whose node configurations have been loaded and validated."""
 
     config: Path
     data_dir: Path
@@ -58,11 +58,11 @@ class Plan:
 
     @property
     def quorum(self) -> int:
-        """How many nodes make a majority."""
+        """The number of nodes in a majority."""
         return len(self.nodes) // 2 + 1
 
     def command(self, node_id: str) -> list[str]:
-        """The command that runs one node, complete: it works from any directory and in any environment."""
+        """Return the command that runs one node. It does not depend on the working directory or environment."""
         return [
             sys.executable, "-m", "fastkv", "serve",
             "--config", str(self.config), "--node-id", node_id, "--data-dir", str(self.data_dir),
@@ -70,12 +70,12 @@ class Plan:
         ]  # fmt: skip
 
     def command_line(self, node_id: str) -> str:
-        """`command`, for a person to paste."""
+        """Return `command` quoted for a shell."""
         return shlex.join(self.command(node_id))
 
 
 def node_environment(environ: Mapping[str, str]) -> dict[str, str]:
-    """The environment of a node: ours, without what is the node's own."""
+    """Return `environ` without the variables that are specific to one node."""
     return {key: value for key, value in environ.items() if key not in NOT_INHERITED}
 
 
@@ -90,12 +90,12 @@ def make_plan(
     postgres: str | None = None,
     serve_options: tuple[str, ...] = (),
 ) -> Plan:
-    """Decide on everything, and write a configuration beside the data where the given one does not fit.
+    """Build the plan. If there is no configuration file or options override it, write one to the data directory.
 
-    `postgres` is a connection string, of a database for the nodes' stores.
-    ConfigError for a bad configuration, DataElsewhere for a directory that is one node's.
+    `postgres` is the connection string of a database for the nodes' stores. Raises ConfigError for an invalid
+    configuration, and DataElsewhere if the directory belongs to a single node.
     """
-    from fastkv.offline.bootstrap_check import check_not_nested  # only who starts nodes needs what it imports
+    from fastkv.offline.bootstrap_check import check_not_nested  # only `up` needs these imports
 
     source = config_path(config, environ)
     content = _content(source)
@@ -125,7 +125,7 @@ def make_plan(
 
 
 def _content(source: Path | None) -> dict[str, Any]:
-    """What the configuration says, as plain values: checked first, so that only its meaning is left to look at."""
+    """Validate the configuration file and return its content as plain values."""
     if source is None:
         return yaml.safe_load(yaml.safe_dump(DEFAULT_CLUSTER))  # type: ignore[no-any-return]
     settings, origins = load_file(source)
@@ -140,7 +140,7 @@ def _content(source: Path | None) -> dict[str, Any]:
 
 
 def _values(section: Any, texts: Mapping[str, Any]) -> dict[str, Any]:
-    """What a section of a file sets, as the values that its texts mean; what is no plain value stays as it is."""
+    """Return the parsed values of the settings in a section of the file. Complex settings are returned as written."""
     plain, values = rules(type(section)), {}
     for key, text in texts.items():
         value = getattr(section, key)
@@ -176,13 +176,13 @@ def _write(directory: Path, content: Mapping[str, Any]) -> Path:
     return path
 
 
-# -- what is on the disk already -------------------------------------------------------------------------------------
+# -- existing data -----------------------------------------------------------------------------------------------------
 
 
 def check_members(plan: Plan) -> None:
-    """Refuse data of a cluster with other members; remember the members where there is no data yet.
+    """Raise CannotStartError if the existing data belongs to other members; otherwise record the members.
 
-    A different set of nodes over old data would have quorums that never saw what the old ones acknowledged.
+    Different nodes on old data could form quorums that never saw the writes that the old nodes acknowledged.
     """
     path = plan.data_dir / MEMBERS
     names = sorted(plan.nodes)
@@ -200,7 +200,7 @@ def check_members(plan: Plan) -> None:
 
 
 def clean(plan: Plan) -> list[Path]:
-    """Remove the data, logs and records of this and earlier clusters here. Returns what was removed."""
+    """Remove the data, logs and member list of any cluster in the data directory. Return the removed directories."""
     removed: list[Path] = []
     directory = plan.data_dir
     for path in sorted(directory.iterdir()) if directory.is_dir() else []:
@@ -214,8 +214,8 @@ def clean(plan: Plan) -> list[Path]:
 
 
 def clean_postgres(plan: Plan) -> list[str]:
-    """Delete the rows in PostgreSQL that the nodes' data directories wrote. Returns what was removed."""
-    from fastkv.offline.postgres import discard  # only who starts nodes needs what it imports
+    """Delete the PostgreSQL rows written from the nodes' data directories. Return descriptions of what was removed."""
+    from fastkv.offline.postgres import discard  # only `up` needs these imports
 
     return [
         f"the rows of schema {node.storage.postgres.schema_of(name)} at {node.storage.postgres.place}"
@@ -225,7 +225,7 @@ def clean_postgres(plan: Plan) -> list[str]:
 
 
 def _is_node_data(path: Path) -> bool:
-    """Whether this directory is a node's, and not something of the user's that merely lies here."""
+    """Return whether `path` is a node's data directory rather than an unrelated one."""
     return not path.is_symlink() and (path / "wal").is_dir()
 
 
@@ -233,7 +233,7 @@ def _is_node_data(path: Path) -> bool:
 
 
 def check_ports(plan: Plan) -> None:
-    """CannotStartError, naming every port of the plan on which somebody listens already."""
+    """Raise CannotStartError, listing each port of the plan that cannot be bound."""
     taken = []
     for node_id, node in plan.nodes.items():
         for what, port in (("raw TCP", node.server.raft_port), ("HTTP", node.server.http_port)):

@@ -1,4 +1,4 @@
-"""What `fastkv cluster up --postgres` makes of a connection string."""
+"""Converts the connection string of `fastkv cluster up --postgres` to storage settings."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ INVALID = (
     "shows, percent-encode special characters, and pass the password in KV_DB_PASSWORD"
 )
 _AT_IN_PATH = re.compile(r"postgres(ql)?://[^/?]*/[^?]*@")
-"""An unencoded `/` in a password ends the host, and libpq takes the rest of the password for the database."""
+"""An unencoded `/` in a password ends the host, and libpq treats the rest of the password as the database."""
 
 
 def in_postgres(text: str, directory: Path) -> dict[str, Any]:
-    """The settings that a connection string stands for. Its password gets a file that only this user can read."""
+    """Return the settings for a connection string. Any password is written to a file that only this user can read."""
     try:
         from psycopg import ProgrammingError
         from psycopg.conninfo import conninfo_to_dict
@@ -28,7 +28,7 @@ def in_postgres(text: str, directory: Path) -> dict[str, Any]:
         raise ConfigError(missing) from None
     try:
         said = conninfo_to_dict(text)
-    except (ProgrammingError, UnicodeError):        # their texts quote the input
+    except (ProgrammingError, UnicodeError):        # their messages quote the input
         raise ConfigError(INVALID) from None
     known = {"host": "host", "port": "port", "dbname": "database", "user": "user", "sslmode": "ssl_mode"}
     settings: dict[str, Any] = {key: str(said[name]) for name, key in known.items() if name in said}

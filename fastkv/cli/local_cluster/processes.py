@@ -1,7 +1,7 @@
-"""Processes that were started earlier, perhaps by another command, and must not be mistaken for others.
+"""Finds and signals node processes that another command may have started.
 
-A process id is reused once its process is gone. A process is therefore known by its id, its start time and the boot it
-belongs to, and is signalled through a pidfd, which keeps meaning the same process between the check and the signal.
+A PID can be reused after its process exits. A process is therefore identified by its PID, start time and boot ID, and
+is signalled through a pidfd, which refers to the same process between the check and the signal.
 """
 
 from __future__ import annotations
@@ -16,27 +16,27 @@ from dataclasses import dataclass
 from pathlib import Path
 
 STARTTIME_FIELD = 19
-"""Of /proc/<pid>/stat, counted from the state, which is the first field after the name; see proc(5)."""
+"""The field's index in /proc/<pid>/stat, counted from the state field that follows the name; see proc(5)."""
 
 
 def boot_id() -> str:
-    """What tells this boot of the machine from every other."""
+    """Return the ID of the machine's current boot."""
     return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
 
 
 def start_ticks(pid: int) -> int | None:
-    """When a process was started, in clock ticks since boot; None where it is not running (a zombie is not)."""
+    """Return a process's start time in clock ticks since boot, or None if it has exited or is a zombie."""
     try:
         stat = Path(f"/proc/{pid}/stat").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return None
-    fields = stat[stat.rindex(")") + 2 :].split()  # the name in parentheses may itself hold spaces and parentheses
+    fields = stat[stat.rindex(")") + 2 :].split()  # the name may contain spaces and parentheses
     return None if fields[0] in "ZX" else int(fields[STARTTIME_FIELD])
 
 
 @dataclass(frozen=True)
 class ProcessRecord:
-    """Enough to find a process again, and to know when it is another one."""
+    """Identifies a process even if its PID is reused."""
 
     pid: int
     started: int
@@ -44,31 +44,31 @@ class ProcessRecord:
 
     @classmethod
     def of(cls, pid: int) -> ProcessRecord:
-        """The record of a process that was just started. A process that has already ended gets one that fits none."""
+        """Return the record of a process. If the process has already exited, the record matches no process."""
         return cls(pid, start_ticks(pid) or 0, boot_id())
 
     @property
     def running(self) -> bool:
-        """Whether that very process is still there."""
+        """Whether the recorded process is still running."""
         return self.boot == boot_id() and self.started != 0 and start_ticks(self.pid) == self.started
 
 
 class Handle:
-    """A pidfd of a process that was the recorded one when it was opened; closed with `close`."""
+    """A pidfd for a recorded process. The caller must `close` it."""
 
     def __init__(self, record: ProcessRecord) -> None:
-        """ProcessLookupError where the process is gone."""
+        """Open the pidfd. Raises ProcessLookupError if the process has exited."""
         self._fd = os.pidfd_open(record.pid)
-        if not record.running:  # looked at after the pidfd was opened: from here on it cannot become another one
+        if not record.running:  # checked after opening the pidfd, so that PID reuse cannot race with it
             os.close(self._fd)
             raise ProcessLookupError(record.pid)
 
     def fileno(self) -> int:
-        """Readable once the process has ended."""
+        """Return the pidfd, which becomes readable when the process exits."""
         return self._fd
 
     def send(self, number: signal.Signals) -> None:
-        """Signal the process; nothing happens where it has ended meanwhile."""
+        """Signal the process, unless it has already exited."""
         with contextlib.suppress(ProcessLookupError):
             signal.pidfd_send_signal(self._fd, number)
 
@@ -78,7 +78,7 @@ class Handle:
 
 
 def wait_any(handles: Mapping[str, Handle], timeout_s: float) -> set[str]:
-    """Wait until a process ends, or for the time given. Returns those that have ended."""
+    """Wait until a process exits or the timeout passes. Return the names of the processes that have exited."""
     poll = select.poll()
     names = {handle.fileno(): name for name, handle in handles.items()}
     for descriptor in names:
@@ -87,9 +87,9 @@ def wait_any(handles: Mapping[str, Handle], timeout_s: float) -> set[str]:
 
 
 def stop_all(records: Mapping[str, ProcessRecord], *, deadline_s: float) -> dict[str, str]:
-    """SIGTERM to all, SIGKILL to those that are still there after the deadline.
+    """Send SIGTERM to all processes, then SIGKILL to those still running after the deadline.
 
-    Returns what became of each: `stopped`, `killed`, or `not running` where it had ended before.
+    Returns each process's outcome: `stopped`, `killed`, `still running`, or `not running` if it had already exited.
     """
     outcome = dict.fromkeys(records, "not running")
     handles: dict[str, Handle] = {}

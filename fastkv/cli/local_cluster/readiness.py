@@ -1,4 +1,4 @@
-"""What nodes say of themselves over HTTP, and when a cluster counts as up."""
+"""Polls the nodes over HTTP to detect when a cluster is ready."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from fastkv.config import HostPort
 
 PROBE_TIMEOUT_S = 1.0
 PROBE_INTERVAL_S = 0.1
-"""How often a cluster that is starting is asked, where nothing else happens; there is no event across processes."""
+"""The polling interval during startup. There is no cross-process event to wait for."""
 
 Status = dict[str, Any]
-"""What `GET /cluster/status` answers."""
+"""The response of `GET /cluster/status`."""
 
 
 def fetch_status(address: HostPort, timeout_s: float = PROBE_TIMEOUT_S) -> Status | None:
-    """One node's view of the cluster; None while it does not answer."""
+    """Return one node's view of the cluster, or None if it does not respond."""
     connection = http.client.HTTPConnection(address.host, address.port, timeout=timeout_s)
     try:
         connection.request("GET", "/cluster/status")
@@ -33,7 +33,7 @@ def fetch_status(address: HostPort, timeout_s: float = PROBE_TIMEOUT_S) -> Statu
 
 
 def fetch_all(addresses: Mapping[str, HostPort]) -> dict[str, Status | None]:
-    """Every node's view, asked side by side, so that one that hangs costs one timeout and no more."""
+    """Fetch every node's view concurrently, so that unresponsive nodes cost only one timeout."""
     if not addresses:
         return {}
     with ThreadPoolExecutor(len(addresses)) as pool:
@@ -41,17 +41,17 @@ def fetch_all(addresses: Mapping[str, HostPort]) -> dict[str, Status | None]:
 
 
 def leader_of(statuses: Iterable[Status | None]) -> str | None:
-    """Who leads: the node that says so of itself; of two, the one of the later term."""
+    """Return the node that claims to be the leader; if several do, the one with the highest term."""
     claims = []
     for status in statuses:
         own = status["local_node_id"] if status and status.get("is_leader") else None
-        if status and own in status["nodes"]:       # a leader that was removed is not among them any more
+        if status and own in status["nodes"]:       # a removed leader is no longer in its own member list
             claims.append((status["nodes"][own]["term"], own))
     return str(max(claims)[1]) if claims else None
 
 
 def agreed_leader(statuses: Mapping[str, Status | None]) -> str | None:
-    """The leader, once every node answers and knows it: then any of them takes any request at once."""
+    """Return the leader once every node responds and knows it, at which point any node can serve requests."""
     leader = leader_of(statuses.values())
     knows = all(status and status["nodes"].get(leader, {}).get("is_leader") for status in statuses.values())
     return leader if leader is not None and knows else None

@@ -9,25 +9,25 @@ from pathlib import Path
 from fastkv.cli.local_cluster.processes import ProcessRecord
 
 LOCK = "LOCK"
-"""In a node's directory: it has the id of the process that uses the directory, and that process keeps it open."""
+"""The file in a node's directory that contains the node's PID. The node keeps it open while it runs."""
 
 
 def running_nodes(data_dir: Path) -> dict[str, ProcessRecord]:
-    """The processes that use the nodes' directories in `data_dir`, by node; only those whose files we may look at."""
+    """Return the process of each node running in `data_dir`, except those whose open files this user cannot list."""
     found = {}
     for lock in sorted(data_dir.glob(f"*/{LOCK}")):
         with contextlib.suppress(PermissionError, ProcessLookupError, FileNotFoundError, ValueError):
             process = ProcessRecord.of(int(lock.read_text()))
-            if _has_open(process.pid, lock) and process.running:    # still the same one after the look at its files
+            if _has_open(process.pid, lock) and process.running:    # rule out PID reuse during the check
                 found[lock.parent.name] = process
     return found
 
 
 def _has_open(pid: int, path: Path) -> bool:
-    """Whether a process has this very file open."""
+    """Return whether a process has the file open."""
     wanted = path.stat()
     for descriptor in Path(f"/proc/{pid}/fd").iterdir():
-        with contextlib.suppress(OSError):      # closed meanwhile
+        with contextlib.suppress(OSError):      # closed in the meantime
             if os.path.samestat(descriptor.stat(), wanted):
                 return True
     return False

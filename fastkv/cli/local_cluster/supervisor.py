@@ -1,4 +1,4 @@
-"""Nodes in the foreground: their logs on one screen, a word when one ends, and a clean stop of all of them."""
+"""Runs nodes in the foreground: merges their logs, reports exits, and shuts them down gracefully."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ from fastkv.server.signals import stop_signals
 
 STOP_DEADLINE_S = 15.0
 CLEAN = (0, -signal.SIGTERM)
-"""How a node ends that was told to: by itself, or by the signal where it had not even begun to listen for it."""
+"""The return codes of a clean stop. A node dies of SIGTERM if it has not installed its handler yet."""
 LINE_LIMIT_BYTES = 1 << 20
 
 Say = Callable[[str], None]
 
 
 class Supervisor:
-    """Runs the nodes of a plan until it is told to stop.
+    """Runs the nodes of a plan until it is stopped.
 
-    `write` takes whole lines of the nodes' logs, `say` what the supervisor itself has to tell.
+    `write` receives the nodes' log lines, and `announce` receives the supervisor's own messages.
     """
 
     def __init__(self, plan: Plan, *, write: Say, say: Say, ready: Callable[[str], None], deadline_s: float) -> None:
@@ -42,10 +42,10 @@ class Supervisor:
         self._stopping = asyncio.Event()
         self._killing = asyncio.Event()
         self._news = asyncio.Event()
-        """Set by every log line and every end of a node: a moment at which there may be a leader."""
+        """Set on every log line and node exit, to trigger an early check for a leader."""
 
     async def run(self) -> Exit:
-        """Start, wait for a leader, follow the logs, stop. Returns the exit status."""
+        """Start the nodes, wait for a leader, forward logs until stopped, and return the exit status."""
         loop = asyncio.get_running_loop()
         for number in stop_signals():
             loop.add_signal_handler(number, self._signalled)
@@ -64,7 +64,7 @@ class Supervisor:
         return status if clean else Exit.FAILED
 
     def stop(self) -> None:
-        """Have `run` end, with a clean stop of the nodes."""
+        """Make `run` stop the nodes gracefully and return."""
         self._stopping.set()
         self._news.set()
 
@@ -82,13 +82,13 @@ class Supervisor:
             stdout=PIPE,
             stderr=STDOUT,
             env=node_environment(os.environ),
-            process_group=0,  # a Ctrl-C is for the supervisor, which then stops the nodes in good order
+            process_group=0,  # only the supervisor gets Ctrl-C, and then stops the nodes gracefully
         )
         self._processes[name] = process
         self._followers.append(asyncio.create_task(self._follow(name, process), name=f"log of {name}"))
 
     async def _follow(self, name: str, process: Process) -> None:
-        """Pass on what the node logs, until it ends."""
+        """Forward the node's log lines until it exits."""
         assert process.stdout is not None
         async for line in _lines(process.stdout):
             self._write(labelled(name, line))
@@ -105,7 +105,7 @@ class Supervisor:
     # -- the cluster -------------------------------------------------------------------------------------------------
 
     async def _until_leader(self) -> str | None:
-        """The leader, or None where the deadline passed, too few nodes are left, or a stop was asked for."""
+        """Wait for a leader and return it. Return None on timeout, on a stop request, or if too few nodes are left."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._deadline_s
         while not self._stopping.is_set() and loop.time() < deadline:
@@ -130,7 +130,7 @@ class Supervisor:
         return Exit.UNREACHABLE
 
     async def _stop(self) -> bool:
-        """SIGTERM, a deadline, SIGKILL. Whether all that ran stopped cleanly."""
+        """Send SIGTERM, then SIGKILL after the deadline. Return whether all running nodes stopped cleanly."""
         self._stopping.set()
         alive = self._running()
         if alive:
@@ -161,7 +161,7 @@ def _signal(process: Process, number: signal.Signals) -> None:
 
 
 async def _lines(stream: asyncio.StreamReader) -> AsyncIterator[str]:
-    """The lines of a stream, without their ends; one that is longer than LINE_LIMIT_BYTES is cut into several."""
+    """Yield a stream's lines without line endings, splitting any that exceed LINE_LIMIT_BYTES."""
     rest = b""
     while chunk := await stream.read(1 << 16):
         *whole, rest = (rest + chunk).split(b"\n")
@@ -175,12 +175,12 @@ async def _lines(stream: asyncio.StreamReader) -> AsyncIterator[str]:
 
 
 def labelled(name: str, line: str) -> str:
-    """A node's line with the node's name before it, unless it says so itself: log lines do, tracebacks do not."""
+    """Prefix a line with the node's name unless it has one. Log lines do; tracebacks do not."""
     return line if line.startswith((f"{name} ", "{")) else f"{name} | {line}"
 
 
 def ended(status: int) -> str:
-    """What a process's return code means, in words."""
+    """Describe a process's return code."""
     if status < 0:
         return f"was killed by {signal.Signals(-status).name}"
     return f"ended with status {status}"
@@ -189,8 +189,8 @@ def ended(status: int) -> str:
 def supervise(plan: Plan, *, say: Say, ready: Callable[[str], None], deadline_s: float) -> Exit:
     """Run the nodes of a plan in the foreground until Ctrl-C or SIGTERM.
 
-    stdout is written in the background meanwhile: a terminal that is paused must not keep the nodes from being read.
-    When it is gone, the nodes are stopped.
+    stdout is written in the background, so that a paused terminal does not block the nodes' output. If stdout is
+    closed, the nodes are stopped.
     """
 
     async def main() -> Exit:
@@ -198,7 +198,7 @@ def supervise(plan: Plan, *, say: Say, ready: Callable[[str], None], deadline_s:
         supervisor = Supervisor(plan, write=print, say=say, ready=ready, deadline_s=deadline_s)
 
         def gone() -> None:
-            with contextlib.suppress(RuntimeError):         # the loop has ended before the output did
+            with contextlib.suppress(RuntimeError):         # the event loop is already closed
                 loop.call_soon_threadsafe(supervisor.stop)
 
         output = NonblockingStream(sys.stdout, "cluster | {} lines were not read in time\n".format, on_gone=gone)

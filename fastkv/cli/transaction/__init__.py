@@ -1,6 +1,6 @@
-"""`fastkv txn`: a transaction that a person or a script has written down.
+"""`fastkv txn`: executes a transaction written as text or JSON.
 
-* `steps`: what may stand in one, and what came of each step, for both forms
-* `lines`: the form for people; `document`: JSON
-* `command`: the command itself
+* `builder`: the operations that both formats share, and their results
+* `text_format`, `json_format`: the two parsers
+* `command`: the command
 """

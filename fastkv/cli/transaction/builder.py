@@ -1,4 +1,4 @@
-"""What may stand in a transaction that is written down, and how its results are shown."""
+"""Builds a transaction from parsed steps, and formats its results."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fastkv.client.transaction import Deferred, Steps, Transaction
 
 
 class Kind(enum.Enum):
-    """What a field of a step is."""
+    """The type of an option, with its description for error messages."""
 
     TEXT = "a text"
     TIME = "a time, as in 30s"
@@ -22,18 +22,18 @@ class Kind(enum.Enum):
 
 
 RANGES = {"lease": (1, (1 << 63) - 1), "limit": (1, (1 << 32) - 1)}
-"""What whole numbers may be."""
+"""The valid ranges of integer options."""
 
 
 class Verb(NamedTuple):
-    """A kind of step."""
+    """The definition of an operation."""
 
     add: Callable[..., Deferred[Any]]
-    """Adds the step to others; takes the fields by their names."""
+    """Adds the operation to a branch. Takes the fields as keyword arguments."""
     texts: tuple[str, ...]
-    """The fields that stand behind the verb in a line, in this order."""
+    """The positional fields in the text format, in order."""
     needs: int
-    """How many of these there have to be."""
+    """The number of positional fields that are required."""
     options: Mapping[str, Kind]
 
 
@@ -68,14 +68,14 @@ VERBS = {
 
 
 class Branch:
-    """Steps that are done one after the other, and how to show what came of each."""
+    """The steps of a `then` or `else` branch, kept in order to format their results."""
 
     def __init__(self, steps: Steps) -> None:
         self._steps = steps
         self._written: list[tuple[str, dict[str, Any]]] = []
 
     def add(self, name: str, fields: dict[str, Any]) -> None:
-        """Add a step. ValueError and FastKVError for what can be none."""
+        """Add a step. Raises ValueError or FastKVError if it is invalid."""
         verb = VERBS[name]
         if missing := [text for text in verb.texts[: verb.needs] if text not in fields]:
             raise ValueError(f"{name} needs a {missing[0]}")
@@ -86,25 +86,25 @@ class Branch:
         self._written.append((name, fields))
 
     def add_within(self, written: Written) -> None:
-        """Add a transaction as a step."""
+        """Add a nested transaction as a step."""
         self._steps.transaction(written.transaction)
         self._written.append(("txn", {"within": written}))
 
     def as_json(self, results: Sequence[Any], revision: int) -> list[dict[str, Any]]:
-        """What came of each step, as the command of that name has it in JSON."""
+        """Return each step's result in the JSON format of the command with the same name."""
         return [
             _as_json(verb, fields, result, revision)
             for (verb, fields), result in zip(self._written, results, strict=True)
         ]
 
     def as_lines(self, results: Sequence[Any]) -> Iterator[str]:
-        """What came of the steps that answer something, in lines."""
+        """Yield text lines for the steps that have output."""
         for (verb, fields), result in zip(self._written, results, strict=True):
             yield from _as_lines(verb, fields, result)
 
 
 class Written:
-    """A transaction that was written down."""
+    """A transaction and its two branches."""
 
     def __init__(self) -> None:
         self.transaction = Transaction()
@@ -112,16 +112,16 @@ class Written:
         self.otherwise = Branch(self.transaction.otherwise)
 
     def require(self, fields: dict[str, Any]) -> None:
-        """Require something: `{"key": …, "revision": …, "op": "="}`."""
+        """Add a condition, such as `{"key": …, "revision": …, "op": "="}`."""
         self.transaction.require(**fields)
 
     def as_json(self, revision: int) -> dict[str, Any]:
-        """What came of it."""
+        """Return the result of the committed transaction as JSON fields."""
         results = self._done.as_json(self.transaction.results, revision)
         return {"succeeded": self.transaction.succeeded, "revision": revision, "results": results}
 
     def as_lines(self) -> Iterator[str]:
-        """What came of the steps that answer something, in lines."""
+        """Return text lines for the executed steps that have output."""
         return self._done.as_lines(self.transaction.results)
 
     @property

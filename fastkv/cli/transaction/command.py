@@ -1,4 +1,4 @@
-"""`fastkv txn` itself."""
+"""The `fastkv txn` command."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from fastkv.errors import PreconditionFailed
 @click.command()
 @cluster_options
 def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
-    """Carry out the transaction on standard input: all of it, at one revision, or nothing.
+    """Execute a transaction from standard input atomically, at one revision.
 
     \b
         if    stock:7 revision = 41
@@ -28,16 +28,18 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
               put order:9 "two of them" --ttl 1h
         else  get stock:7
 
-    If everything behind "if" is so, what stands behind "then" is done, and otherwise what stands behind "else". Each of
-    these parts may be missing; without a word before them, lines are steps to do. A requirement is KEY exists, KEY
-    missing, or KEY with value, revision, create_revision, version or lease, one of = != < >, and what to compare it
-    with; --prefix PREFIX in place of KEY means each key that begins so. Steps are get, put, del, incr, append and scan,
-    written as these commands, with their --ttl, --lease, --prev, --by, --prefix, --start, --end, --limit, --reverse and
-    --keys-only. Texts with blanks stand in quotes, bytes are escaped as `fastkv scan` prints them, and a
-    line that begins with # is a remark.
+    If all conditions after "if" hold, the steps after "then" are executed; otherwise those after "else" are. Each
+    section is optional, and lines before any keyword belong to "then".
 
-    It may also be JSON, as `POST /txn` takes it. With --json the answer has "succeeded", "revision" and "results". Exit
-    status: 0 if all that is required is so, 1 if not.
+    A condition is KEY exists, KEY missing, or KEY FIELD OP OPERAND. FIELD is value, revision, create_revision, version
+    or lease, and OP is one of = != < >. Use --prefix PREFIX instead of KEY to test every key with that prefix.
+
+    The steps are get, put, del, incr, append and scan. They are written like the commands, with the options --ttl,
+    --lease, --prev, --by, --prefix, --start, --end, --limit, --reverse and --keys-only. Quote arguments that contain
+    spaces, and escape bytes as `fastkv scan` prints them. A line that starts with # is a comment.
+
+    The input may also be JSON, in the format of `POST /txn`. With --json the output has "succeeded", "revision" and
+    "results". Exit status: 0 all conditions held, 1 a condition failed.
 
     \b
     Example:

@@ -1,4 +1,4 @@
-"""Transactions as JSON, as `POST /txn` takes them; `wire.transaction_json` has the parser."""
+"""Reads a transaction in the JSON format of `POST /txn`, using the parser in `wire.transaction_json`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from fastkv.wire.transaction_json import Document, DocumentError, parse_transact
 
 
 def read_document(text: str) -> Written:
-    """Read a transaction. RequestError names the line that is not valid JSON, or the invalid field."""
+    """Parse a transaction. Raises RequestError with the position of invalid JSON, or the invalid field."""
     try:
         return _build(parse_transaction(json.loads(text, object_pairs_hook=_each_once)))
     except json.JSONDecodeError as error:

@@ -1,4 +1,4 @@
-"""The form of transactions for people: a line for each requirement and each step.
+"""Parses the text format of transactions, which has one condition or step per line.
 
     if    stock:7 revision = 41
           order:9 missing
@@ -6,8 +6,8 @@
           put order:9 "two of them" --ttl 1h
     else  get stock:7
 
-`if`, `then` and `else` may also have lines of their own. A step is written as the command of that name, and a word as
-`fastkv scan` prints it, or in quotes.
+`if`, `then` and `else` may also be on their own lines. A step is written like the command with the same name. A word
+may be quoted, and uses the escapes that `fastkv scan` prints.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from fastkv.errors import FastKVError, RequestError
 from fastkv.wire.transaction_json import COMPARED, RELATIONS
 
 COMMANDS = {"del" if verb == "delete" else verb: verb for verb in VERBS}
-"""What steps are called on the command line."""
+"""Maps command names to operations."""
 
 _PART = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)"|((?:[^\s"'\\]|\\.)+)""")
 _ESCAPE = re.compile(r"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8}|.)")
@@ -31,18 +31,18 @@ _PUNCTUATION = "\\\"'# "
 
 
 class Word(NamedTuple):
-    """A word of a line."""
+    """A token of a line."""
 
     text: bytes
     bare: bool
-    """Without quotes: only such a word means more than itself."""
+    """Whether the word is unquoted. Only an unquoted word can be a keyword or an option."""
 
     def __str__(self) -> str:
         return self.text.decode(errors="backslashreplace")
 
 
 def read_lines(text: str) -> Written:
-    """Read a transaction. RequestError names the line that cannot be read."""
+    """Parse a transaction. Raises RequestError with the number of the invalid line."""
     written = Written()
     part = "then"
     for number, line in enumerate(text.split("\n"), start=1):
@@ -85,12 +85,12 @@ def _unescaped(found: re.Match[str]) -> str:
             raise ValueError(f"\\{escape} stands for nothing; a backslash is \\\\")
         return _CONTROLS.get(escape, escape)
     code = int(escape[1:], 16)
-    # A byte above 0x7f is none of UTF-8 by itself, and surrogateescape has a stand-in for it.
+    # A single byte above 0x7f is not valid UTF-8, so represent it as surrogateescape does.
     return chr(code + 0xDC00 if escape[0] == "x" and code > 0x7F else code)
 
 
 def _require(written: Written, words: list[Word]) -> None:
-    """`KEY exists`, `KEY missing`, or `KEY revision = 41`. In the place of KEY there may be `--prefix PREFIX`."""
+    """Parse a condition: `KEY exists`, `KEY missing` or `KEY revision = 41`. `--prefix PREFIX` may replace KEY."""
     prefix = words.pop(0) if words[0].bare and words[0].text == b"--prefix" else None
     if not words:
         raise ValueError("--prefix needs a prefix")
@@ -110,7 +110,7 @@ def _require(written: Written, words: list[Word]) -> None:
 
 
 def _add(branch: Branch, words: list[Word]) -> None:
-    """`put KEY VALUE --ttl 30s`, and the others."""
+    """Parse a step such as `put KEY VALUE --ttl 30s`."""
     name = str(words.pop(0))
     if name not in COMMANDS:
         raise ValueError(f"there is no step {name!r}; there are {', '.join(COMMANDS)}")
@@ -133,7 +133,7 @@ def _add(branch: Branch, words: list[Word]) -> None:
 
 
 def _value(options: Mapping[str, Kind], option: str, behind: str, rest: Iterator[Word]) -> object:
-    """What an option is set to: by what stands behind its `=`, or by the next word."""
+    """Return an option's value, from the text after its `=` or else from the next word."""
     kind = options[option]
     if kind is Kind.FLAG:
         return True
