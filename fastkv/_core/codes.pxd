@@ -161,3 +161,18 @@ cpdef enum:
     OPEN_SESSION = 1       # the first byte of a SESSION request, and of its entry
     MAX_SESSIONS = 65536
     SESSION_WINDOW = 1024  # of a session's writes, so many of the newest are remembered
+
+    # The protocol version that introduced each feature (docs/upgrades.md). `version.py` has the supported range.
+    HELLO_RANGE_MIN_VERSION = 2           # HELLO carries a range of versions
+    HELLO_RESTORED_MIN_VERSION = 2        # a peer's HELLO identifies the restore that created the node
+    RESULT_VALUE_MIN_VERSION = 3          # INCR, APPEND_VALUE, GET_AND_SET and GET_AND_DELETE
+    DELETE_RANGE_MIN_VERSION = 3
+    TXN_MIN_VERSION = 3
+    LEASE_MIN_VERSION = 3                 # leases and TTLs
+    RANDOM_SESSION_ID_MIN_VERSION = 3     # a session's ID is random instead of its entry's index
+    AUTH_MIN_VERSION = 3                  # ENTRY_RULES; an older node would stop at such an entry
+    PUBLISH_MIN_VERSION = 3               # published messages are forwarded to the other nodes
+    STRICT_INCR_MIN_VERSION = 4           # CommandFlag.STRICT
+    EXPIRY_LIMIT_MIN_VERSION = 4          # ENTRY_TIME can limit the number of keys that it expires
+    COMPARE_DELETION_MIN_VERSION = 5      # Compared.DELETION_OF
+    LEASE_OWNER_MIN_VERSION = 6           # ENTRY_AS_USER

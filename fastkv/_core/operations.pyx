@@ -11,7 +11,10 @@ asked only if the command's own condition holds. It changes nothing: `apply` car
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
 from libc.string cimport memset
 
-from fastkv._core.codes cimport CommandFlag, Kind, Opcode, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport (
+    CommandFlag, DELETE_RANGE_MIN_VERSION, Kind, LEASE_MIN_VERSION, Opcode, RECORD_HEADER_BYTES,
+    RESULT_VALUE_MIN_VERSION, Status, TXN_MIN_VERSION,
+)
 from fastkv._core.cursor cimport load_u32, load_u64, store_u64
 from fastkv._core.decimal cimport read_decimal, read_strict_decimal, write_decimal
 
@@ -102,16 +105,21 @@ cdef enum:
 cdef Operation[ROWS] TABLE
 TABLE[0] = Operation(b"put", Opcode.PUT, Kind.ENTRY_PUT, VALUE, WRITES, 1, put)
 TABLE[1] = Operation(b"delete", Opcode.DELETE, Kind.ENTRY_DELETE, NOTHING, WRITES, 1, delete)
-TABLE[2] = Operation(b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, 3, incr)
+TABLE[2] = Operation(
+    b"incr", Opcode.INCR, Kind.ENTRY_INCR, NUMBER, READS | WRITES | KEEPS_LEASE, RESULT_VALUE_MIN_VERSION, incr)
 TABLE[3] = Operation(
-    b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, 3, append)
+    b"append", Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, SUFFIX, READS | WRITES | KEEPS_LEASE, RESULT_VALUE_MIN_VERSION,
+    append)
 TABLE[4] = Operation(
-    b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, 3, get_and_set)
+    b"get_and_set", Opcode.GET_AND_SET, Kind.ENTRY_GET_AND_SET, VALUE, READS | WRITES, RESULT_VALUE_MIN_VERSION,
+    get_and_set)
 TABLE[5] = Operation(
-    b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES, 3, get_and_delete)
-TABLE[6] = Operation(b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, 3, NULL)
-TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, 3, NULL)
-TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, 3, NULL)
+    b"get_and_delete", Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, NOTHING, READS | WRITES,
+    RESULT_VALUE_MIN_VERSION, get_and_delete)
+TABLE[6] = Operation(
+    b"delete_range", Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, RANGE_END, WRITES, DELETE_RANGE_MIN_VERSION, NULL)
+TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, TXN_MIN_VERSION, NULL)
+TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, LEASE_MIN_VERSION, NULL)
 
 # The row of each opcode and kind; NULL where there is none.
 cdef Operation* BY_OPCODE[256]

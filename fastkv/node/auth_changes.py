@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from fastkv._core.codes import Kind, Status
+from fastkv._core.codes import AUTH_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.state_machine import StateMachine
@@ -15,8 +15,6 @@ from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
 OTHER = "another change came first; nothing was done: try again"
-SINCE_VERSION = 3
-"""Of the protocol. A node that speaks an older one stops where it would have to apply rules."""
 TOO_EARLY = "not every node of the cluster knows users yet: upgrade them first; nothing was done"
 
 
@@ -51,7 +49,7 @@ class RuleChanges:
 
     def ask(self, asked: Mapping[str, Any], deliver: Deliver, now: int) -> None:
         """Carry out a change as the leader, once every node knows what it is."""
-        if self._raft.membership.version < SINCE_VERSION:
+        if self._raft.membership.version < AUTH_MIN_VERSION:
             self._early.append(_Early(asked, now + self._timeout_ticks, deliver))
         else:
             self._carry_out(asked, deliver, now)
@@ -94,7 +92,7 @@ class RuleChanges:
         """Called each tick: begin what was asked too early, and give up what is not committed in time."""
         early, self._early = self._early, []
         for one in early:
-            if self._raft.membership.version >= SINCE_VERSION:
+            if self._raft.membership.version >= AUTH_MIN_VERSION:
                 self._carry_out(one.asked, one.deliver, now)
             elif one.deadline <= now:
                 one.deliver(Status.UNSUPPORTED, {"error": TOO_EARLY})

@@ -24,7 +24,7 @@ import math
 from collections.abc import Callable
 from typing import NamedTuple
 
-from fastkv._core.codes import Kind
+from fastkv._core.codes import EXPIRY_LIMIT_MIN_VERSION, Kind
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.gossip import Gossip
@@ -45,8 +45,6 @@ CATCH_UP_LIMIT_MS = 5_000
 """The largest step by which the leader catches up."""
 PORTION = 250
 """Keys that end in one entry, if more were due than the last one could end. Writes wait behind each such entry."""
-PORTIONS_SINCE = 4
-"""The version of the protocol in which an entry can say so."""
 
 
 class _Report(NamedTuple):
@@ -287,7 +285,7 @@ class ClusterTime:
             return False
         if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index:
             return False
-        left_over = earliest <= self._machine.table.leases.time_ms and self.version >= PORTIONS_SINCE
+        left_over = earliest <= self._machine.table.leases.time_ms and self.version >= EXPIRY_LIMIT_MIN_VERSION
         try:
             self.write_down(PORTION if left_over else 0)
         except (NotLeader, Overloaded, Transferring):

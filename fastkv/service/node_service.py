@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from fastkv._core.codes import Consistency, Status
+from fastkv._core.codes import PUBLISH_MIN_VERSION, Consistency, Status
 from fastkv._core.frontend.replies import CallbackSink, status_message
 from fastkv._core.operations import KeyAccess
 from fastkv._core.state.store_lookup import WouldBlock
@@ -37,8 +37,6 @@ from fastkv.wire.watches import Lease, encode_lease_list, encode_leases, encode_
 
 log = logging.getLogger(__name__)
 
-PUBLISH_SINCE = 3
-"""The version of the protocol that tells other nodes of messages."""
 ROLE_NAMES = {
     FOLLOWER: "Follower",
     PRE_CANDIDATE: "Candidate",
@@ -121,7 +119,7 @@ class NodeService:
 
     def publish(self, channel: bytes, message: bytes) -> None:
         """Tell all other nodes of a message; see `service.Service.publish`."""
-        if self._node.versions.cluster >= PUBLISH_SINCE:
+        if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
             self._offer(encode_publish(channel, message))
             self._node.ingress.request_wake()       # the frames of a turn leave together, at its end
 

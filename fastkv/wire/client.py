@@ -12,7 +12,7 @@ from __future__ import annotations
 import struct
 from dataclasses import dataclass, field, replace
 
-from fastkv.codec import Consistency, ScanFlag
+from fastkv.codec import HELLO_RESTORED_MIN_VERSION, Consistency, ScanFlag
 from fastkv.codec.record import RECORD_HEADER
 from fastkv.codec.record import Record as Record
 from fastkv.codec.record import decode_record as decode_record
@@ -38,8 +38,6 @@ _HELLO = struct.Struct("<4sHBB")
 _HELLO_REPLY = struct.Struct("<HHII")
 _LENGTH = struct.Struct("<H")
 _DISK = struct.Struct("<Q")
-RESTORED_SINCE = 2
-"""The version of the protocol from which on a node's HELLO says which restore made the node."""
 _GET = struct.Struct("<BBH")
 _SCAN = struct.Struct("<BBHHHII")
 _SCAN_REPLY = struct.Struct("<QIHH")
@@ -183,7 +181,7 @@ def encode_hello_body(
     body = header + _string(own_id.encode()) + _string(cluster.encode()) + _string(credentials)
     if role in PEER_ROLES:
         body += _DISK.pack(disk) + _string(address.encode())
-        if version >= RESTORED_SINCE:
+        if version >= HELLO_RESTORED_MIN_VERSION:
             body += _string(restored.encode())
     return body
 
@@ -206,7 +204,7 @@ def decode_hello(body: bytes) -> Hello:
     hello = Hello(version, role, reader.text(), reader.text(), reader.string(), oldest=oldest)
     if role in PEER_ROLES:
         hello = replace(hello, disk=reader.fields(_DISK)[0], address=reader.text())
-        if version >= RESTORED_SINCE:
+        if version >= HELLO_RESTORED_MIN_VERSION:
             hello = replace(hello, restored=reader.text())
     if version <= PROTOCOL_VERSION:
         reader.finish()

@@ -13,8 +13,9 @@ from libc.string cimport memcmp, memcpy, memset
 from fastkv._core.state.apply cimport Table
 from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.codes cimport (
-    CommandFlag, Consistency, FrameFlag, Kind, MAX_KEY_BYTES, SESSION_WITH_ID_BYTES, OPEN_SESSION, Opcode,
-    SESSION_ENTRY_BYTES, ScanFlag, Status,
+    COMPARE_DELETION_MIN_VERSION, CommandFlag, Consistency, FrameFlag, Kind, LEASE_MIN_VERSION, LEASE_OWNER_MIN_VERSION,
+    MAX_KEY_BYTES, OPEN_SESSION, Opcode, RANDOM_SESSION_ID_MIN_VERSION, SESSION_ENTRY_BYTES, SESSION_WITH_ID_BYTES,
+    STRICT_INCR_MIN_VERSION, ScanFlag, Status,
 )
 from fastkv._core.cursor cimport load_u16, load_u64, store_u32, store_u64
 from fastkv._core.log.as_user cimport User, may_write_everything, parse_user
@@ -33,11 +34,6 @@ cdef enum:
     GET_HEADER_BYTES = 4
     STALE_PREFIX_BYTES = 16
     SESSION_LIMIT = 4096
-    LEASES_SINCE = 3                # the version of the protocol that brought keys with a lease
-    SESSION_NUMBERS_SINCE = 3       # and numbers for sessions that are not their entries' indexes
-    STRICT_SINCE = 4
-    DELETIONS_SINCE = 5
-    AS_USER_SINCE = 6
     SESSION_NUMBER_BITS = 63        # with another bit, it would be an idempotency key
 
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
@@ -46,8 +42,8 @@ cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
 cdef inline uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
     """The version of the protocol that brought what a command asks for."""
     if command.flags & CommandFlag.STRICT:
-        return STRICT_SINCE
-    return LEASES_SINCE if command.flags & CommandFlag.WITH_LEASE else operation.since
+        return STRICT_INCR_MIN_VERSION
+    return LEASE_MIN_VERSION if command.flags & CommandFlag.WITH_LEASE else operation.since
 
 
 cdef class WriteBatch:
@@ -115,7 +111,7 @@ cdef class Ingress:
         cdef uint8_t* entry
         cdef User user
         if status == Status.OK and needs.deletions:
-            since = DELETIONS_SINCE
+            since = COMPARE_DELETION_MIN_VERSION
         if status == Status.OK and since > self.newest_version:
             status = Status.UNSUPPORTED
         if status == Status.OK and sink.grants is not None and not sink.grants.allow(operation, &command):
@@ -125,7 +121,7 @@ cdef class Ingress:
         if not needs.log:
             return self.read_unbatched(
                 sink, request_id, operation.opcode, (<char*>command.value)[:command.value_len], 0)
-        if needs.lease and sink.grants is not None and self.protocol_version < AS_USER_SINCE:
+        if needs.lease and sink.grants is not None and self.protocol_version < LEASE_OWNER_MIN_VERSION:
             # The log cannot name the user yet, so this node checks the lease against an up-to-date state.
             parse_user(<const uint8_t*><char*>sink.grants.user, len(sink.grants.user), &user)
             if not confirmed and not may_write_everything(&user):
@@ -133,7 +129,7 @@ cdef class Ingress:
             if not self.table.lease_access.allows(&user, operation, &command):
                 return self.reject(sink, request_id, operation.opcode, Status.PERMISSION_DENIED)
         batch = self.batch_for_version(since)
-        if needs.lease and sink.grants is not None and self.protocol_version >= AS_USER_SINCE:
+        if needs.lease and sink.grants is not None and self.protocol_version >= LEASE_OWNER_MIN_VERSION:
             entry = propose_as_user(self, batch, sink, request_id, operation, nbytes)
         else:
             entry = self.propose(batch, sink, request_id, operation.opcode, operation.kind, nbytes)
@@ -205,7 +201,7 @@ cdef class Ingress:
             return self.reject(sink, request_id, Opcode.SESSION, Status.INVALID_REQUEST)
         # This node's limit goes into the log, so that all nodes apply the entry alike.
         store_u32(entry + 4, self.session_limit)
-        if self.protocol_version >= SESSION_NUMBERS_SINCE:
+        if self.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION:
             entry_bytes = SESSION_WITH_ID_BYTES
             store_u64(entry + SESSION_ENTRY_BYTES, self.random_bits(SESSION_NUMBER_BITS) or 1)
         proposed = self.propose(self.writes, sink, request_id, Opcode.SESSION, Kind.ENTRY_SESSION, entry_bytes)

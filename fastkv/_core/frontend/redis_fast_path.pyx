@@ -10,7 +10,10 @@ from libc.stdint cimport INT64_MIN, int16_t, int64_t, uint8_t, uint16_t, uint32_
 from libc.string cimport memcmp, memcpy
 
 from fastkv._core.buffer cimport WriteBuffer
-from fastkv._core.codes cimport COMMAND_HEADER_BYTES, CommandFlag, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES, Status
+from fastkv._core.codes cimport (
+    COMMAND_HEADER_BYTES, CommandFlag, LEASE_MIN_VERSION, MAX_KEY_BYTES, Opcode, RECORD_HEADER_BYTES,
+    STRICT_INCR_MIN_VERSION, Status, TXN_MIN_VERSION,
+)
 from fastkv._core.cursor cimport load_u64, store_u64
 from fastkv._core.decimal cimport read_strict_decimal, write_decimal
 from fastkv._core.frontend.resp cimport Argument
@@ -19,9 +22,6 @@ from fastkv._core.state.leases cimport TTL_FLAG, is_valid_ttl
 
 cdef enum:
     MAX_NAME_BYTES = 8
-    LEASES_SINCE = 3                # the version of the protocol that brought keys that end
-    TRANSACTIONS_SINCE = 3
-    STRICT_SINCE = 4
     MAX_MSET_PAIRS = 100                # of an MSET: each key is compared with all others
 
 cdef int64_t MAX_TTL_ARGUMENT = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
@@ -138,7 +138,7 @@ cdef bint parse_fast_command(
     if row.opcode == Opcode.PING:
         return True
     if row.opcode == Opcode.TXN:
-        out.since = TRANSACTIONS_SINCE
+        out.since = TXN_MIN_VERSION
         return is_valid_mset(request, arguments, count, value_limit)
     if not 0 < arguments[1].nbytes <= MAX_KEY_BYTES:
         return False
@@ -154,7 +154,7 @@ cdef bint parse_fast_command(
         command.value_len = <uint32_t>value.nbytes
         if value.nbytes > value_limit or count == 3:
             return value.nbytes <= value_limit
-        out.since = LEASES_SINCE
+        out.since = LEASE_MIN_VERSION
         number = row.factor if count == 4 else ttl_unit_ms(request + arguments[3].at, arguments[3].nbytes)
         time = &arguments[2 if count == 4 else 4]
         return parse_ttl(request + time.at, time.nbytes, number, command)
@@ -163,7 +163,7 @@ cdef bint parse_fast_command(
             return False
         if number == INT64_MIN:         # there is no such number without the sign
             return False
-        out.since = STRICT_SINCE
+        out.since = STRICT_INCR_MIN_VERSION
         store_u64(out.number, <uint64_t>(number * row.factor))
         command.flags = CommandFlag.STRICT
         command.value = out.number

@@ -6,10 +6,9 @@ else.
 
 from __future__ import annotations
 
+from fastkv._core.codes import HELLO_RANGE_MIN_VERSION
 from fastkv.version import OLDEST_PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, Hello
-
-VERSION_WITHOUT_RANGES = 1
 
 
 def negotiate_version(hello: Hello, newest: int, cluster: int) -> tuple[int, str]:
@@ -19,7 +18,7 @@ def negotiate_version(hello: Hello, newest: int, cluster: int) -> tuple[int, str
     another node has to know; 0 if this node has not joined the cluster yet.
     """
     version = min(hello.version, newest)
-    supports_ranges = newest > VERSION_WITHOUT_RANGES
+    supports_ranges = newest >= HELLO_RANGE_MIN_VERSION
     if version < max(hello.oldest, OLDEST_PROTOCOL_VERSION) or (hello.version > newest and not supports_ranges):
         ours = _versions(OLDEST_PROTOCOL_VERSION, newest)
         return 0, f"this node speaks {ours} of the protocol, not {_versions(hello.oldest, hello.version)}"

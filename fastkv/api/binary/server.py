@@ -13,12 +13,12 @@ from typing import Any, Protocol
 
 import orjson
 
-from fastkv._core.codes import FrameFlag, Opcode, Status
+from fastkv._core.codes import HELLO_RANGE_MIN_VERSION, FrameFlag, Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role, is_resp
 from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import status_message
 from fastkv.api.binary.backup_sender import BackupServer
-from fastkv.api.binary.handshake import VERSION_WITHOUT_RANGES, negotiate_version
+from fastkv.api.binary.handshake import negotiate_version
 from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
 from fastkv.config import NodeConfig, interfaces
@@ -273,7 +273,7 @@ class BinaryServer:
             leader,
             address,
             self._disk if is_peer else 0,
-            newest if newest > VERSION_WITHOUT_RANGES else 0,
+            newest if newest >= HELLO_RANGE_MIN_VERSION else 0,
         )
         self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))
 

@@ -7,9 +7,8 @@ result.
 
 from __future__ import annotations
 
-from fastkv._core.codes import MAX_KEY_BYTES, Consistency, Opcode, Status
+from fastkv._core.codes import DELETE_RANGE_MIN_VERSION, MAX_KEY_BYTES, Consistency, Opcode, Status
 from fastkv._core.log.command import prefix_end
-from fastkv._core.operations import OPERATIONS
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
@@ -20,8 +19,6 @@ from fastkv.wire.client import decode_scan_page
 PAGE_KEYS = 256
 """The maximum number of deletes in flight for one request."""
 CONDITIONS = (b"if-match", b"if-none-match")
-AT_ONCE_SINCE = next(operation.since for operation in OPERATIONS if operation.opcode == Opcode.DELETE_RANGE)
-"""The first protocol version that supports an atomic range delete."""
 
 
 def delete_prefix(context: Context, request: Request) -> None:
@@ -33,7 +30,8 @@ def delete_prefix(context: Context, request: Request) -> None:
         if name in request.headers:
             invalid(f"{name.decode()} is for one key: here it would not be kept to")
     once = idempotency_key(request.headers)
-    if context.service.cluster_status().get("protocol_version", 1) < AT_ONCE_SINCE or len(prefix) > MAX_KEY_BYTES:
+    version = context.service.cluster_status().get("protocol_version", 1)
+    if version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key cannot be kept to here: the cluster would delete one key after the other")
         _Removal(context, request, prefix, {}).ask()

@@ -14,7 +14,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 
-from fastkv._core.codes import MAX_KEY_BYTES
+from fastkv._core.codes import COMPARE_DELETION_MIN_VERSION, MAX_KEY_BYTES
 from fastkv.api.redis import limits
 from fastkv.api.redis.command_table import ALL_KEYS, Command
 from fastkv.api.redis.errors import without_retry
@@ -24,8 +24,6 @@ from fastkv.api.redis.session import BoundCommand, Session
 from fastkv.api.redis.txn_buffer import StorageLimitError, TxnBuffer, WatchedKeyChanged
 
 QUEUED = SimpleString("QUEUED")
-DELETIONS_SINCE = 5
-"""The version of the protocol from which a transaction can ask when a key was deleted."""
 UNKNOWN_KEY = b""
 """Stands in `Session.failed_watches` for keys that are not remembered. No WATCH of it can succeed."""
 YIELD_AFTER_S = 0.01
@@ -148,7 +146,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
         revision = session.service.unchanged_until(absent)
         if revision is None:
             raise WatchedKeyChanged
-        if session.service.protocol_version >= DELETIONS_SINCE:
+        if session.service.protocol_version >= COMPARE_DELETION_MIN_VERSION:
             keys.not_deleted |= dict.fromkeys(absent, revision)
         with keys.rolled_back_if_too_large():
             return _run_on_keys(keys, queue, spent)
