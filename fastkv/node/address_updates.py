@@ -12,11 +12,11 @@ from fastkv.node.admin import Admin
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import NodeParameters, Transport
 from fastkv.node.members import Members
-from fastkv.node.versions import Versions
-from fastkv.raft import LEADER, ChangeRefused, Member, NoteAddress, Raft
+from fastkv.node.versions import VersionTracker
+from fastkv.raft import LEADER, ChangeRefused, Member, Raft, RecordAddress
 
 
-class Moves:
+class AddressUpdater:
     """Notes the new addresses of members that have moved, while this node leads."""
 
     def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, transport: Transport) -> None:
@@ -25,19 +25,19 @@ class Moves:
         self._gossip = gossip
         self._transport = transport
 
-    def note(self, now: int) -> None:
+    def propose_update(self, now: int) -> None:
         """Called every few ticks: note in the log the new address of a member that has moved."""
         raft = self._raft
         if raft.role != LEADER or raft.history.index > raft.commit_index:
             return
-        moved = next(filter(None, (self._moved(member, now) for member in raft.membership.members)), None)
+        moved = next(filter(None, (self._new_address(member, now) for member in raft.membership.members)), None)
         if moved is not None:
             try:
                 raft.change(moved)
             except ChangeRefused:
                 return          # it is tried again soon
 
-    def _moved(self, member: Member, now: int) -> NoteAddress | None:
+    def _new_address(self, member: Member, now: int) -> RecordAddress | None:
         """A member's new address; None if it has not moved, or that is not certain."""
         node_id = member.node_id
         if node_id == self._parameters.node_id:
@@ -49,29 +49,29 @@ class Moves:
             raft, http = status.raft_address, status.http_address
         if not member.disk or raft == member.raft or self._links_to(node_id, now) != {raft}:
             return None
-        return NoteAddress(node_id, raft, http)
+        return RecordAddress(node_id, raft, http)
 
     def _links_to(self, node_id: str, now: int) -> set[str]:
         """The addresses at which members reach a node. Only members that have applied the newest membership count."""
         statuses = [self._gossip.status_of(peer, now) for peer in self._raft.peers]
         known = self._raft.history.index
-        told = [status.reached for status in statuses if status is not None and status.applied_index >= known]
-        links = [self._transport.reached, *told]
+        reported = [status.reached for status in statuses if status is not None and status.applied_index >= known]
+        links = [self._transport.reached, *reported]
         return {reached[node_id] for reached in links if node_id in reached}
 
 
-class Notes:
+class MemberUpdater:
     """Notes one thing after the other, each once the one before is committed."""
 
-    def __init__(self, members: Members, moves: Moves, versions: Versions, admin: Admin) -> None:
+    def __init__(self, members: Members, addresses: AddressUpdater, versions: VersionTracker, admin: Admin) -> None:
         self._members = members
-        self._moves = moves
+        self._addresses = addresses
         self._versions = versions
         self._admin = admin
 
-    def go_on(self, now: int) -> None:
+    def propose_updates(self, now: int) -> None:
         """Note what is due. Called every few ticks, and once something was committed: a new cluster waits."""
-        self._members.note_disks()
-        if not self._admin.considers:       # a change that is about to be proposed would be refused behind this one
-            self._moves.note(now)
-            self._versions.raise_where_due(now)
+        self._members.record_disks()
+        if not self._admin.has_scheduled_change:       # a change that is about to be proposed would be refused behind this one
+            self._addresses.propose_update(now)
+            self._versions.maybe_raise_version(now)

@@ -26,11 +26,11 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.config import NODE_ID, NODE_ID_ALLOWED, parse_host_port
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_changes import OTHER, RuleChanges
-from fastkv.node.auth_guard import Guard
-from fastkv.node.eligibility import Reason
+from fastkv.node.auth_changes import CONCURRENT_CHANGE, AuthChanges
+from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.eligibility import TransferReason
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.members import describe
+from fastkv.node.members import describe_member
 from fastkv.raft import (
     LEADER,
     AddMember,
@@ -39,66 +39,66 @@ from fastkv.raft import (
     NotLeader,
     Promote,
     Raft,
-    Readdress,
     Remove,
+    UpdateAddress,
 )
 from fastkv.raft.membership import Change, plan
 from fastkv.wire.members import MemberStatus
 
 Request = dict[str, Any]
-DeliverAdmin = Callable[[int, dict[str, Any]], None]
+AdminCallback = Callable[[int, dict[str, Any]], None]
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingChange:
     """A change in this leader's log, or a transfer (`index` 0) that it has begun."""
 
     index: int
     deadline: int
-    deliver: DeliverAdmin
+    deliver: AdminCallback
 
 
 @dataclass(slots=True)
-class _Considered:
+class _ScheduledChange:
     """A requested change that is not proposed yet. Until `due`, the leader waits to hear which members are alive."""
 
     change: Change
-    asked: int
+    requested_tick: int
     due: int
-    deliver: DeliverAdmin
+    deliver: AdminCallback
 
 
 @dataclass(slots=True)
-class _Forwarded:
+class _ForwardedRequest:
     request: Request
     leader: str
     deadline: int
-    deliver: DeliverAdmin
+    deliver: AdminCallback
 
 
 class Admin:
     """The operators' requests that this node has not answered yet."""
 
     def __init__(
-        self, parameters: NodeParameters, raft: Raft, machine: StateMachine, transport: Transport, guard: Guard
+        self, parameters: NodeParameters, raft: Raft, machine: StateMachine, transport: Transport, guard: AuthGuard
     ) -> None:
         self._parameters = parameters
         self._raft = raft
         self._transport = transport
         self._guard = guard
-        self._rules = RuleChanges(raft, machine, guard, timeout_ticks=parameters.request_timeout_ticks)
-        self._considered: list[_Considered] = []
-        self._waiting: list[_Waiting] = []
-        self._forwarded: dict[int, _Forwarded] = {}
+        self._auth_changes = AuthChanges(raft, machine, guard, timeout_ticks=parameters.request_timeout_ticks)
+        self._scheduled: list[_ScheduledChange] = []
+        self._waiting: list[_PendingChange] = []
+        self._forwarded: dict[int, _ForwardedRequest] = {}
         self._last_id = raft.rng.getrandbits(62)      # no answer from before a restart fits a new id
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
-    def ask(self, request: Request, deliver: DeliverAdmin, now: int) -> None:
+    def submit(self, request: Request, deliver: AdminCallback, now: int) -> None:
         """Take a request from an operator: carry it out as the leader, or forward it to the leader."""
         raft = self._raft
         if raft.role == LEADER:
-            self._carry_out(request, deliver, now, self._guard.stamp)
+            self._execute(request, deliver, now, self._guard.stamp)
             return
         self._last_id += 1
         frame = encode_frame(Opcode.ADMIN, 0, self._guard.stamp, self._last_id, orjson.dumps(request))
@@ -106,55 +106,55 @@ class Admin:
             deliver(Status.NO_LEADER, {"error": "there is no leader to ask; nothing was done"})
             return
         deadline = now + self._parameters.request_timeout_ticks
-        self._forwarded[self._last_id] = _Forwarded(request, raft.leader, deadline, deliver)
+        self._forwarded[self._last_id] = _ForwardedRequest(request, raft.leader, deadline, deliver)
 
-    def take(self, node_id: str, request_id: int, body: bytes, now: int, stamp: int = 0) -> None:
+    def handle_forward(self, node_id: str, request_id: int, body: bytes, now: int, stamp: int = 0) -> None:
         """Take a request that another node forwards to this one as the leader. ValueError if it is malformed."""
 
-        def deliver(status: int, answer: dict[str, Any]) -> None:
-            frame = encode_frame(Opcode.ADMIN_REPLY, 0, status, request_id, orjson.dumps(answer))
+        def deliver(status: int, reply: dict[str, Any]) -> None:
+            frame = encode_frame(Opcode.ADMIN_REPLY, 0, status, request_id, orjson.dumps(reply))
             self._transport.send(node_id, frame)
 
         request = orjson.loads(body)
         if not isinstance(request, dict):
             raise ValueError("an ADMIN body is a JSON object")
         if self._raft.role == LEADER:
-            self._carry_out(request, deliver, now, stamp)
+            self._execute(request, deliver, now, stamp)
         else:
             deliver(Status.NO_LEADER, {"error": "the node asked does not lead any more; nothing was done"})
 
-    def answered(self, node_id: str, request_id: int, status: int, body: bytes) -> None:
+    def handle_forward_reply(self, node_id: str, request_id: int, status: int, body: bytes) -> None:
         """Take the leader's answer to a forwarded request, unless it is late. ValueError if it is malformed."""
         forwarded = self._forwarded.get(request_id)
         if forwarded is None or forwarded.leader != node_id:
             return
-        answer = orjson.loads(body)
-        if not isinstance(answer, dict):
+        reply = orjson.loads(body)
+        if not isinstance(reply, dict):
             raise ValueError("an ADMIN_REPLY body is a JSON object")
         del self._forwarded[request_id]
-        forwarded.deliver(status, answer)
+        forwarded.deliver(status, reply)
 
     # -- on the leader -----------------------------------------------------------------------------------------------
 
-    def _carry_out(self, request: Request, deliver: DeliverAdmin, now: int, stamp: int) -> None:
+    def _execute(self, request: Request, deliver: AdminCallback, now: int, stamp: int) -> None:
         try:
             if request.get("do") == "members":
                 deliver(Status.OK, {"members": self.members()})
             elif stamp and not (self._guard.is_settled and self._guard.accepts(stamp)):
-                deliver(Status.CHANGE_REFUSED, {"error": OTHER})        # the caller's permission may be gone
+                deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})        # the caller's permission may be gone
             elif request.get("do") == "rules":
-                self._rules.ask({key: value for key, value in request.items() if key != "do"}, deliver, now)
+                self._auth_changes.submit({key: value for key, value in request.items() if key != "do"}, deliver, now)
             elif request.get("do") == "transfer":
-                self._raft.transfer(_text(request, "to"), Reason.REQUEST)
-                self._waiting.append(_Waiting(0, now + self._parameters.request_timeout_ticks, deliver))
+                self._raft.transfer(_text(request, "to"), TransferReason.REQUEST)
+                self._waiting.append(_PendingChange(0, now + self._parameters.request_timeout_ticks, deliver))
             else:
-                self._consider(change_of(request), deliver, now)
+                self._schedule(parse_change(request), deliver, now)
         except ChangeRefused as refused:
             deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
         except ValueError as error:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
 
-    def _consider(self, change: Change, deliver: DeliverAdmin, now: int) -> None:
+    def _schedule(self, change: Change, deliver: AdminCallback, now: int) -> None:
         """Check a change, and propose it two heartbeats later.
 
         By then the leader knows which members are alive. Otherwise the change could wait for one that died a moment
@@ -163,29 +163,29 @@ class Admin:
         raft = self._raft
         plan(raft.membership, change)       # what makes no sense is refused at once
         others = any(voter != raft.node_id for voter in raft.membership.voters)
-        patience = 2 * raft.parameters.heartbeat_ticks if others else 0
-        self._considered.append(_Considered(change, raft.ticks, raft.ticks + patience, deliver))
+        delay = 2 * raft.parameters.heartbeat_ticks if others else 0
+        self._scheduled.append(_ScheduledChange(change, raft.ticks, raft.ticks + delay, deliver))
         self._propose(now)
 
     def _propose(self, now: int) -> None:
         """Begin the changes whose time has come."""
         raft = self._raft
-        due = [considered for considered in self._considered if raft.ticks >= considered.due]
-        for one in due:
-            self._considered.remove(one)
+        due = [scheduled for scheduled in self._scheduled if raft.ticks >= scheduled.due]
+        for item in due:
+            self._scheduled.remove(item)
             try:
-                index = raft.change(one.change, one.asked)
+                index = raft.change(item.change, item.requested_tick)
             except NotLeader:
-                one.deliver(Status.NO_LEADER, {"error": "leadership was lost before anything was done"})
+                item.deliver(Status.NO_LEADER, {"error": "leadership was lost before anything was done"})
             except ChangeRefused as refused:
-                one.deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
+                item.deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
             else:
-                self._waiting.append(_Waiting(index, now + self._parameters.request_timeout_ticks, one.deliver))
+                self._waiting.append(_PendingChange(index, now + self._parameters.request_timeout_ticks, item.deliver))
 
     @property
-    def considers(self) -> bool:
+    def has_scheduled_change(self) -> bool:
         """Whether a change is about to be proposed. It would be refused if another one came before it."""
-        return bool(self._considered)
+        return bool(self._scheduled)
 
     def members(self) -> list[MemberStatus]:
         """Every member. `match` is the last entry that the leader knows to be on the member's disk."""
@@ -196,7 +196,7 @@ class Admin:
             match = raft.log.durable_index if member.node_id == raft.node_id else progress.match if progress else None
             described.append(
                 {
-                    **describe(member, membership),
+                    **describe_member(member, membership),
                     "promote": member.promote,
                     "match": match,
                     "is_leader": member.node_id == raft.leader,
@@ -204,10 +204,10 @@ class Admin:
             )
         return described
 
-    def progressed(self) -> None:
+    def poll(self) -> None:
         """Answer the requests that are done: entries may have been applied, or leadership may have moved."""
         raft = self._raft
-        self._rules.progressed()
+        self._auth_changes.poll()
         if not self._waiting and not self._forwarded:
             return
         settled = raft.history.index <= raft.applied_index and not raft.membership.outgoing
@@ -245,48 +245,48 @@ class Admin:
         """
         self._confirm_removal(self._parameters.node_id)
 
-    def _confirm_removal(self, gone: str) -> None:
+    def _confirm_removal(self, removed_id: str) -> None:
         """Answer the forwarded requests to remove a member that is now removed."""
         for request_id, forwarded in list(self._forwarded.items()):
-            if (forwarded.request.get("do"), forwarded.request.get("id")) == ("remove", gone):
+            if (forwarded.request.get("do"), forwarded.request.get("id")) == ("remove", removed_id):
                 del self._forwarded[request_id]
-                left = [member for member in self.members() if member["id"] != gone]
+                left = [member for member in self.members() if member["id"] != removed_id]
                 forwarded.deliver(Status.OK, {"members": left})
 
     def expire(self, now: int) -> None:
         """Called each tick: propose the changes that are due, and fail the requests that are past their deadline."""
         self._propose(now)
-        self._rules.expire(now)
+        self._auth_changes.expire(now)
         self._fail(lambda forwarded: forwarded.deadline <= now)
         for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:
             self._waiting.remove(waiting)
             waiting.deliver(Status.OUTCOME_UNKNOWN, {"error": "the change was not committed in time"})
-        self.progressed()
+        self.poll()
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """The node stops: answer every request."""
         self._fail(lambda forwarded: True)
-        considered, self._considered = self._considered, []
-        for one in considered:
-            one.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
-        self._rules.end()
+        scheduled, self._scheduled = self._scheduled, []
+        for item in scheduled:
+            item.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
+        self._auth_changes.stop()
         waiting, self._waiting = self._waiting, []
         for change in waiting:
             change.deliver(Status.OUTCOME_UNKNOWN, {"error": "the node stops"})
 
-    def _fail(self, lost: Callable[[_Forwarded], bool]) -> None:
+    def _fail(self, lost: Callable[[_ForwardedRequest], bool]) -> None:
         for request_id in [key for key, forwarded in self._forwarded.items() if lost(forwarded)]:
             self._forwarded.pop(request_id).deliver(
                 Status.OUTCOME_UNKNOWN, {"error": "no answer from the leader; look at the members before trying again"}
             )
 
 
-def change_of(request: Request) -> Change:
+def parse_change(request: Request) -> Change:
     """The change that a request asks for. ValueError where it makes no sense."""
-    what, node_id = request.get("do"), _text(request, "id")
+    action, node_id = request.get("do"), _text(request, "id")
     if not node_id:
         raise ValueError('"id" is missing')
-    if what == "add":
+    if action == "add":
         if not NODE_ID.fullmatch(node_id):
             raise ValueError(f'"id" is {NODE_ID_ALLOWED}')
         raft, http = _address(request, "raft"), _address(request, "http")
@@ -296,12 +296,12 @@ def change_of(request: Request) -> Change:
         if not isinstance(vote, bool):
             raise ValueError('"vote" is true or false')
         return AddMember(Member(node_id, raft, http, promote=vote, replaces=_text(request, "replaces")))
-    if what == "promote":
+    if action == "promote":
         return Promote(node_id)
-    if what == "remove":
+    if action == "remove":
         return Remove(node_id)
-    if what == "update":
-        moved = Readdress(node_id, _address(request, "raft"), _address(request, "http"))
+    if action == "update":
+        moved = UpdateAddress(node_id, _address(request, "raft"), _address(request, "http"))
         if not (moved.raft or moved.http):
             raise ValueError('"raft" and "http" are missing: one of them, or both, as host:port')
         return moved

@@ -6,35 +6,35 @@ from fastkv._core.codes import Status
 from fastkv._core.frontend.ingress import Ingress
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreUnavailable
-from fastkv.node.hash_check import Audit
+from fastkv.node.hash_check import HashChecker
 from fastkv.node.write_path import WritePath
 from fastkv.storage.interfaces import LogStore
 
 
-class Refusals:
+class AdmissionControl:
     """The refusals of one node. Clients are told the cause, and a refusal ends with it."""
 
     def __init__(
-        self, ingress: Ingress, machine: StateMachine, log: LogStore, writes: WritePath, audit: Audit
+        self, ingress: Ingress, machine: StateMachine, log: LogStore, writes: WritePath, hash_checker: HashChecker
     ) -> None:
         self._ingress = ingress
         self._machine = machine
         self._log = log
         self._writes = writes
-        self._audit = audit
-        self._followed = ""
+        self._hash_checker = hash_checker
+        self._last_alarm = ""
 
     @property
-    def lacks_space(self) -> bool:
+    def disk_full(self) -> bool:
         """Whether writes are refused because the disk is full."""
         return self._ingress.refuse_writes == Status.NO_SPACE
 
-    def follow_alarm(self) -> None:
+    def check_alarm(self) -> None:
         """Called in each turn: refuse everything once there is an alarm, and stop that once it is over."""
-        if self._audit.alarm != self._followed:
-            self.review()
+        if self._hash_checker.alarm != self._last_alarm:
+            self.update()
 
-    def review(self) -> None:
+    def update(self) -> None:
         """Called each tick: decide anew what is refused, and with which status."""
         ingress, machine = self._ingress, self._machine
         if ingress.refuse_writes == Status.SHUTTING_DOWN:
@@ -43,8 +43,8 @@ class Refusals:
         if store_full := isinstance(error, StoreFull) and not isinstance(error, StoreUnavailable):
             self._log.shrink()
         full = (machine.over_limit and store_full) or not self._log.has_space(ingress.open_limit_bytes)
-        self._followed = self._audit.alarm
-        ingress.refuse_reads = Status.CORRUPT_STATE if self._followed else Status.OK
+        self._last_alarm = self._hash_checker.alarm
+        ingress.refuse_reads = Status.CORRUPT_STATE if self._last_alarm else Status.OK
         if refuse := ingress.refuse_reads or (Status.NO_SPACE if full else Status.OK):
             self._writes.refuse_waiting(refuse)
         ingress.refuse_writes = refuse

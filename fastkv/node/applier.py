@@ -16,8 +16,8 @@ from fastkv.raft import Raft
 from fastkv.raft_log_types import Segment
 
 
-class Applying:
-    """The committed entries of one node. `on_membership` and `on_rules` are called once new ones are applied."""
+class Applier:
+    """The committed entries of one node. `on_membership` and `on_auth_change` are called once new ones are applied."""
 
     def __init__(
         self,
@@ -26,24 +26,24 @@ class Applying:
         writes: WritePath,
         time: ClusterTime,
         on_membership: Callable[[], None],
-        on_rules: Callable[[], None],
+        on_auth_change: Callable[[], None],
     ) -> None:
         self._raft = raft
         self._machine = machine
         self._writes = writes
         self._time = time
         self._on_membership = on_membership
-        self._on_rules = on_rules
-        self._rules = machine.table.auth.version
+        self._on_auth_change = on_auth_change
+        self._auth_version = machine.table.auth.version
         self.committed: deque[Segment] = deque()
         """Runs of entries that are not applied, or not all of them."""
 
-    def take(self, segments: list[Segment]) -> None:
+    def enqueue(self, segments: list[Segment]) -> None:
         """Apply these entries, behind those that wait."""
         self.committed.extend(segments)
-        self.go_on()
+        self.apply_pending()
 
-    def go_on(self) -> None:
+    def apply_pending(self) -> None:
         """Apply what can be."""
         committed, machine = self.committed, self._machine
         while committed and not (machine.ticket and machine.waiting_for_fetch):
@@ -53,7 +53,7 @@ class Applying:
                 self._time.applied(segment.term)
                 if segment.batch.config is not None:
                     self._on_membership()
-            if machine.table.auth.version != self._rules:
-                self._rules = machine.table.auth.version
-                self._on_rules()
+            if machine.table.auth.version != self._auth_version:
+                self._auth_version = machine.table.auth.version
+                self._on_auth_change()
             self._raft.applied(machine.applied_index)

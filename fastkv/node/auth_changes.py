@@ -10,16 +10,16 @@ from fastkv._core.codes import AUTH_MIN_VERSION, Kind, Status
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.auth import AuthChangeRefusedError, AuthDocument, apply_change
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_guard import Guard
+from fastkv.node.auth_guard import AuthGuard
 from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
-OTHER = "another change came first; nothing was done: try again"
-TOO_EARLY = "not every node of the cluster knows users yet: upgrade them first; nothing was done"
+CONCURRENT_CHANGE = "another change came first; nothing was done: try again"
+AUTH_UNSUPPORTED = "not every node of the cluster knows users yet: upgrade them first; nothing was done"
 
 
 @dataclass(slots=True)
-class _Waiting:
+class _PendingChange:
     index: int
     term: int
     document: bytes
@@ -28,39 +28,39 @@ class _Waiting:
 
 
 @dataclass(slots=True)
-class _Early:
+class _DeferredChange:
     """Asked before the cluster speaks the version that has rules; a new one does so after a moment."""
 
-    asked: Mapping[str, Any]
+    request: Mapping[str, Any]
     deadline: int
     deliver: Deliver
 
 
-class RuleChanges:
+class AuthChanges:
     """What operators have asked of this leader and it has not answered."""
 
-    def __init__(self, raft: Raft, machine: StateMachine, guard: Guard, *, timeout_ticks: int) -> None:
+    def __init__(self, raft: Raft, machine: StateMachine, guard: AuthGuard, *, timeout_ticks: int) -> None:
         self._raft = raft
         self._machine = machine
         self._guard = guard
         self._timeout_ticks = timeout_ticks
-        self._waiting: list[_Waiting] = []
-        self._early: list[_Early] = []
+        self._waiting: list[_PendingChange] = []
+        self._deferred: list[_DeferredChange] = []
 
-    def ask(self, asked: Mapping[str, Any], deliver: Deliver, now: int) -> None:
+    def submit(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
         """Carry out a change as the leader, once every node knows what it is."""
         if self._raft.membership.version < AUTH_MIN_VERSION:
-            self._early.append(_Early(asked, now + self._timeout_ticks, deliver))
+            self._deferred.append(_DeferredChange(request, now + self._timeout_ticks, deliver))
         else:
-            self._carry_out(asked, deliver, now)
+            self._execute(request, deliver, now)
 
-    def _carry_out(self, asked: Mapping[str, Any], deliver: Deliver, now: int) -> None:
+    def _execute(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
         rules = self._machine.table.auth
         if not self._guard.is_settled:
-            deliver(Status.CHANGE_REFUSED, {"error": OTHER})
+            deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})
             return
         try:
-            document = apply_change(AuthDocument.decode(rules.document), asked).encode()
+            document = apply_change(AuthDocument.decode(rules.document), request).encode()
         except AuthChangeRefusedError as reason:
             deliver(Status.CHANGE_REFUSED, {"error": str(reason)})
             return
@@ -77,38 +77,38 @@ class RuleChanges:
             deliver(Status.OVERLOADED, {"error": "the cluster cannot keep up; nothing was done"})
         else:
             self._guard.proposed(index)
-            self._waiting.append(_Waiting(index, term, document, now + self._timeout_ticks, deliver))
+            self._waiting.append(_PendingChange(index, term, document, now + self._timeout_ticks, deliver))
 
-    def progressed(self) -> None:
+    def poll(self) -> None:
         """Answer what is applied, or lost with leadership."""
         for waiting in list(self._waiting) if self._waiting else ():
             if self._raft.term != waiting.term:
-                self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "leadership was lost before it was committed"})
+                self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "leadership was lost before it was committed"})
             elif waiting.index <= self._machine.applied_index:
                 done = self._machine.table.auth.document == waiting.document
-                self._end(waiting, Status.OK if done else Status.CHANGE_REFUSED, {} if done else {"error": OTHER})
+                self._complete(waiting, Status.OK if done else Status.CHANGE_REFUSED, {} if done else {"error": CONCURRENT_CHANGE})
 
     def expire(self, now: int) -> None:
         """Called each tick: begin what was asked too early, and give up what is not committed in time."""
-        early, self._early = self._early, []
-        for one in early:
+        deferred, self._deferred = self._deferred, []
+        for item in deferred:
             if self._raft.membership.version >= AUTH_MIN_VERSION:
-                self._carry_out(one.asked, one.deliver, now)
-            elif one.deadline <= now:
-                one.deliver(Status.UNSUPPORTED, {"error": TOO_EARLY})
+                self._execute(item.request, item.deliver, now)
+            elif item.deadline <= now:
+                item.deliver(Status.UNSUPPORTED, {"error": AUTH_UNSUPPORTED})
             else:
-                self._early.append(one)
+                self._deferred.append(item)
         for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:
-            self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "the change was not committed in time"})
+            self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "the change was not committed in time"})
 
-    def _end(self, waiting: _Waiting, status: int, answer: dict[str, Any]) -> None:
+    def _complete(self, waiting: _PendingChange, status: int, reply: dict[str, Any]) -> None:
         self._waiting.remove(waiting)
-        waiting.deliver(status, answer)
+        waiting.deliver(status, reply)
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """The node stops: answer everybody."""
-        early, self._early = self._early, []
-        for one in early:
-            one.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
+        deferred, self._deferred = self._deferred, []
+        for item in deferred:
+            item.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
         for waiting in list(self._waiting):
-            self._end(waiting, Status.OUTCOME_UNKNOWN, {"error": "the node stops"})
+            self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "the node stops"})

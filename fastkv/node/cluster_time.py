@@ -15,7 +15,7 @@ so removing the lag would shorten it. Hence two rules:
 
 * The leader catches up with the wall clocks only while no deadline is pending (`_catch_up`).
 * Each node records the lag on its disk. If all nodes were down, the downtime is measured by the wall clocks, and the
-  recorded lag is preserved (`_ask_walls`).
+  recorded lag is preserved (`_init_from_wall_clocks`).
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ CATCH_UP_INTERVAL_MS = 100
 """The shortest time between two steps: each one is announced with a status."""
 CATCH_UP_LIMIT_MS = 5_000
 """The largest step by which the leader catches up."""
-PORTION = 250
+EXPIRY_BATCH_KEYS = 250
 """Keys that end in one entry, if more were due than the last one could end. Writes wait behind each such entry."""
 
 
@@ -115,31 +115,31 @@ class ClusterTime:
         return self._term > 0
 
     @property
-    def may_write(self) -> bool:
+    def can_propose(self) -> bool:
         """Whether this node leads, knows the time, and has applied what the leaders before it wrote down."""
         return self._raft.role == LEADER and self._term == self._raft.term
 
     def _count_ns(self) -> int:
         passed = self._clock() - self._at_ns
-        return self._from_ns + (passed if self.may_write else int(passed * (1 - self._drift)))
+        return self._from_ns + (passed if self.can_propose else int(passed * (1 - self._drift)))
 
-    def _go_on_from(self, time_ns: int, term: int) -> None:
+    def _count_from(self, time_ns: int, term: int) -> None:
         self._from_ns = max(time_ns, self._machine.table.leases.time_ms * _MS)
         self._at_ns, self._term = self._clock(), term
 
     # -- finding it out ----------------------------------------------------------------------------------------------
 
-    def told(self) -> tuple[int, int]:
+    def time_and_term(self) -> tuple[int, int]:
         """What the others are told: the time, and the term of the leader whose time it is; 0 if it is a guess."""
         return self.now_ms, self._term
 
     def read_clocks(self) -> ClockReading:
-        """Read the clocks for a status. Call it after `told`: a pause in between must not be counted twice."""
+        """Read the clocks for a status. Call it after `time_and_term`: a pause in between must not be counted twice."""
         return self._peer_clocks.read(self._raft.peers)
 
-    def heard(self, node_id: str, told: tuple[int, int], clocks: ClockReading | None = None) -> None:
+    def handle_status(self, node_id: str, time_and_term: tuple[int, int], clocks: ClockReading | None = None) -> None:
         """Update the time from a peer's status, unless the status has the time of an earlier term."""
-        time_ms, term = told
+        time_ms, term = time_and_term
         age = self._peer_clocks.measure(node_id, clocks)
         wall_ms = time_ms if clocks is None else clocks.wall_ms
         # A node that counts by an outdated leader's time must not push a guess ahead.
@@ -149,14 +149,14 @@ class ClusterTime:
             return
         raft, time_ns = self._raft, time_ms * _MS + age.least_ns
         if term > self._term:
-            self._go_on_from(time_ns, term)
+            self._count_from(time_ns, term)
         elif node_id == raft.leader and term == raft.term:
             time_ns = max(time_ns, self._count_ns())
             if age.most_ns is not None:     # only a round trip can show that this node is ahead
                 time_ns = min(time_ns, (time_ms + 1) * _MS + age.most_ns)
-            self._go_on_from(time_ns, term)
+            self._count_from(time_ns, term)
         elif not raft.leader or term < raft.term:       # that leader is gone: the best of the lower bounds counts
-            self._go_on_from(max(time_ns, self._count_ns()), term)
+            self._count_from(max(time_ns, self._count_ns()), term)
         self._record_lag()
 
     def applied(self, term: int) -> None:
@@ -165,13 +165,13 @@ class ClusterTime:
         if written_ms != self._written_ms:
             self._written_ms, self._written_term = written_ms, term
             if 0 < self._term < term:
-                self._go_on_from(written_ms * _MS, term)
+                self._count_from(written_ms * _MS, term)
                 self._record_lag()
-        if self._term and self._leads_anew:
+        if self._term and self._is_new_leader:
             self._take_over(self._count_ns())
 
     @property
-    def _leads_anew(self) -> bool:
+    def _is_new_leader(self) -> bool:
         """Whether it leads, has applied all that earlier leaders wrote, and does not count as the leader yet."""
         return self._raft.role == LEADER and self._machine.applied_term == self._raft.term != self._term
 
@@ -181,28 +181,28 @@ class ClusterTime:
         What it writes down first is later than all before, because the others only notice what is. They are told at
         once: else they would go on from that entry, which may have waited for long when they apply it.
         """
-        self._go_on_from(max(time_ns, (self._machine.table.leases.time_ms + 1) * _MS), self._raft.term)
+        self._count_from(max(time_ns, (self._machine.table.leases.time_ms + 1) * _MS), self._raft.term)
         self._caught_up_ns = self._at_ns
         self._record_lag()
-        self._gossip.tell_soon()
+        self._gossip.broadcast_soon()
 
     def tick(self, now: int) -> None:
         """One tick of time."""
-        if self.may_write:
-            self._go_on_from(self._count_ns(), self._term)      # so that little is counted anew when it leads no more
+        if self.can_propose:
+            self._count_from(self._count_ns(), self._term)      # so that little is counted anew when it leads no more
             self._catch_up(now)
-        elif self._leads_anew:
+        elif self._is_new_leader:
             if self._term:
                 self._take_over(self._count_ns())
             else:
-                self._ask_walls(now)
+                self._init_from_wall_clocks(now)
         self._record_lag()
 
     # -- wall clocks -------------------------------------------------------------------------------------------------
 
-    def _ask_walls(self, now: int) -> None:
+    def _init_from_wall_clocks(self, now: int) -> None:
         """Lead a cluster in which no node knows the time, once a majority has reported its guess."""
-        time_ms = self._median_ms(now, walls=self._machine.table.leases.earliest_ms is None)
+        time_ms = self._median_ms(now, wall_clocks=self._machine.table.leases.earliest_ms is None)
         if time_ms is not None:
             self._take_over(time_ms * _MS)
 
@@ -216,25 +216,25 @@ class ClusterTime:
         if self._machine.table.leases.earliest_ms is not None or self._machine.applied_index < self._grants_index:
             return
         allowed_ms = min((self._at_ns - self._caught_up_ns) // _MS, CATCH_UP_LIMIT_MS)
-        wall_ms = self._median_ms(now, walls=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
+        wall_ms = self._median_ms(now, wall_clocks=True) if allowed_ms >= CATCH_UP_INTERVAL_MS else None
         lag_ms = 0 if wall_ms is None else wall_ms - self.now_ms
         if lag_ms > TOLERATED_LAG_MS:
-            self._go_on_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
+            self._count_from(self._count_ns() + min(lag_ms, allowed_ms) * _MS, self._term)
             self._caught_up_ns = self._at_ns
-            self._gossip.tell_soon()
+            self._gossip.broadcast_soon()
 
-    def _median_ms(self, now: int, *, walls: bool) -> int | None:
+    def _median_ms(self, now: int, *, wall_clocks: bool) -> int | None:
         """Return the latest time that a majority of the voters' wall clocks, or of their guesses, has reached.
 
         Fewer than half of the clocks can be ahead by any amount. Returns None until a majority has reported.
         """
         voters, now_ns = self._raft.membership.voters, self._clock()
-        times = [self._wall_ms() if walls else self.now_ms] if self._raft.node_id in voters else []
+        times = [self._wall_ms() if wall_clocks else self.now_ms] if self._raft.node_id in voters else []
         for voter in voters:
             report = self._reports.get(voter)
             if report is not None and self._gossip.status_of(voter, now) is not None:
                 passed_ms = int((now_ns - report.sent_ns) * (1 - self._drift)) // _MS
-                times.append((report.wall_ms if walls else report.time_ms) + passed_ms)
+                times.append((report.wall_ms if wall_clocks else report.time_ms) + passed_ms)
         middle = len(times) - 1 - len(voters) // 2
         return sorted(times)[middle] if middle >= 0 else None
 
@@ -253,41 +253,41 @@ class ClusterTime:
 
     # -- writing it down ---------------------------------------------------------------------------------------------
 
-    def write_down(self, most: int = 0) -> None:
-        """Have the log say how late it is, before a command that counts from now. Only if this node `may_write`.
+    def propose_time(self, max_keys: int = 0) -> None:
+        """Have the log say how late it is, before a command that counts from now. Only if this node `can_propose`.
 
-        The entry ends at `most` so many keys, if that is given. Raises what `Raft.propose` does.
+        The entry ends at `max_keys` so many keys, if that is given. Raises what `Raft.propose` does.
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
-        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + most.to_bytes(4 if most else 0, "little"))
+        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + max_keys.to_bytes(4 if max_keys else 0, "little"))
         self._last_index, _ = self._raft.propose(builder.take())
         self._last_ms, self._grants_index = now_ms, None
 
     @property
-    def ends_something(self) -> bool:
+    def has_due_expiry(self) -> bool:
         """Whether something is due that the log does not end yet: commands from now on must not find it."""
         earliest = self._machine.table.leases.earliest_ms
-        return earliest is not None and self.may_write and self._last_ms < earliest <= self.now_ms
+        return earliest is not None and self.can_propose and self._last_ms < earliest <= self.now_ms
 
-    def ms_until_an_end(self) -> float:
+    def ms_until_expiry(self) -> float:
         """When this node next has to say that a key or a lease has ended: infinity if it need not."""
         earliest = self._machine.table.leases.earliest_ms
-        return math.inf if earliest is None or not self.may_write else earliest - self.now_ms
+        return math.inf if earliest is None or not self.can_propose else earliest - self.now_ms
 
-    def end_what_is_due(self) -> bool:
+    def expire_due(self) -> bool:
         """As the leader: write the time down if something is due. Answers whether there is an entry to carry out.
 
         What was written down before has to be applied first, or cut off by another leader.
         """
         earliest = self._machine.table.leases.earliest_ms
-        if earliest is None or not self.may_write or earliest > self.now_ms or self._machine.over_limit:
+        if earliest is None or not self.can_propose or earliest > self.now_ms or self._machine.over_limit:
             return False
         if min(self._last_index, self._raft.log.last_index) > self._raft.applied_index:
             return False
         left_over = earliest <= self._machine.table.leases.time_ms and self.version >= EXPIRY_LIMIT_MIN_VERSION
         try:
-            self.write_down(PORTION if left_over else 0)
+            self.propose_time(EXPIRY_BATCH_KEYS if left_over else 0)
         except (NotLeader, Overloaded, Transferring):
             return False        # the next tick, or the next leader, tries again
         return True

@@ -22,17 +22,17 @@ from enum import IntEnum
 
 from fastkv.raft import LEADER, ChangeRefused, Raft
 
-OFFER_TIMEOUTS = 5
+TRANSFER_RETRY_TIMEOUTS = 5
 """Election timeouts between two tries to hand leadership over because of a disk."""
-REST = 80
+COOLDOWN_FACTOR = 80
 """After a slow disk has moved leadership, leaders are more patient for this many times their patience."""
-FORBEARANCE = 4
+COOLDOWN_LAG_FACTOR = 4
 """How many times more patient they are then."""
 SILENCE = "silence"
 """Nobody handed over: the new leader had heard from no leader for an election timeout, or there was none yet."""
 
 
-class Reason(IntEnum):
+class TransferReason(IntEnum):
     """Why a leader transfers leadership. Metrics, the log and the console show the names in lower case.
 
     The leader sends the number to its successor (the `context` of TIMEOUT_NOW), so each change is counted once, by the
@@ -57,8 +57,8 @@ def reason_name(number: int | None) -> str:
     """The reason that a successor was told, as a word; `SILENCE` where nobody handed over."""
     if number is None:
         return SILENCE
-    known = number if number in Reason._value2member_map_ else Reason.UNSAID
-    return Reason(known).name.lower()
+    known = number if number in TransferReason._value2member_map_ else TransferReason.UNSAID
+    return TransferReason(known).name.lower()
 
 
 class DiskLag:
@@ -89,24 +89,24 @@ class DiskLag:
             commits.popleft()
         return self._counted - commits[0][0] if commits else 0
 
-    def forget(self) -> None:
+    def reset(self) -> None:
         """Start anew, because the node does not lead."""
         self._commits.clear()
 
 
 class LeaderEligibility:
-    """Whether one node may lead. Times are ticks; `patience` is how long a leader's disk may lag behind the others."""
+    """Whether one node may lead. Times are ticks; `max_lag_ticks` is how long a leader's disk may lag behind the others."""
 
-    def __init__(self, raft: Raft, *, patience: int) -> None:
+    def __init__(self, raft: Raft, *, max_lag_ticks: int) -> None:
         self._raft = raft
-        self._patience = patience
+        self._max_lag_ticks = max_lag_ticks
         self._lag = DiskLag(raft.parameters.election_ticks)
-        self._leads = False
-        self._moved: int | None = None
+        self._is_leader = False
+        self._last_transfer: int | None = None
         """When leadership moved last because of a slow disk, from this node or to it."""
         self._drained: Callable[[], None] | None = None
         self._deadline = 0
-        self._next_offer = 0
+        self._next_attempt = 0
 
     @property
     def draining(self) -> bool:
@@ -118,78 +118,78 @@ class LeaderEligibility:
         self._drained = done
         self._deadline = now + 2 * self._raft.parameters.election_ticks
 
-    def judge(self, now: int, disk_silent_ticks: int, *, alarm: bool) -> None:
+    def evaluate(self, now: int, oldest_write_ticks: int, *, alarm: bool) -> None:
         """Decide whether this node may lead, and hand over if not. Called each tick.
 
-        `disk_silent_ticks` is how long the oldest write has been under way.
+        `oldest_write_ticks` is how long the oldest write has been under way.
         """
         raft = self._raft
-        slow = self._lags(now) if raft.role == LEADER else self._is_silent(disk_silent_ticks)
+        slow = self._leader_disk_lags(now) if raft.role == LEADER else self._follower_disk_stalls(oldest_write_ticks)
         draining = self.draining
         raft.may_lead = not (slow or alarm or draining)
         if raft.role == LEADER and not raft.transferee:
             if alarm:
-                self._leave(Reason.STATE)
+                self._transfer_or_step_down(TransferReason.STATE)
             elif draining:
-                self._leave_in_order(now)
+                self._transfer_before_stop(now)
             elif slow:
-                self._offer(now, [""], Reason.SLOW_DISK)
+                self._try_transfer(now, [""], TransferReason.SLOW_DISK)
         if draining and (now >= self._deadline or raft.leader not in ("", raft.node_id)):
             done, self._drained = self._drained, None
             assert done is not None
             done()
 
-    def crowded(self, now: int, with_room: Iterable[str]) -> None:
-        """This node's disk is full: hand over to one of the members `with_room`. Called each tick while it is."""
+    def on_disk_full(self, now: int, with_space: Iterable[str]) -> None:
+        """This node's disk is full: hand over to one of the members `with_space`. Called each tick while it is."""
         if self._raft.role == LEADER and not self._raft.transferee:
-            self._offer(now, with_room, Reason.FULL_DISK)
+            self._try_transfer(now, with_space, TransferReason.FULL_DISK)
 
     # -- the disk ------------------------------------------------------------------------------------------------------
 
-    def _is_silent(self, silent_ticks: int) -> bool:
+    def _follower_disk_stalls(self, write_ticks: int) -> bool:
         """Whether a follower's disk would keep an election waiting."""
-        self._lag.forget()
-        self._leads = False
-        return silent_ticks >= self._raft.parameters.election_ticks
+        self._lag.reset()
+        self._is_leader = False
+        return write_ticks >= self._raft.parameters.election_ticks
 
-    def _lags(self, now: int) -> bool:
+    def _leader_disk_lags(self, now: int) -> bool:
         """Whether this leader's disk is so much slower than the others' that one of them had better lead."""
         raft = self._raft
-        if not self._leads:
-            self._leads = True
-            if raft.handover_reason == Reason.SLOW_DISK:
-                self._moved = now
-        settled = self._moved is None or now - self._moved >= REST * self._patience
-        patience = self._patience if settled else FORBEARANCE * self._patience
-        return self._lag.measure(now, raft.commit_index, raft.log.durable_index, raft.log.last_index) >= patience
+        if not self._is_leader:
+            self._is_leader = True
+            if raft.transfer_reason == TransferReason.SLOW_DISK:
+                self._last_transfer = now
+        settled = self._last_transfer is None or now - self._last_transfer >= COOLDOWN_FACTOR * self._max_lag_ticks
+        max_lag_ticks = self._max_lag_ticks if settled else COOLDOWN_LAG_FACTOR * self._max_lag_ticks
+        return self._lag.measure(now, raft.commit_index, raft.log.durable_index, raft.log.last_index) >= max_lag_ticks
 
     # -- handing over --------------------------------------------------------------------------------------------------
 
-    def _offer(self, now: int, candidates: Iterable[str], reason: Reason) -> None:
+    def _try_transfer(self, now: int, candidates: Iterable[str], reason: TransferReason) -> None:
         """Hand over to the first candidate that can lead ("" is the best one), or go on leading if none can."""
-        if now < self._next_offer:
+        if now < self._next_attempt:
             return
-        self._next_offer = now + OFFER_TIMEOUTS * self._raft.parameters.election_ticks
+        self._next_attempt = now + TRANSFER_RETRY_TIMEOUTS * self._raft.parameters.election_ticks
         for candidate in candidates:
             with contextlib.suppress(ChangeRefused):
                 self._raft.transfer(candidate, reason)
-                if reason == Reason.SLOW_DISK:
-                    self._moved = now
+                if reason == TransferReason.SLOW_DISK:
+                    self._last_transfer = now
                 return
 
-    def _leave(self, reason: Reason) -> None:
+    def _transfer_or_step_down(self, reason: TransferReason) -> None:
         """Hand over, or step down if nobody can take over."""
         try:
             self._raft.transfer(reason=reason)
         except ChangeRefused:
             self._raft.step_down(reason)
 
-    def _leave_in_order(self, now: int) -> None:
+    def _transfer_before_stop(self, now: int) -> None:
         """Hand over before a stop.
 
         If nobody can take over yet, try for one more heartbeat: a follower may lack just one message.
         """
         try:
-            self._raft.transfer(reason=Reason.STOP)
+            self._raft.transfer(reason=TransferReason.STOP)
         except ChangeRefused:
             self._deadline = min(self._deadline, now + self._raft.parameters.heartbeat_ticks)

@@ -14,19 +14,19 @@ import orjson
 
 from fastkv._core.codes import Opcode
 from fastkv._core.frontend.frames import encode_frame
-from fastkv.node.hash_check import Audit
+from fastkv.node.hash_check import HashChecker
 from fastkv.node.interfaces import ClockReading, NodeParameters, PeerStatus, Transport
 from fastkv.raft import Raft
 from fastkv.version import __version__
 
-POINTS_LIMIT = 64
+MAX_HASH_POINTS = 64
 """How many hashes one status may carry."""
 
 
 class Gossip:
     """What this node says about itself, and what the others have said about themselves.
 
-    `points` gives the hashes of this node's state (`Table.hash_points`), which `audit` compares with the others'.
+    `points` gives the hashes of this node's state (`Table.hash_points`), which `hash_checker` compares with the others'.
     """
 
     def __init__(
@@ -34,43 +34,43 @@ class Gossip:
         parameters: NodeParameters,
         raft: Raft,
         transport: Transport,
-        audit: Audit,
+        hash_checker: HashChecker,
         points: Callable[[], list[tuple[int, int]]],
         report: Callable[[], dict[str, Any]] = dict,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
         self._transport = transport
-        self._audit = audit
+        self._hash_checker = hash_checker
         self._points = points
         self._report = report
-        self._told: tuple[object, ...] = ()
+        self._sent_role_and_term: tuple[object, ...] = ()
         self._due = 0
-        self._heard: dict[str, PeerStatus] = {}
+        self._statuses: dict[str, PeerStatus] = {}
 
     def is_due(self, now: int) -> bool:
-        """Whether it is time to `tell`: role or term have changed, or the others have not heard of us for a while."""
-        return now >= self._due or self._told != (self._raft.role, self._raft.term)
+        """Whether it is time to `broadcast`: role or term have changed, or the others have not heard of us for a while."""
+        return now >= self._due or self._sent_role_and_term != (self._raft.role, self._raft.term)
 
-    def tell(
+    def broadcast(
         self,
         now: int,
         *,
         disks: Mapping[str, int],
-        room: bool,
+        has_space: bool,
         time: tuple[int, int],
         clocks: ClockReading | None = None,
     ) -> None:
-        """Send the others this node's status: the members' `disks`, whether its own disk has `room`, and more."""
+        """Send the others this node's status: the members' `disks`, whether its own disk has `has_space`, and more."""
         raft = self._raft
-        self._told = (raft.role, raft.term)
+        self._sent_role_and_term = (raft.role, raft.term)
         self._due = now + self._parameters.status_ticks
         points = self._points()
-        self._audit.heard(self._parameters.node_id, points)
-        self._audit.judge(now)
+        self._hash_checker.record(self._parameters.node_id, points)
+        self._hash_checker.check(now)
         if not raft.peers:
             return
-        said = {
+        fields = {
             "role": raft.role,
             "term": raft.term,
             "commit": raft.commit_index,
@@ -78,9 +78,9 @@ class Gossip:
             "leader": raft.leader,
             "raft": self._parameters.raft_address,
             "http": self._parameters.http_address,
-            "hashes": points[-POINTS_LIMIT:],
+            "hashes": points[-MAX_HASH_POINTS:],
             "disks": disks,
-            "room": room,
+            "room": has_space,
             "time": time,
             "clocks": None if clocks is None else list(clocks),
             "protocol": self._parameters.protocol_version,
@@ -88,76 +88,76 @@ class Gossip:
             "report": self._report(),
             "reached": self._transport.reached,
         }
-        frame = encode_frame(Opcode.PEER_STATUS, 0, 0, 0, orjson.dumps(said))
+        frame = encode_frame(Opcode.PEER_STATUS, 0, 0, 0, orjson.dumps(fields))
         for peer in raft.peers:
             self._transport.send(peer, frame)
 
-    def tell_soon(self) -> None:
+    def broadcast_soon(self) -> None:
         """A link has come up: make a status due, because the peer does not know this node's yet."""
         self._due = 0
 
-    def heard(self, node_id: str, body: bytes, now: int) -> PeerStatus:
+    def handle_status(self, node_id: str, body: bytes, now: int) -> PeerStatus:
         """Take a peer's status. ValueError if the body is not one."""
         try:
-            said = orjson.loads(body)
+            fields = orjson.loads(body)
             status = PeerStatus(
-                int(said["role"]),
-                int(said["term"]),
-                int(said["commit"]),
-                int(said["applied"]),
-                str(said["leader"]),
-                str(said["raft"]),
-                str(said["http"]),
+                int(fields["role"]),
+                int(fields["term"]),
+                int(fields["commit"]),
+                int(fields["applied"]),
+                str(fields["leader"]),
+                str(fields["raft"]),
+                str(fields["http"]),
                 now,
-                {str(member): int(disk) for member, disk in said["disks"].items()},
-                said.get("room") is not False,      # older versions send neither this nor what follows
-                int(said.get("protocol", 1)),
-                str(said.get("release", "")),
-                dict(said.get("report", {})),
-                _time_in(said.get("time")),
-                {str(peer): str(address) for peer, address in said.get("reached", {}).items()},
-                _clocks_in(said.get("clocks")),
+                {str(member): int(disk) for member, disk in fields["disks"].items()},
+                fields.get("room") is not False,      # older versions send neither this nor what follows
+                int(fields.get("protocol", 1)),
+                str(fields.get("release", "")),
+                dict(fields.get("report", {})),
+                _parse_time(fields.get("time")),
+                {str(peer): str(address) for peer, address in fields.get("reached", {}).items()},
+                _parse_clocks(fields.get("clocks")),
             )
-            points = [(int(index), int(digest)) for index, digest in said["hashes"][:POINTS_LIMIT]]
+            points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"not a peer status: {error!r}") from error
-        self._heard[node_id] = status
-        self._audit.heard(node_id, points)
+        self._statuses[node_id] = status
+        self._hash_checker.record(node_id, points)
         return status
 
-    def vouches(self, node_id: str, disk: int, but_for: Collection[str], *, beyond: int) -> bool:
-        """Whether a node outside `but_for` has applied more than `beyond`, and knows `node_id` by `disk`."""
+    def confirms_disk(self, node_id: str, disk: int, excluding: Collection[str], *, beyond: int) -> bool:
+        """Whether a node outside `excluding` has applied more than `beyond`, and knows `node_id` by `disk`."""
         return any(
             status.applied_index > beyond and status.disks.get(node_id) == disk
-            for peer, status in self._heard.items()
-            if peer != node_id and peer not in but_for
+            for peer, status in self._statuses.items()
+            if peer != node_id and peer not in excluding
         )
 
-    def with_room(self, peers: Iterable[str], now: int) -> list[str]:
+    def peers_with_space(self, peers: Iterable[str], now: int) -> list[str]:
         """The peers whose disks have room, by the status that they sent lately."""
-        said = [(peer, self.status_of(peer, now)) for peer in peers]
-        return [peer for peer, status in said if status is not None and status.room]
+        statuses = [(peer, self.status_of(peer, now)) for peer in peers]
+        return [peer for peer, status in statuses if status is not None and status.has_space]
 
-    def heard_lately(self, now: int) -> dict[str, PeerStatus]:
+    def recent_statuses(self, now: int) -> dict[str, PeerStatus]:
         """The `status_of` each peer that has been heard from lately."""
-        said = ((peer, self.status_of(peer, now)) for peer in self._heard)
-        return {peer: status for peer, status in said if status is not None}
+        statuses = ((peer, self.status_of(peer, now)) for peer in self._statuses)
+        return {peer: status for peer, status in statuses if status is not None}
 
     def status_of(self, node_id: str, now: int) -> PeerStatus | None:
         """What a peer last said of itself, or None when it has not been heard from lately."""
-        status = self._heard.get(node_id)
-        if status is None or now - status.heard_tick > self._parameters.status_expiry_ticks:
+        status = self._statuses.get(node_id)
+        if status is None or now - status.received_tick > self._parameters.status_expiry_ticks:
             return None
         return status
 
 
-def _time_in(said: Any) -> tuple[int, int] | None:
+def _parse_time(fields: Any) -> tuple[int, int] | None:
     """The time that a status has; None if an older release sent it."""
-    return None if said is None else (int(said[0]), int(said[1]))
+    return None if fields is None else (int(fields[0]), int(fields[1]))
 
 
-def _clocks_in(said: Any) -> ClockReading | None:
+def _parse_clocks(fields: Any) -> ClockReading | None:
     """Decode the clocks of a status; None if an older release sent it."""
-    if said is None:
+    if fields is None:
         return None
-    return ClockReading(str(said[0]), int(said[1]), int(said[2]), {str(peer): int(ns) for peer, ns in said[3].items()})
+    return ClockReading(str(fields[0]), int(fields[1]), int(fields[2]), {str(peer): int(ns) for peer, ns in fields[3].items()})

@@ -85,13 +85,13 @@ class NodeParameters:
     """How much of a snapshot may be asked for and not received yet."""
     snapshot_timeout_ticks: int
     """How long a fetch waits for an answer before it asks again, and then another member."""
-    rest_ticks: int = 1
+    member_update_ticks: int = 1
     """While it works, the node looks around among the members every so many ticks."""
     idle_ticks: int = 1
     """A node that has nothing to do looks after itself every so many ticks."""
     clock_drift: float = 0.001
     """By which part the speeds of two nodes' clocks may differ without anything ending early; see `cluster_time`."""
-    disk_patience_ticks: int = 150
+    max_disk_lag_ticks: int = 150
     """How long a leader's disk may lack entries that a majority has, before the leader hands over."""
     lease_reads: bool = False
     """Whether a leader answers all linearizable reads by its lease, not only those that ask for it."""
@@ -103,7 +103,7 @@ class NodeParameters:
     """How many watches there may be at a time."""
     watch_unread_bytes: int = 1 << 20
     """A watcher that has not read so much of what it got is ended."""
-    watch_mark_ticks: int = 1000
+    watch_progress_ticks: int = 1000
     """A watcher that hears nothing for so long is told up to where there is nothing for it."""
     protocol_version: int = OLDEST_PROTOCOL_VERSION
     """The newest version of the protocol that this node may speak."""
@@ -131,10 +131,10 @@ class PeerStatus:
     leader: str
     raft_address: str
     http_address: str
-    heard_tick: int
+    received_tick: int
     disks: dict[str, int]
     """The disks by which it knows the members, as of what it has applied."""
-    room: bool
+    has_space: bool
     """Whether its disk has room."""
     protocol: int = 1
     """The newest version of the protocol that it speaks."""

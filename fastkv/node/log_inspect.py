@@ -16,7 +16,7 @@ PAGE_BYTES = 1 << 20
 """About how much of the log is read for one page. A running node reads it on its event loop, so it is little."""
 
 
-def first_of_page(first: int, limit: int, base_index: int, last_index: int) -> int:
+def page_start_index(first: int, limit: int, base_index: int, last_index: int) -> int:
     """The first entry of a page of `limit` entries: `first`, or if that is 0, `limit` entries before the log's end.
 
     Entries up to `base_index` were deleted, and are skipped.
@@ -24,18 +24,18 @@ def first_of_page(first: int, limit: int, base_index: int, last_index: int) -> i
     return max(first or last_index - limit + 1, base_index + 1)
 
 
-def described(segments: Iterable[Segment]) -> list[dict[str, Any]]:
+def describe_entries(segments: Iterable[Segment]) -> list[dict[str, Any]]:
     """Each entry as `{"index", "term", "kind", "bytes"}`, and of a write `key` (or `key_base64`) and `if_revision`."""
     entries = []
     for segment in segments:
         for index, entry in enumerate(segment.batch.entries(), segment.first_index):
-            said = describe(entry)
-            line: dict[str, Any] = {"index": index, "term": segment.term, "kind": said.name, "bytes": said.nbytes}
-            if said.key:
-                line.update(_as_text(said.key))
-                line["value_bytes"] = len(said.value)
-            if said.compare is not None:
-                line["if_revision"] = said.compare
+            summary = describe(entry)
+            line: dict[str, Any] = {"index": index, "term": segment.term, "kind": summary.name, "bytes": summary.nbytes}
+            if summary.key:
+                line.update(_as_text(summary.key))
+                line["value_bytes"] = len(summary.value)
+            if summary.compare is not None:
+                line["if_revision"] = summary.compare
             entries.append(line)
     return entries
 

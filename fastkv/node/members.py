@@ -9,7 +9,7 @@ from fastkv.config.settings import ClusterSettings
 from fastkv.node.gossip import Gossip
 from fastkv.node.interfaces import Addresses, NodeParameters
 from fastkv.node.peer_identities import PeerIdentities
-from fastkv.node.versions import check_speaks
+from fastkv.node.versions import check_version_supported
 from fastkv.raft import LEADER, ChangeRefused, Member, Membership, Raft
 from fastkv.storage.fsync import is_disk_full
 from fastkv.wire.members import MemberInfo, Role
@@ -22,7 +22,7 @@ class Members:
     The committed one (`applied`) cannot be undone: it says which nodes are removed for good.
 
     `on_members` is told which nodes to reach, and where. `on_removed` is told that this node was removed from the
-    cluster. `on_disowned` is called if the others do not take this node for one of the cluster's founders, although its
+    cluster. `on_bootstrap_rejected` is called if the others do not take this node for one of the cluster's founders, although its
     configuration names it as one.
     """
 
@@ -35,12 +35,12 @@ class Members:
         *,
         on_members: Callable[[Addresses], None],
         on_removed: Callable[[str], None],
-        on_disowned: Callable[[], None],
+        on_bootstrap_rejected: Callable[[], None],
     ) -> None:
         self.applied = applied
-        self.impostors: set[str] = set()
+        self.wrong_disk_ids: set[str] = set()
         """Ids of members under which another machine has linked: all its messages are ignored."""
-        self.doubtful: set[str] = set()
+        self.unverified_ids: set[str] = set()
         """Ids of members under which another machine may have linked. Its votes, acknowledgements and candidacies do
         not count. But if it leads, this node follows it: other members, which know more, have elected it."""
         self._parameters = parameters
@@ -48,11 +48,11 @@ class Members:
         self._gossip = gossip
         self._identities = PeerIdentities(parameters.node_id, parameters.disk)
         self._refusals: dict[str, str] = {}
-        self._vouched: set[tuple[str, int]] = set()
+        self._confirmed: set[tuple[str, int]] = set()
         self._on_members = on_members
         self._on_removed = on_removed
-        self._on_disowned = on_disowned
-        self._unnoted = False
+        self._on_bootstrap_rejected = on_bootstrap_rejected
+        self._rejection_unsaved = False
 
     @property
     def disks(self) -> dict[str, int]:
@@ -64,13 +64,13 @@ class Members:
         """Why another node refuses links from this one; empty if none does."""
         return next(iter(self._refusals.values()), "")
 
-    def hear_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
+    def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Answer a node that wants to link to this one: OK, or why not, as a `Status` and a text for its operator."""
         known = self._identities.addresses.get(node_id)
         status, text = self._identities.hello(
-            node_id, disk, address, self._raft.membership, self.applied, vouched=self._is_vouched(node_id, disk)
+            node_id, disk, address, self._raft.membership, self.applied, confirmed=self._is_confirmed(node_id, disk)
         )
-        if status == Status.OK and (known != address or node_id in self.impostors or node_id in self.doubtful):
+        if status == Status.OK and (known != address or node_id in self.wrong_disk_ids or node_id in self.unverified_ids):
             self.changed()      # it may be a new node, or one that has moved
         return status, text
 
@@ -88,56 +88,56 @@ class Members:
             self._refusals[node_id] = f"{node_id} says: {text}"
             if lost and self._raft.membership.members and not self._raft.log.last_index:
                 # This node has lost its data. Several such nodes could found the cluster again, without its data.
-                self._raft.disown()
-                self._unnoted = True
-        if self._unnoted:
-            self._note_disowned()
+                self._raft.discard_bootstrap_config()
+                self._rejection_unsaved = True
+        if self._rejection_unsaved:
+            self._save_bootstrap_rejected()
 
-    def _note_disowned(self) -> None:
+    def _save_bootstrap_rejected(self) -> None:
         """Store that this node is no founder. If its disk is full, the next refusal tries again."""
         try:
-            self._on_disowned()
+            self._on_bootstrap_rejected()
         except OSError as error:
             if not is_disk_full(error):
                 raise
         else:
-            self._unnoted = False
+            self._rejection_unsaved = False
 
     def linked(self, node_id: str, disk: int) -> bool:
         """The link to a peer is up. False if the peer is not the member of that id."""
-        another = self._identities.is_another(node_id, disk, self._raft.membership)
-        if another and not self._is_vouched(node_id, disk):
+        another = self._identities.is_other_disk(node_id, disk, self._raft.membership)
+        if another and not self._is_confirmed(node_id, disk):
             return False
         self._refusals.pop(node_id, None)
         return True
 
-    def _is_vouched(self, node_id: str, disk: int) -> bool:
+    def _is_confirmed(self, node_id: str, disk: int) -> bool:
         """Whether a node that has applied more than this one knows the member of that id by that disk.
 
         Then this node has missed that the member with the former disk was removed. It has to accept the new one: if
         that is the leader, no other node can send the log.
         """
-        if self._gossip.vouches(node_id, disk, self.doubtful, beyond=self._raft.commit_index):
-            self._vouched.add((node_id, disk))
-        return (node_id, disk) in self._vouched
+        if self._gossip.confirms_disk(node_id, disk, self.unverified_ids, beyond=self._raft.commit_index):
+            self._confirmed.add((node_id, disk))
+        return (node_id, disk) in self._confirmed
 
     @property
-    def doubts(self) -> list[str]:
+    def identity_warnings(self) -> list[str]:
         """What the operator has to do about each doubtful member."""
-        known, met = self._raft.membership, self._identities.addresses
+        known, announced = self._raft.membership, self._identities.addresses
         return [
-            f"the cluster knows {member.node_id} at {member.raft}, and it is at {met[member.node_id]}. "
+            f"the cluster knows {member.node_id} at {member.raft}, and it is at {announced[member.node_id]}. "
             f"If it has moved, update the member; if two nodes use this id, stop one. Until then it does not count"
             for member in known.members
-            if member.node_id in self.doubtful
+            if member.node_id in self.unverified_ids
         ]
 
     def changed(self) -> None:
         """Another membership is in force, or a node has linked: say which nodes to reach, and where."""
-        others = self._identities.impostors(self._raft.membership)
-        vouched = {node_id for node_id in others if self._is_vouched(node_id, self._identities.disk_of(node_id))}
-        self.impostors = others - vouched
-        self.doubtful = self._identities.doubtful(self._raft.membership) | vouched
+        others = self._identities.wrong_disk_ids(self._raft.membership)
+        confirmed = {node_id for node_id in others if self._is_confirmed(node_id, self._identities.disk_of(node_id))}
+        self.wrong_disk_ids = others - confirmed
+        self.unverified_ids = self._identities.unverified_ids(self._raft.membership) | confirmed
         self._on_members(self.addresses)
 
     @property
@@ -147,55 +147,55 @@ class Members:
         These are the members and every node that has linked. While this node knows no members, it takes those of the
         configuration.
         """
-        configured, met = self._parameters.configured, self._identities.addresses
+        configured, announced = self._parameters.configured, self._identities.addresses
         members = {member.node_id: member.raft for member in self._raft.membership.members} or configured
         found: Addresses = {}
-        for node_id in sorted({*members, *met} - {self._parameters.node_id}):
-            maybe = [members.get(node_id), met.get(node_id), configured.get(node_id) if node_id in members else None]
-            not_there = met.get(node_id) if node_id in self.impostors else None
-            found[node_id] = tuple(dict.fromkeys(address for address in maybe if address and address != not_there))
+        for node_id in sorted({*members, *announced} - {self._parameters.node_id}):
+            candidates = [members.get(node_id), announced.get(node_id), configured.get(node_id) if node_id in members else None]
+            not_there = announced.get(node_id) if node_id in self.wrong_disk_ids else None
+            found[node_id] = tuple(dict.fromkeys(address for address in candidates if address and address != not_there))
         return found
 
     def committed(self, membership: Membership) -> None:
         """Take a committed membership, which cannot be undone."""
-        check_speaks(membership, self._parameters.protocol_version, "the log")
+        check_version_supported(membership, self._parameters.protocol_version, "the log")
         before, self.applied = self.applied, membership
         for member in before.members:
             if membership.get(member.node_id) is None:
-                self._identities.forget(member)
+                self._identities.remove(member)
         self.changed()
         # The disk counts, not the id: a new machine that reads the log may find the removal of the one that had its id
         # before.
         if self._parameters.disk in membership.removed:
             self._on_removed(f"{self._parameters.node_id} was removed from the cluster")
 
-    def note_disks(self) -> None:
+    def record_disks(self) -> None:
         """As the leader: note in the log the disk of a member that has linked for the first time."""
         raft = self._raft
         if raft.role == LEADER and raft.history.index <= raft.commit_index:
-            note = self._identities.to_note(raft.membership)
-            if note is not None:
+            change = self._identities.unrecorded_disk(raft.membership)
+            if change is not None:
                 try:
-                    raft.change(note)
+                    raft.change(change)
                 except ChangeRefused:
                     return              # it is tried again soon
 
 
-def founders(cluster: ClusterSettings) -> Membership:
+def initial_membership(cluster: ClusterSettings) -> Membership:
     """The first membership: the configuration's nodes, all of them voters. Their disks become known when they link."""
     return Membership.of(
         Member(node_id, str(address.raft), str(address.http)) for node_id, address in cluster.nodes.items()
     )
 
 
-def part_in(membership: Membership, node_id: str) -> Role:
+def member_role(membership: Membership, node_id: str) -> Role:
     """A member's role, as answers name it: `voter`, `learner`, or `leaving` if its vote is about to end."""
     if node_id in membership.voters:
         return "voter"
     return "leaving" if node_id in membership.outgoing else "learner"
 
 
-def describe(member: Member, membership: Membership) -> MemberInfo:
+def describe_member(member: Member, membership: Membership) -> MemberInfo:
     """A member's id, addresses and role."""
-    role = part_in(membership, member.node_id)
+    role = member_role(membership, member.node_id)
     return {"id": member.node_id, "raft": member.raft, "http": member.http, "role": role}

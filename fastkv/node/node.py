@@ -22,28 +22,28 @@ from fastkv._core.frontend.replies import Outbox
 from fastkv._core.state.leases import Leases
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import SnapshotInfo, Store
-from fastkv.node.address_updates import Moves, Notes
-from fastkv.node.admin import Admin, DeliverAdmin, Request
-from fastkv.node.admission import Refusals
-from fastkv.node.applier import Applying
-from fastkv.node.auth_guard import Guard
-from fastkv.node.batching import Gathering
+from fastkv.node.address_updates import AddressUpdater, MemberUpdater
+from fastkv.node.admin import Admin, AdminCallback, Request
+from fastkv.node.admission import AdmissionControl
+from fastkv.node.applier import Applier
+from fastkv.node.auth_guard import AuthGuard
+from fastkv.node.batching import WriteBatcher
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.eligibility import LeaderEligibility
 from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import Audit
-from fastkv.node.idle import Resting
+from fastkv.node.hash_check import HashChecker
+from fastkv.node.idle import IdleTracker
 from fastkv.node.interfaces import Addresses, LagRecord, MemoryLagRecord, NodeParameters, Transport
 from fastkv.node.members import Members
 from fastkv.node.persistence import Persistence
-from fastkv.node.raft_io import Inbox, Sending
-from fastkv.node.reads import Reads
-from fastkv.node.snapshot_install import Installation
-from fastkv.node.snapshots import SnapshotFetch, SnapshotServer
-from fastkv.node.staleness import Staleness
-from fastkv.node.status import NodeStatus, StatusMaker
-from fastkv.node.versions import Versions
-from fastkv.node.watches import Watches
+from fastkv.node.raft_io import RaftReceiver, RaftSender
+from fastkv.node.reads import ReadPath
+from fastkv.node.snapshot_install import SnapshotInstaller
+from fastkv.node.snapshots import SnapshotFetcher, SnapshotServer
+from fastkv.node.staleness import StalenessTracker
+from fastkv.node.status import NodeStatus, StatusBuilder
+from fastkv.node.versions import VersionTracker
+from fastkv.node.watches import WatchRegistry
 from fastkv.node.write_path import WritePath
 from fastkv.raft import Leadership, Member, Membership, Message, Raft, Ready
 from fastkv.raft_log_types import Segment
@@ -60,7 +60,7 @@ class Node:
     `wake` is called when a pump is wanted; whoever runs the node calls `pump` once soon after. Times are ticks, counted
     by `tick`. Only leases and ages need `clock`: monotonic nanoseconds that also count while the process is paused or
     the machine suspended. `on_members` is told which nodes to reach, and where. `on_removed` is told that this node was
-    removed from the cluster. `on_disowned` is called if the others do not take it for a founder, although its
+    removed from the cluster. `on_bootstrap_rejected` is called if the others do not take it for a founder, although its
     configuration names it as one; the node has to store that. `report` makes what the other nodes are told about this
     one beside consensus.
     """
@@ -81,13 +81,13 @@ class Node:
         count_time: Callable[[], None] = lambda: None,
         on_members: Callable[[Addresses], None] = lambda addresses: None,
         on_removed: Callable[[str], None] = lambda text: None,
-        on_disowned: Callable[[], None] = lambda: None,
+        on_bootstrap_rejected: Callable[[], None] = lambda: None,
         report: Callable[[], dict[str, Any]] = dict,
         value_limit_bytes: int,
         open_limit_bytes: int,
     ) -> None:
         self.parameters, self.raft, self.machine, self.log, self.transport = parameters, raft, machine, log, transport
-        self.now = self._tended_at = 0
+        self.now = self._maintained_at = 0
         self.leadership = Leadership(raft.role, raft.leader, raft.term)
         """As of the last turn. Each change makes a new object, so that it is cheap to notice."""
         self._on_removed, self._wake, self._count_time = on_removed, wake, count_time
@@ -100,60 +100,60 @@ class Node:
             machine.table, wake, value_limit_bytes=value_limit_bytes, open_limit_bytes=open_limit_bytes
         )
         self.ingress.clock, self.ingress.random_bits = clock, raft.rng.getrandbits
-        self.watches = Watches(
+        self.watches = WatchRegistry(
             machine, limit=parameters.watches, unread_limit=parameters.watch_unread_bytes,
-            mark_ticks=parameters.watch_mark_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
+            progress_ticks=parameters.watch_progress_ticks, leader_wait_ticks=parameters.leader_wait_ticks,
         )  # fmt: skip
-        self._staleness = Staleness(raft, self.ingress, clock, parameters.tick_ms)
+        self._staleness = StalenessTracker(raft, self.ingress, clock, parameters.tick_ms)
 
         # The other nodes: their status, which of them are members, where they are, which protocol they speak.
-        self._audit = Audit(parameters.node_id, patience_ticks=parameters.status_expiry_ticks)
-        self._gossip = Gossip(parameters, raft, transport, self._audit, machine.table.hash_points, report)
+        self._hash_checker = HashChecker(parameters.node_id, timeout_ticks=parameters.status_expiry_ticks)
+        self._gossip = Gossip(parameters, raft, transport, self._hash_checker, machine.table.hash_points, report)
         self.time = ClusterTime(
             raft, machine, self._gossip, clock, wall_ms, lag_record or MemoryLagRecord(), drift=parameters.clock_drift
         )
-        self._reads = Reads(parameters, raft, machine, self.ingress, clock, self.time)
-        self.guard = guard = Guard(raft, machine)
-        self.gathering = Gathering(raft, self.ingress, guard)
+        self._reads = ReadPath(parameters, raft, machine, self.ingress, clock, self.time)
+        self.guard = guard = AuthGuard(raft, machine)
+        self.batcher = WriteBatcher(raft, self.ingress, guard)
         self._writes = WritePath(parameters, raft, machine, transport, self.time, guard)
-        self._applying = Applying(raft, machine, self._writes, self.time, self._membership_committed, guard.changed)
-        guard.protect(self.ingress, self._writes, self._reads, self.watches)
+        self._applier = Applier(raft, machine, self._writes, self.time, self._membership_committed, guard.changed)
+        guard.attach(self.ingress, self._writes, self._reads, self.watches)
         self._admin = Admin(parameters, raft, machine, transport, guard)
         machine.disk_reader.on_done = wake
         self._members = Members(
             parameters, raft, self._gossip, Membership.decode(machine.membership),
-            on_members=on_members, on_removed=self._removed, on_disowned=on_disowned,
+            on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
         )  # fmt: skip
-        self.versions = Versions(parameters, raft, self._gossip, self._members)
-        self._notes = Notes(self._members, Moves(parameters, raft, self._gossip, transport), self.versions, self._admin)
+        self.versions = VersionTracker(parameters, raft, self._gossip, self._members)
+        self._member_updater = MemberUpdater(self._members, AddressUpdater(parameters, raft, self._gossip, transport), self.versions, self._admin)
         self.ingress.newest_version = self.versions.newest
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
         # This node's disk: what waits for it, whether it is good enough for a leader, snapshots, and what is refused.
-        self._sending = Sending(raft, transport, self._staleness)
-        self._persistence = Persistence(raft, log, self._sending.send)
+        self._sender = RaftSender(raft, transport, self._staleness)
+        self._persistence = Persistence(raft, log, self._sender.send)
         self._last_ticket = log.durable_ticket
         self._checkpoint_due = False
-        self._eligibility = LeaderEligibility(raft, patience=parameters.disk_patience_ticks)
-        self._snapshots = SnapshotServer(store, transport.send, parameters, self._audit.accuse)
-        self._fetch = SnapshotFetch(store, transport.send, parameters, self._fetched)
-        self._installation = Installation(
+        self._eligibility = LeaderEligibility(raft, max_lag_ticks=parameters.max_disk_lag_ticks)
+        self._snapshots = SnapshotServer(store, transport.send, parameters, self._hash_checker.raise_alarm)
+        self._fetch = SnapshotFetcher(store, transport.send, parameters, self._fetched)
+        self._installer = SnapshotInstaller(
             raft, machine, store, log, keep_bytes=parameters.snapshot_log_bytes, on_installed=self._installed
         )
-        self._inbox = Inbox(raft, log, self._members, self._installation, self._staleness)
-        self._refusals = Refusals(self.ingress, machine, log, self._writes, self._audit)
-        self.resting = Resting(
-            parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installation,
+        self._receiver = RaftReceiver(raft, log, self._members, self._installer, self._staleness)
+        self._admission = AdmissionControl(self.ingress, machine, log, self._writes, self._hash_checker)
+        self.idle = IdleTracker(
+            parameters, raft, machine, self.time, self._writes, self._reads, self._fetch, self._installer,
             self._eligibility,
         )  # fmt: skip
-        self._status = StatusMaker(
+        self._status = StatusBuilder(
             parameters, raft, machine, log, self.ingress,
             gossip=self._gossip, members=self._members, versions=self.versions, writes=self._writes,
-            audit=self._audit, snapshots=self._snapshots, fetch=self._fetch, installation=self._installation,
+            hash_checker=self._hash_checker, snapshots=self._snapshots, fetch=self._fetch, installer=self._installer,
             time=self.time, watches=self.watches,
         )  # fmt: skip
         if raft.restoring:
-            self._audit.accuse("the state was set aside by a repair, and a snapshot is not here yet")
-            self._refusals.review()
+            self._hash_checker.raise_alarm("the state was set aside by a repair, and a snapshot is not here yet")
+            self._admission.update()
 
     # -- what happens to a node --------------------------------------------------------------------------------------
 
@@ -161,46 +161,46 @@ class Node:
         """So many ticks have passed. A node that may rest looks after itself only now and then."""
         self.now += passed
         raft = self.raft
-        self._staleness.look()
-        if not self._installation.restarting:
+        self._staleness.read_clock()
+        if not self._installer.restarting:
             for _ in range(passed):
                 raft.tick()
-        if self.now - self._tended_at >= self.resting.pause_ticks():
-            self._tend(self.now - self._tended_at)
-            self._tended_at = self.now
+        if self.now - self._maintained_at >= self.idle.maintenance_ticks():
+            self._run_maintenance(self.now - self._maintained_at)
+            self._maintained_at = self.now
             return
-        self._sending.ahead()
+        self._sender.send_early()
         if raft.has_ready():
             self._wake()
 
-    def _tend(self, passed: int) -> None:
+    def _run_maintenance(self, passed: int) -> None:
         """The node looks after itself, for the first time after so many ticks."""
         raft, before = self.raft, self.now - passed
         self.log.poll(passed)
         self._persistence.release()
         self.machine.tick(passed)
         self._checkpoint_due = self.machine.checkpoint_due
-        raft.holds_back = self.machine.memory_is_full
+        raft.apply_paused = self.machine.memory_is_full
         self.time.tick(self.now)
-        self.watches.tick(passed, led=bool(self.leadership.leader))
+        self.watches.tick(passed, has_leader=bool(self.leadership.leader))
         self._writes.expire(self.now)
         self._reads.expire(self.now)
         self._admin.expire(self.now)
         self._snapshots.tick(passed)
         self._fetch.tick(passed)
-        self._eligibility.judge(self.now, self._persistence.waits(self.now), alarm=bool(self.alarm))
-        self._installation.trim()
+        self._eligibility.evaluate(self.now, self._persistence.oldest_write_ticks(self.now), alarm=bool(self.alarm))
+        self._installer.trim()
         if raft.log.nbytes_in_memory > self.parameters.log_memory_bytes:
-            raft.log.evict(raft.log.last_index if raft.holds_back else raft.applied_index)
-        self._refusals.review()
-        if self._refusals.lacks_space:
-            self._eligibility.crowded(self.now, self._gossip.with_room(raft.peers, self.now))
-        self._tell()
-        self.resting.tended()
-        if self.now // self.parameters.rest_ticks != before // self.parameters.rest_ticks:
-            self._notes.go_on(self.now)
+            raft.log.evict(raft.log.last_index if raft.apply_paused else raft.applied_index)
+        self._admission.update()
+        if self._admission.disk_full:
+            self._eligibility.on_disk_full(self.now, self._gossip.peers_with_space(raft.peers, self.now))
+        self._broadcast_status()
+        self.idle.maintenance_done()
+        if self.now // self.parameters.member_update_ticks != before // self.parameters.member_update_ticks:
+            self._member_updater.propose_updates(self.now)
             self._wake()
-        elif self.gathering.review(self.now) or raft.has_ready() or len(self.outbox) or self.time.ends_something:
+        elif self.batcher.update_wakeup(self.now) or raft.has_ready() or len(self.outbox) or self.time.has_due_expiry:
             self._wake()
         self.transport.flush()
 
@@ -208,49 +208,49 @@ class Node:
         """The log store has made more durable: send what waited for it. On a follower that is mostly all."""
         self._persistence.release()
         self.transport.flush()
-        if self._checkpoint_due or self._installation.busy or self._needs_turn():
+        if self._checkpoint_due or self._installer.busy or self._needs_pump():
             self._wake()
 
-    def _needs_turn(self) -> bool:
-        return self.raft.has_ready() or self._persistence.listen()
+    def _needs_pump(self) -> bool:
+        return self.raft.has_ready() or self._persistence.request_notification()
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
         """Take a frame from a peer. ValueError if it breaks the protocol: the link has to be closed."""
-        if node_id in self._members.impostors:
+        if node_id in self._members.wrong_disk_ids:
             return
         self._count_time()
         if opcode == _APPEND:
-            self._inbox.take(decode_append(node_id, self.raft.node_id, body, Message))
+            self._receiver.receive(decode_append(node_id, self.raft.node_id, body, Message))
         elif opcode == _RAFT:
-            self._inbox.take(decode_raft(node_id, self.raft.node_id, body, Message))
-            self._sending.ahead()
-            if not self._needs_turn():
+            self._receiver.receive(decode_raft(node_id, self.raft.node_id, body, Message))
+            self._sender.send_early()
+            if not self._needs_pump():
                 return          # most heartbeats and their answers, and those of followers that were not needed
         elif opcode == Opcode.FORWARD:
             refuse = self.ingress.refuse_writes
-            self._writes.take_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
+            self._writes.handle_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
         elif opcode == Opcode.FORWARD_REPLY:
-            self._writes.forward_answered(node_id, request_id, code, body)
+            self._writes.handle_forward_reply(node_id, request_id, code, body)
         elif opcode == Opcode.PEER_STATUS:
-            status = self._gossip.heard(node_id, body, self.now)
+            status = self._gossip.handle_status(node_id, body, self.now)
             if status.time is not None:
-                self.time.heard(node_id, status.time, status.clocks)
+                self.time.handle_status(node_id, status.time, status.clocks)
         elif opcode == Opcode.SNAPSHOT_ASK:
             if not self.alarm:
-                self._snapshots.asked(node_id, body)
+                self._snapshots.handle_request(node_id, body)
         elif opcode == Opcode.SNAPSHOT_CHUNK:
-            self._fetch.heard_chunk(node_id, code, body)
+            self._fetch.handle_chunk(node_id, code, body)
         elif opcode == Opcode.ADMIN:
-            self._admin.take(node_id, request_id, body, self.now, stamp=code)
+            self._admin.handle_forward(node_id, request_id, body, self.now, stamp=code)
         elif opcode == Opcode.ADMIN_REPLY:
-            self._admin.answered(node_id, request_id, code, body)
+            self._admin.handle_forward_reply(node_id, request_id, code, body)
         else:
             raise ValueError(f"a peer has no business with opcode {opcode:#x}")
         self._wake()
 
-    def hear_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
+    def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Answer a node that wants to link to this one: OK, or why not, as a `Status` and a text for its operator."""
-        return self._members.hear_hello(node_id, disk, address)
+        return self._members.handle_hello(node_id, disk, address)
 
     def refused_by(self, node_id: str, status: int, text: str) -> None:
         """Take a node's refusal to let this one link to it."""
@@ -266,20 +266,20 @@ class Node:
         self.raft.unreachable(node_id)
         self._writes.peer_lost(node_id)
         self._admin.peer_lost(node_id)
-        self._fetch.lost(node_id)
+        self._fetch.peer_lost(node_id)
         self._wake()
 
     def peer_linked(self, node_id: str, disk: int) -> bool:
         """The link to a peer is up: send it this node's status. False if it is not the member: drop the link."""
         if not self._members.linked(node_id, disk):
             return False
-        self._gossip.tell_soon()
+        self._gossip.broadcast_soon()
         self._wake()
         return True
 
-    def admin(self, request: Request, deliver: DeliverAdmin) -> None:
+    def admin(self, request: Request, deliver: AdminCallback) -> None:
         """Ask for other members or another leader; see `node.admin`. Any node can be asked."""
-        self._admin.ask(request, deliver, self.now)
+        self._admin.submit(request, deliver, self.now)
         self._wake()
 
     def campaign(self) -> None:
@@ -304,8 +304,8 @@ class Node:
         """Answer every request that still waits, because this node stops."""
         self.ingress.refuse_writes = self.ingress.refuse_reads = Status.SHUTTING_DOWN
         self._take_requests()
-        self._writes.end()
-        self._admin.end()
+        self._writes.stop()
+        self._admin.stop()
         self._reads.refuse_all(Status.SHUTTING_DOWN)
         self.watches.close()
         while self.outbox.flush():
@@ -318,55 +318,55 @@ class Node:
         """Carry out what was requested and decided since the last turn; if it is much, a part in each turn."""
         self.ingress.reset_wake()
         raft = self.raft
-        self._staleness.look()
+        self._staleness.read_clock()
         self._persistence.release()
-        self._refusals.follow_alarm()
-        if not self.gathering.goes_on(self.now):
+        self._admission.check_alarm()
+        if not self.batcher.should_delay(self.now):
             self._take_requests()
-        if self._applying.committed:
-            self._applying.go_on()
+        if self._applier.committed:
+            self._applier.apply_pending()
         self._reads.start(self.now)
         while raft.has_ready():
             ready = raft.take_ready()
-            self._carry_out(ready)
+            self._process_ready(ready)
             self._reads.serve()
             self._reads.start(self.now)
-            if ready.full:      # the rest in the next turn: heartbeats that came meanwhile are answered in between
+            if ready.has_more:      # the rest in the next turn: heartbeats that came meanwhile are answered in between
                 self._wake()
                 break
         self._reads.serve_by_lease(self.now)
-        if installing := self._installation.busy:
-            self._installation.go_on()
+        if installing := self._installer.busy:
+            self._installer.advance()
         self._staleness.publish()
         self.transport.flush()      # what others wait for leaves before this node looks after itself
-        go_on = self.outbox.flush()
+        more_work = self.outbox.flush()
         if self._checkpoint_due and not installing and raft.log.durable_index >= raft.applied_index:
             # Only then: the store must never be ahead of this node's own log.
             self._checkpoint_due = False
             self.machine.start_checkpoint()
-        self._admin.progressed()
+        self._admin.poll()
         self.watches.advance()
-        self._tell()
-        go_on = self.time.end_what_is_due() or self.watches.behind or go_on
-        go_on = self._persistence.listen() or go_on
-        go_on = self.outbox.flush() or go_on
-        if self.gathering.review(self.now) or go_on:
+        self._broadcast_status()
+        more_work = self.time.expire_due() or self.watches.has_backlog or more_work
+        more_work = self._persistence.request_notification() or more_work
+        more_work = self.outbox.flush() or more_work
+        if self.batcher.update_wakeup(self.now) or more_work:
             self._wake()
         self.transport.flush()
 
-    def _carry_out(self, ready: Ready) -> None:
+    def _process_ready(self, ready: Ready) -> None:
         """Do what Raft has decided. The order is what makes it safe: `raft.ready` gives the reasons."""
         segments = ready.segments
         if ready.membership is not None:
             self._members.changed()
         if ready.hard_state is not None or segments:
             self._last_ticket = self.log.append(ready.hard_state, segments)
-        self._sending.send(ready.send_now)
+        self._sender.send(ready.send_now)
         if ready.send_after_persist or segments:
             self._persistence.hold(self._last_ticket, ready.send_after_persist, segments, self.now)
             self._persistence.release()
         if ready.committed:
-            self._applying.take(ready.committed)
+            self._applier.enqueue(ready.committed)
         for state in ready.reads:
             self._reads.confirmed(state.context, state.index)
         for context in ready.reads_failed:
@@ -374,54 +374,54 @@ class Node:
         if ready.leadership is not None:
             self.leadership = ready.leadership
             self._writes.leadership_changed()
-        if ready.snapshot_wanted and not self._installation.busy:
+        if ready.snapshot_wanted and not self._installer.busy:
             others = [peer for peer in self.raft.peers if peer != self.raft.leader]
-            self._fetch.want(ready.snapshot_wanted, self.raft.leader, others)
+            self._fetch.start(ready.snapshot_wanted, self.raft.leader, others)
 
     def _take_requests(self) -> None:
         if (taken := self.ingress.take_writes()) is not None:
             batch, waiters = taken
-            self._writes.take(batch, waiters, self.now)
-            self.gathering.proposed(batch.count, self.now)
+            self._writes.submit(batch, waiters, self.now)
+            self.batcher.proposed(batch.count, self.now)
         if (early := self.ingress.take_deferred_writes()) is not None:
             batch, waiters, version = early
-            self._writes.take(batch, waiters, self.now, version)
+            self._writes.submit(batch, waiters, self.now, version)
 
     # -- snapshots ---------------------------------------------------------------------------------------------------
 
     def _fetched(self, snapshot: SnapshotInfo) -> None:
-        self._installation.fetched(snapshot)
+        self._installer.fetched(snapshot)
         self._wake()
 
     def _membership_committed(self) -> None:
         self._members.committed(Membership.decode(self.machine.membership))
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
-        self._notes.go_on(self.now)
+        self._member_updater.propose_updates(self.now)
 
     def _installed(self) -> None:
         """Log, store and Raft are at a snapshot."""
-        self._audit.forget()
+        self._hash_checker.reset()
         self.time.applied(self.machine.applied_term)
         self.watches.restart()
         self._membership_committed()
         self.guard.changed()
         self._wake()
 
-    def distrust(self, why: str) -> None:
+    def mark_corrupt(self, reason: str) -> None:
         """The store is damaged: serve nothing until a snapshot takes its place."""
-        self._audit.accuse(why)
+        self._hash_checker.raise_alarm(reason)
         self._wake()
 
     # -- what others may know ----------------------------------------------------------------------------------------
 
     def status(self) -> NodeStatus:
         """Everything that is shown about this node. It is made for people and monitoring, not for each request."""
-        return self._status.make(self.now)
+        return self._status.build(self.now)
 
     @property
     def alarm(self) -> str:
         """Why this node serves nothing: its state differs from the others'. Empty when all is well."""
-        return self._audit.alarm
+        return self._hash_checker.alarm
 
     @property
     def leader(self) -> str:
@@ -446,8 +446,8 @@ class Node:
         """A part of the log from entry `first` on, for people to read."""
         return self.raft.log.slice(first, limit_bytes, limit)
 
-    def _tell(self) -> None:
+    def _broadcast_status(self) -> None:
         if self._gossip.is_due(self.now):
-            room = not self._refusals.lacks_space
-            time, clocks = self.time.told(), self.time.read_clocks()
-            self._gossip.tell(self.now, disks=self._members.disks, room=room, time=time, clocks=clocks)
+            has_space = not self._admission.disk_full
+            time, clocks = self.time.time_and_term(), self.time.read_clocks()
+            self._gossip.broadcast(self.now, disks=self._members.disks, has_space=has_space, time=time, clocks=clocks)

@@ -20,7 +20,7 @@ REPLY_BYTES = 1 << 20
 """Once answers reach this size, they are sent on before the batch's other results are there. Most results have none."""
 
 
-class Answer(Protocol):
+class ResultReceiver(Protocol):
     """The receiver of the results of a batch's commands."""
 
     def deliver(self, results: bytes, start: int) -> None:
@@ -31,7 +31,7 @@ class Answer(Protocol):
 
 
 @dataclass(slots=True)
-class RemoteAnswer:
+class RemoteReceiver:
     """The node that forwarded a batch. It gets all results at once, or in parts if they are large."""
 
     node_id: str
@@ -40,16 +40,16 @@ class RemoteAnswer:
     """`send(node_id, forward_id, status, results)`"""
     results: list[bytes] = field(default_factory=list)
     missing: int = 0
-    answers_bytes: int = 0
+    payload_bytes: int = 0
 
     def deliver(self, results: bytes, start: int) -> None:
         count = count_results(results)
         self.results.append(results)
-        self.answers_bytes += len(results) - RESULT_BYTES * count
+        self.payload_bytes += len(results) - RESULT_BYTES * count
         self.missing -= count
-        if self.missing == 0 or self.answers_bytes >= REPLY_BYTES:
+        if self.missing == 0 or self.payload_bytes >= REPLY_BYTES:
             self.send(self.node_id, self.forward_id, Status.OK, b"".join(self.results))
-            self.results, self.answers_bytes = [], 0
+            self.results, self.payload_bytes = [], 0
 
     def fail(self, status: int, start: int = 0) -> None:
         self.send(self.node_id, self.forward_id, status, b"")
@@ -61,7 +61,7 @@ class WaitingBatch:
     It waits for a leader to be known, for this node's store, or until the cluster speaks the version of its operations.
     """
 
-    def __init__(self, batch: EntryBatch, waiters: Waiters | RemoteAnswer, leader_deadline: int, deadline: int) -> None:
+    def __init__(self, batch: EntryBatch, waiters: Waiters | RemoteReceiver, leader_deadline: int, deadline: int) -> None:
         self.batch, self.waiters = batch, waiters
         self.leader_deadline, self.deadline = leader_deadline, deadline
         self.version = 0
@@ -87,12 +87,12 @@ class ForwardedBatch:
 class Proposal:
     """A batch in this leader's log, entries `first_index` to `last_index`, not yet applied."""
 
-    def __init__(self, first_index: int, last_index: int, term: int, answer: Answer, deadline: int) -> None:
+    def __init__(self, first_index: int, last_index: int, term: int, receiver: ResultReceiver, deadline: int) -> None:
         self.first_index, self.last_index, self.term = first_index, last_index, term
-        self.answer, self.deadline = answer, deadline
+        self.receiver, self.deadline = receiver, deadline
 
 
-class Proposals:
+class ProposalQueue:
     """The leader's proposals in log order."""
 
     def __init__(self) -> None:
@@ -134,11 +134,11 @@ class Proposals:
     @staticmethod
     def _fail(proposal: Proposal, applied_index: int, status: int) -> int:
         start = max(0, applied_index + 1 - proposal.first_index)
-        proposal.answer.fail(status, start)
+        proposal.receiver.fail(status, start)
         return max(0, proposal.last_index + 1 - proposal.first_index - start)
 
 
-class Forwards:
+class ForwardTable:
     """Batches that were sent to a leader and not answered yet.
 
     Ids go on from `first_id`, which is random: no answer from before a restart fits a new id.
@@ -170,7 +170,7 @@ class Forwards:
         forwarded = self._sent.get(forward_id)
         return forwarded if forwarded is not None and forwarded.leader == leader else None
 
-    def _forget(self, forward_id: int) -> ForwardedBatch:
+    def _remove(self, forward_id: int) -> ForwardedBatch:
         forwarded = self._sent.pop(forward_id)
         self.nbytes -= forwarded.batch.nbytes
         return forwarded
@@ -190,21 +190,21 @@ class Forwards:
             )
         forwarded.answered += count
         if forwarded.answered == forwarded.batch.count:
-            self._forget(forward_id)
+            self._remove(forward_id)
         forwarded.waiters.deliver(results, start, FrameFlag.FORWARDED)
 
     def refused(self, leader: str, forward_id: int) -> ForwardedBatch | None:
         """The batch that the leader answers with an error; None if nobody waits for it."""
-        return self._forget(forward_id) if self._sent_to(leader, forward_id) is not None else None
+        return self._remove(forward_id) if self._sent_to(leader, forward_id) is not None else None
 
-    def fail_where(self, lost: Callable[[ForwardedBatch], bool]) -> int:
+    def fail_matching(self, lost: Callable[[ForwardedBatch], bool]) -> int:
         """Fail the batches whose answers cannot come. They may have been applied, so their outcome is unknown.
 
         Returns how many commands have failed so.
         """
         failed = 0
         for forward_id in [key for key, forwarded in self._sent.items() if lost(forwarded)]:
-            forwarded = self._forget(forward_id)
+            forwarded = self._remove(forward_id)
             failed += forwarded.batch.count - forwarded.answered
             forwarded.waiters.fail(Status.OUTCOME_UNKNOWN, forwarded.answered)
         return failed

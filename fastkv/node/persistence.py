@@ -16,7 +16,7 @@ from fastkv.raft_log_types import Segment
 from fastkv.storage.interfaces import LogStore
 
 
-class _Held:
+class _HeldWrite:
     """One write of the log, and the messages that wait for it."""
 
     def __init__(self, ticket: int, messages: list[Message], index: int, term: int, since: int) -> None:
@@ -31,12 +31,12 @@ class Persistence:
         self._raft = raft
         self._log = log
         self._send = send
-        self._held: deque[_Held] = deque()
+        self._held: deque[_HeldWrite] = deque()
 
     def hold(self, ticket: int, messages: list[Message], segments: list[Segment], now: int) -> None:
         """Keep messages until `ticket`, under which the entries of `segments` were written, is durable."""
         index, term = (segments[-1].last_index, segments[-1].term) if segments else (0, 0)
-        self._held.append(_Held(ticket, messages, index, term, now))
+        self._held.append(_HeldWrite(ticket, messages, index, term, now))
 
     def release(self) -> None:
         """For each write that is durable: tell Raft, and send the messages that waited."""
@@ -50,7 +50,7 @@ class Persistence:
                 self._raft.persisted(released.index, released.term)
             self._send(released.messages)
 
-    def listen(self) -> bool:
+    def request_notification(self) -> bool:
         """Ask the log's thread for a signal if something depends on a write. True if that write is durable already."""
         ticket = self._awaited()
         return bool(ticket) and not self._log.notify_at(ticket)
@@ -65,6 +65,6 @@ class Persistence:
                 return one.ticket
         return 0
 
-    def waits(self, now: int) -> int:
+    def oldest_write_ticks(self, now: int) -> int:
         """For how many ticks the oldest write has been under way."""
         return now - self._held[0].since if self._held else 0

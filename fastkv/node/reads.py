@@ -27,10 +27,10 @@ from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Raft
 
 
-class _Question:
+class _ReadIndexRequest:
     def __init__(self, batch: ReadBatch, leader_deadline: int, deadline: int) -> None:
         self.batch, self.leader_deadline, self.deadline = batch, leader_deadline, deadline
-        self.asked = 0
+        self.sent_tick = 0
         self.first_context = 0
         """The first try's. Each later try has the next number."""
         self.context = 0
@@ -39,7 +39,7 @@ class _Question:
         """The newest try found nobody to ask."""
 
 
-class Reads:
+class ReadPath:
     """The reads of this node that are not yet served.
 
     Raft's answer to a question comes through `confirmed` or `failed`, or never (a message was lost): then `expire` asks
@@ -62,7 +62,7 @@ class Reads:
         self._ingress = ingress
         self._clock = clock
         self._time = time
-        self._question: _Question | None = None
+        self._request: _ReadIndexRequest | None = None
         self._last_context = raft.rng.getrandbits(62)
         self._confirmed: list[tuple[int, ReadBatch, int, int]] = []
         """Reads that the state at an index answers, their deadline, and the fetch that they wait for, if any."""
@@ -70,47 +70,47 @@ class Reads:
     @property
     def waiting(self) -> bool:
         """Whether anybody waits for an answer."""
-        return self._question is not None or bool(self._confirmed)
+        return self._request is not None or bool(self._confirmed)
 
     def start(self, now: int) -> None:
         """Ask for a read index for the reads that a lease does not serve. There is one question at a time."""
-        if not self._ingress.reads_waiting or self._question is not None:
+        if not self._ingress.reads_waiting or self._request is not None:
             return
         parameters = self._parameters
-        if not self._raft.leader_lease_holds(self._clock()):
+        if not self._raft.has_leader_lease(self._clock()):
             batch = self._ingress.take_reads()
         elif parameters.lease_reads:
             return
         else:
             batch = self._ingress.take_unleased_reads()
         if batch is not None:
-            self._question = _Question(
+            self._request = _ReadIndexRequest(
                 batch, now + parameters.leader_wait_ticks, now + parameters.request_timeout_ticks
             )
-            self._put(now)
+            self._send_request(now)
 
-    def _put(self, now: int) -> None:
-        question = self._question
-        assert question is not None
+    def _send_request(self, now: int) -> None:
+        request = self._request
+        assert request is not None
         self._last_context += 1
-        question.context = self._last_context
-        question.first_context = question.first_context or question.context
-        question.refused = False
-        question.asked = now
-        self._raft.read(question.context)
+        request.context = self._last_context
+        request.first_context = request.first_context or request.context
+        request.refused = False
+        request.sent_tick = now
+        self._raft.read(request.context)
 
     def confirmed(self, context: int, index: int) -> None:
         """The state at `index` or later answers the question `context`. An old question's answer is ignored."""
-        question = self._question
-        if question is not None and question.first_context <= context <= question.context:
-            self._question = None
-            self._confirmed.append((index, question.batch, question.deadline, 0))
+        request = self._request
+        if request is not None and request.first_context <= context <= request.context:
+            self._request = None
+            self._confirmed.append((index, request.batch, request.deadline, 0))
 
     def failed(self, context: int) -> None:
         """There was nobody to ask. The question is asked again on a later tick, until its deadline."""
-        question = self._question
-        if question is not None and question.context == context:
-            question.refused = True
+        request = self._request
+        if request is not None and request.context == context:
+            request.refused = True
 
     def serve(self) -> None:
         """Serve every confirmed batch that the applied state is new enough for."""
@@ -129,8 +129,8 @@ class Reads:
     def _serve(self, batch: ReadBatch, deadline: int) -> tuple[int, ReadBatch, int, int] | None:
         """Serve what can be served now. If something is left: when to go on with it, as in `_confirmed`."""
         machine = self._machine
-        ends = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
-        if batch.serve(machine.table, self._time.now_ms if ends else 0):
+        can_expire = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
+        if batch.serve(machine.table, self._time.now_ms if can_expire else 0):
             return None
         if machine.table.fetch_queue:
             return self._raft.applied_index, batch, deadline, machine.disk_reader.request_fetch()
@@ -145,7 +145,7 @@ class Reads:
         raft, ingress = self._raft, self._ingress
         if not ingress.reads_waiting:
             return
-        if raft.leader_lease_holds(self._clock()) and raft.applied_index >= raft.commit_index:
+        if raft.has_leader_lease(self._clock()) and raft.applied_index >= raft.commit_index:
             batch = ingress.take_reads() if self._parameters.lease_reads else ingress.take_lease_reads()
             if batch is not None:
                 rest = self._serve(batch, now + self._parameters.request_timeout_ticks)
@@ -154,14 +154,14 @@ class Reads:
 
     def expire(self, now: int) -> None:
         """Called each tick: ask lost questions again, and fail the reads that are past their deadline."""
-        question, has_leader = self._question, bool(self._raft.leader)
-        if question is not None:
-            if now >= question.deadline:
-                self._end(question, Status.TIMEOUT)
-            elif not has_leader and now >= question.leader_deadline:
-                self._end(question, Status.NO_LEADER)
-            elif (question.refused and has_leader) or now - question.asked >= self._parameters.read_retry_ticks:
-                self._put(now)
+        request, has_leader = self._request, bool(self._raft.leader)
+        if request is not None:
+            if now >= request.deadline:
+                self._fail(request, Status.TIMEOUT)
+            elif not has_leader and now >= request.leader_deadline:
+                self._fail(request, Status.NO_LEADER)
+            elif (request.refused and has_leader) or now - request.sent_tick >= self._parameters.read_retry_ticks:
+                self._send_request(now)
         for position in range(len(self._confirmed) - 1, -1, -1):
             _, batch, deadline, _ = self._confirmed[position]
             if now >= deadline:
@@ -170,16 +170,16 @@ class Reads:
 
     def refuse_all(self, status: int) -> None:
         """Answer everybody who waits."""
-        if self._question is not None:
-            self._end(self._question, status)
+        if self._request is not None:
+            self._fail(self._request, status)
         for _, batch, _, _ in self._confirmed:
             batch.fail(status)
         self._confirmed = []
         self._machine.disk_reader.fail_deferred(status)
-        unasked = self._ingress.take_reads()
-        if unasked is not None:
-            unasked.fail(status)
+        queued = self._ingress.take_reads()
+        if queued is not None:
+            queued.fail(status)
 
-    def _end(self, question: _Question, status: int) -> None:
-        self._question = None
-        question.batch.fail(status)
+    def _fail(self, request: _ReadIndexRequest, status: int) -> None:
+        self._request = None
+        request.batch.fail(status)

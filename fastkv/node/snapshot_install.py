@@ -20,15 +20,15 @@ from fastkv.kv.store import SnapshotInfo, Store
 from fastkv.raft import LEADER, Membership, Raft
 from fastkv.storage.interfaces import LogStore
 
-RESTART_ROOM_BYTES = 1 << 62
+RESTART_SPACE_BYTES = 1 << 62
 """More than any segment holds. The log restarts in a new segment, so there has to be room for one."""
-LAGGARD_FACTOR = 4
+LAGGING_MEMBER_FACTOR = 4
 """How many times more log is kept until a member that is there has caught up."""
 STORE_FACTOR = 2
 """Or so many times the size of the store, if that is more: so writes may be twice as fast as a snapshot on its way."""
 
 
-class Installation:
+class SnapshotInstaller:
     """One node's old log and new snapshots. `on_installed` is called once log, store and Raft are at the snapshot."""
 
     def __init__(
@@ -65,10 +65,10 @@ class Installation:
         return self._snapshot is not None
 
     def fetched(self, snapshot: SnapshotInfo) -> None:
-        """Take a snapshot that was fetched and verified; `go_on` installs it."""
+        """Take a snapshot that was fetched and verified; `advance` installs it."""
         self._snapshot = snapshot
 
-    def go_on(self) -> None:
+    def advance(self) -> None:
         """Take the next step of the installation, if it can be taken yet."""
         snapshot = self._snapshot
         if snapshot is None or self._machine.checkpointing:
@@ -85,7 +85,7 @@ class Installation:
         known = raft.applied_index if raft.restoring else raft.commit_index
         if snapshot.applied_index <= known or raft.role == LEADER:
             self._snapshot = None
-        elif self._log.has_space(RESTART_ROOM_BYTES):
+        elif self._log.has_space(RESTART_SPACE_BYTES):
             index, term = snapshot.applied_index, snapshot.applied_term
             self._log_kept = raft.log.matches(index, term)
             self._ticket = self._log.restart(index, term)
@@ -108,10 +108,10 @@ class Installation:
             return
         if raft.low_water < durable:
             kept = self._keep_bytes
-            if raft.someone_lags and log.has_space(0):
-                kept = max(LAGGARD_FACTOR * kept, STORE_FACTOR * self._store.bytes_on_disk)
+            if raft.has_lagging_follower and log.has_space(0):
+                kept = max(LAGGING_MEMBER_FACTOR * kept, STORE_FACTOR * self._store.bytes_on_disk)
             durable = min(durable, max(raft.low_water, log.retention_index(kept)))
         log.compact(durable)
         base_index = log.first_index - 1
         if raft.log.base_index < base_index:
-            raft.log.cut(base_index, log.term_at(base_index))
+            raft.log.compact(base_index, log.term_at(base_index))

@@ -28,71 +28,71 @@ from fastkv.wire.peer import (
 
 Send = Callable[[str, bytes], bool]
 
-KEPT_TIMEOUTS = 30
+KEEP_OPEN_TIMEOUTS = 30
 """How many times `snapshot_timeout_ticks` a snapshot is kept open after it was last asked for."""
 
 
-MAKING_TIMEOUTS = 10
+FIRST_CHUNK_TIMEOUTS = 10
 """How many times `snapshot_timeout_ticks` a member may take to send the first chunk."""
 
 
 class SnapshotServer:
-    """Serves this node's snapshots to the other nodes. `on_damaged` is told if the store itself is damaged."""
+    """Serves this node's snapshots to the other nodes. `on_corrupt` is told if the store itself is damaged."""
 
     def __init__(
-        self, store: Store, send: Send, parameters: NodeParameters, on_damaged: Callable[[str], None] = lambda why: None
+        self, store: Store, send: Send, parameters: NodeParameters, on_corrupt: Callable[[str], None] = lambda reason: None
     ) -> None:
-        self._on_damaged = on_damaged
+        self._on_corrupt = on_corrupt
         self._store = store
         self._send = send
         self._chunk_bytes = parameters.snapshot_chunk_bytes
-        self._patience_ticks = KEPT_TIMEOUTS * parameters.snapshot_timeout_ticks
+        self._max_unused_ticks = KEEP_OPEN_TIMEOUTS * parameters.snapshot_timeout_ticks
         self._snapshot: Snapshot | None = None
         self._waiting: dict[str, SnapshotRequest] = {}
-        self._making = False
+        self._creating = False
         self._unused_ticks = 0
         self.sent_bytes = 0
 
-    def asked(self, node_id: str, body: bytes) -> None:
+    def handle_request(self, node_id: str, body: bytes) -> None:
         """Answer a node that asks for a chunk. ValueError if the body is malformed."""
-        ask = decode_snapshot_request(body)
+        request = decode_snapshot_request(body)
         snapshot = self._snapshot
         self._unused_ticks = 0
-        if snapshot is not None and self._is_asked_for(snapshot.info, ask):
-            self._serve(node_id, snapshot, ask)
-        elif ask.index or self._store.meta.applied_index < ask.min_index:
+        if snapshot is not None and self._matches(snapshot.info, request):
+            self._serve(node_id, snapshot, request)
+        elif request.index or self._store.meta.applied_index < request.min_index:
             self._send(node_id, encode_no_snapshot(Status.KEY_NOT_FOUND))
         else:
-            self._waiting[node_id] = ask        # only the newest question of a node counts
-            if not self._making:
-                self._making = True
-                self._store.snapshot(self._made)
+            self._waiting[node_id] = request        # only the newest question of a node counts
+            if not self._creating:
+                self._creating = True
+                self._store.snapshot(self._on_created)
 
-    def _is_asked_for(self, info: SnapshotInfo, ask: SnapshotRequest) -> bool:
-        if ask.index:
-            return (ask.index, ask.checksum) == (info.applied_index, info.checksum)
-        return info.applied_index >= ask.min_index
+    def _matches(self, info: SnapshotInfo, request: SnapshotRequest) -> bool:
+        if request.index:
+            return (request.index, request.checksum) == (info.applied_index, info.checksum)
+        return info.applied_index >= request.min_index
 
-    def _made(self, snapshot: Snapshot | None, error: BaseException | None) -> None:
-        self._making = False
+    def _on_created(self, snapshot: Snapshot | None, error: BaseException | None) -> None:
+        self._creating = False
         if isinstance(error, DamagedStore):
-            self._on_damaged(str(error))
+            self._on_corrupt(str(error))
         waiting, self._waiting = self._waiting, {}
         if snapshot is not None:
             self.close()
             self._snapshot = snapshot
-        for node_id, ask in waiting.items():
-            if snapshot is not None and self._is_asked_for(snapshot.info, ask):
-                self._serve(node_id, snapshot, ask)
+        for node_id, request in waiting.items():
+            if snapshot is not None and self._matches(snapshot.info, request):
+                self._serve(node_id, snapshot, request)
             else:
                 full = isinstance(error, StoreFull)
                 self._send(node_id, encode_no_snapshot(Status.NO_SPACE if full else Status.KEY_NOT_FOUND))
 
-    def _serve(self, node_id: str, snapshot: Snapshot, ask: SnapshotRequest) -> None:
+    def _serve(self, node_id: str, snapshot: Snapshot, request: SnapshotRequest) -> None:
         info = snapshot.info
-        data = snapshot.read(ask.offset, min(ask.nbytes, self._chunk_bytes))
+        data = snapshot.read(request.offset, min(request.nbytes, self._chunk_bytes))
         chunk = SnapshotChunk(
-            info.applied_index, info.applied_term, info.nbytes, info.checksum, info.kind, ask.offset, data
+            info.applied_index, info.applied_term, info.nbytes, info.checksum, info.kind, request.offset, data
         )
         if self._send(node_id, encode_snapshot_chunk(chunk)):
             self.sent_bytes += len(data)
@@ -100,7 +100,7 @@ class SnapshotServer:
     def tick(self, passed: int = 1) -> None:
         """Time has passed: close a snapshot that nobody asks for."""
         self._unused_ticks += passed
-        if self._unused_ticks > self._patience_ticks:
+        if self._unused_ticks > self._max_unused_ticks:
             self.close()
 
     def close(self) -> None:
@@ -110,7 +110,7 @@ class SnapshotServer:
             self._snapshot = None
 
 
-class SnapshotFetch:
+class SnapshotFetcher:
     """Fetches one snapshot at a time. `on_ready` is called when it is complete and verified, and can be installed."""
 
     def __init__(
@@ -126,11 +126,11 @@ class SnapshotFetch:
         self._min_index = 0
         self._info: SnapshotInfo | None = None
         self._incoming: IncomingSnapshot | None = None
-        self._asked_to = 0
-        self._early: dict[int, bytes | memoryview] = {}
+        self._requested_offset = 0
+        self._out_of_order: dict[int, bytes | memoryview] = {}
         """Chunks that arrived before an earlier part of the snapshot, by offset; at most a window of them."""
         self._silent_ticks = 0
-        self._asked_again = False
+        self._retried = False
         self._finishing = False
         self.received_bytes = 0
         self.problem = ""
@@ -146,25 +146,25 @@ class SnapshotFetch:
         """(bytes received, bytes in all); zeros before the first chunk."""
         return (self._incoming.offset, self._info.nbytes) if self._incoming and self._info else (0, 0)
 
-    def want(self, min_index: int, leader: str, others: Sequence[str]) -> None:
+    def start(self, min_index: int, leader: str, others: Sequence[str]) -> None:
         """Fetch a snapshot of `min_index` or later. May be called again and again."""
         sources = [*others, leader]
         if self._finishing or (self.active and (self._info is None or self._info.applied_index >= min_index)):
             self._min_index = max(self._min_index, min_index)
             if set(sources) != set(self._sources):
-                self._exchange_sources(sources)     # another leader, or other members, than when it began
+                self._replace_sources(sources)     # another leader, or other members, than when it began
             return
         self.cancel()
         self._min_index = min_index
         self._sources = deque(sources)
-        self._ask_anew()
+        self._restart_requests()
 
-    def _exchange_sources(self, sources: Sequence[str]) -> None:
-        asked, self._sources = self._sources[0], deque(sources)
-        if asked in sources:
-            self._sources.rotate(-sources.index(asked))
+    def _replace_sources(self, sources: Sequence[str]) -> None:
+        current, self._sources = self._sources[0], deque(sources)
+        if current in sources:
+            self._sources.rotate(-sources.index(current))
         elif not self._finishing:
-            self._ask_anew()
+            self._restart_requests()
 
     def cancel(self) -> None:
         """Stop fetching. The bytes received stay on the disk, and another fetch can go on from them."""
@@ -172,10 +172,10 @@ class SnapshotFetch:
             self._incoming.close()
         self._sources.clear()
         self._info = self._incoming = None
-        self._early.clear()
+        self._out_of_order.clear()
         self._finishing = False
 
-    def lost(self, node_id: str) -> None:
+    def peer_lost(self, node_id: str) -> None:
         """The link to a node broke: ask another member if this one was asked."""
         if self.active and node_id == self._sources[0] and not self._finishing:
             self._next_source()
@@ -184,24 +184,24 @@ class SnapshotFetch:
         """Time has passed: ask again, or pass over a member that does not answer."""
         for _ in range(passed):
             if self.active and not self._finishing:
-                self._wait_on()
+                self._check_timeout()
 
-    def _wait_on(self) -> None:
+    def _check_timeout(self) -> None:
         self._silent_ticks += 1
         if self._info is None:
             # A snapshot may have to be made first, which takes a while; but the question may have been lost as well.
-            if self._silent_ticks >= MAKING_TIMEOUTS * self._timeout_ticks:
+            if self._silent_ticks >= FIRST_CHUNK_TIMEOUTS * self._timeout_ticks:
                 self._next_source()
             elif self._silent_ticks % self._timeout_ticks == 0:
-                self._ask_first()
+                self._request_first_chunk()
         elif self._silent_ticks >= self._timeout_ticks:
-            if self._asked_again:
+            if self._retried:
                 self._next_source()
             else:
-                self._asked_again = True        # perhaps a frame was lost; another member's snapshot may be another one
-                self._ask_anew()
+                self._retried = True        # perhaps a frame was lost; another member's snapshot may be another one
+                self._restart_requests()
 
-    def heard_chunk(self, node_id: str, status: int, body: bytes) -> None:
+    def handle_chunk(self, node_id: str, status: int, body: bytes) -> None:
         """Take a chunk from the member that was asked; others are ignored. ValueError if it is malformed."""
         chunk = decode_snapshot_chunk(body) if status == Status.OK else None
         if not self.active or node_id != self._sources[0] or self._finishing:
@@ -209,55 +209,55 @@ class SnapshotFetch:
         if chunk is None:
             self.problem = f"{node_id} has no snapshot of entry {self._min_index} or later"
             if self._info is not None:
-                self._forget()          # the snapshot that was begun is gone there; perhaps there is a newer one
-                self._ask_anew()
+                self._reset()          # the snapshot that was begun is gone there; perhaps there is a newer one
+                self._restart_requests()
             else:
                 self._next_source()
-        elif self._begun(node_id, chunk):
-            self._take(chunk)
+        elif self._accept_chunk(node_id, chunk):
+            self._write_chunk(chunk)
 
     # -- steps -------------------------------------------------------------------------------------------------------
 
-    def _ask_anew(self) -> None:
+    def _restart_requests(self) -> None:
         """Ask the current member: for any snapshot if none is begun yet, or else for the rest of that one."""
         self._silent_ticks = 0
         if self._info is None:
-            self._ask_first()
+            self._request_first_chunk()
         else:
             assert self._incoming is not None
-            self._asked_to = self._incoming.offset
-            self._early.clear()
-            self._ask_on()
+            self._requested_offset = self._incoming.offset
+            self._out_of_order.clear()
+            self._fill_window()
 
-    def _ask_first(self) -> None:
-        ask = SnapshotRequest(self._min_index, 0, 0, 0, self._chunk_bytes)
-        if not self._send(self._sources[0], encode_snapshot_request(ask)):
-            self._silent_ticks = MAKING_TIMEOUTS * self._timeout_ticks      # ask the next one on the next tick
+    def _request_first_chunk(self) -> None:
+        request = SnapshotRequest(self._min_index, 0, 0, 0, self._chunk_bytes)
+        if not self._send(self._sources[0], encode_snapshot_request(request)):
+            self._silent_ticks = FIRST_CHUNK_TIMEOUTS * self._timeout_ticks      # ask the next one on the next tick
 
-    def _ask_on(self) -> None:
+    def _fill_window(self) -> None:
         """Ask for chunks until the window is full."""
         info, incoming = self._info, self._incoming
         assert info is not None
         assert incoming is not None
-        while self._asked_to < info.nbytes and self._asked_to - incoming.offset < self._window_bytes:
-            nbytes = min(self._chunk_bytes, info.nbytes - self._asked_to)
-            ask = SnapshotRequest(self._min_index, info.applied_index, info.checksum, self._asked_to, nbytes)
-            if not self._send(self._sources[0], encode_snapshot_request(ask)):
+        while self._requested_offset < info.nbytes and self._requested_offset - incoming.offset < self._window_bytes:
+            nbytes = min(self._chunk_bytes, info.nbytes - self._requested_offset)
+            request = SnapshotRequest(self._min_index, info.applied_index, info.checksum, self._requested_offset, nbytes)
+            if not self._send(self._sources[0], encode_snapshot_request(request)):
                 return                  # `tick` asks again
-            self._asked_to += nbytes
+            self._requested_offset += nbytes
 
     def _next_source(self) -> None:
-        self._asked_again = False
+        self._retried = False
         self._sources.rotate(-1)
-        self._ask_anew()
+        self._restart_requests()
 
-    def _forget(self) -> None:
+    def _reset(self) -> None:
         if self._incoming is not None:
             self._incoming.close()
         self._info = self._incoming = None
-        self._early.clear()
+        self._out_of_order.clear()
 
-    def _begun(self, node_id: str, chunk: SnapshotChunk) -> bool:
+    def _accept_chunk(self, node_id: str, chunk: SnapshotChunk) -> bool:
         """Whether the chunk belongs to the snapshot that is being fetched. The first chunk decides which that is."""
         info = SnapshotInfo(chunk.index, chunk.term, chunk.total_bytes, chunk.checksum, chunk.kind)
         if self._info is not None:
@@ -272,36 +272,36 @@ class SnapshotFetch:
             self._next_source()
             return False
         except OSError as error:
-            self._lacks_space(error)
+            self._handle_write_error(error)
             return False
         self._info = info
-        self._asked_to = self._incoming.offset
-        if not self._asked_to:
-            self._asked_to = len(chunk.data)    # of which this first chunk is the beginning
+        self._requested_offset = self._incoming.offset
+        if not self._requested_offset:
+            self._requested_offset = len(chunk.data)    # of which this first chunk is the beginning
         return True
 
-    def _take(self, chunk: SnapshotChunk) -> None:
+    def _write_chunk(self, chunk: SnapshotChunk) -> None:
         info, incoming = self._info, self._incoming
         assert info is not None
         assert incoming is not None
-        if incoming.offset <= chunk.offset < self._asked_to and chunk.data:
-            self._early[chunk.offset] = chunk.data
+        if incoming.offset <= chunk.offset < self._requested_offset and chunk.data:
+            self._out_of_order[chunk.offset] = chunk.data
         try:
-            while data := self._early.pop(incoming.offset, b""):
+            while data := self._out_of_order.pop(incoming.offset, b""):
                 incoming.write(data)
                 self.received_bytes += len(data)
-                self._silent_ticks, self._asked_again = 0, False
+                self._silent_ticks, self._retried = 0, False
         except OSError as error:
-            self._lacks_space(error)
+            self._handle_write_error(error)
             return
-        self._asked_to = max(self._asked_to, incoming.offset)
+        self._requested_offset = max(self._requested_offset, incoming.offset)
         if incoming.offset == info.nbytes:
             self._finishing = True
             incoming.finish(self._finished)
         else:
-            self._ask_on()
+            self._fill_window()
 
-    def _lacks_space(self, error: OSError) -> None:
+    def _handle_write_error(self, error: OSError) -> None:
         """If the disk is full, `tick` tries again later, and goes on from here. Any other error stops the node."""
         if not is_disk_full(error):
             raise error
@@ -319,7 +319,7 @@ class SnapshotFetch:
             self._on_ready(info)
             return
         self.problem = str(error)
-        self._forget()
+        self._reset()
         if isinstance(error, StoreFull):
             self._silent_ticks = 0      # `tick` asks again after a while; what is here stays
         elif isinstance(error, SnapshotRefused):

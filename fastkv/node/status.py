@@ -15,13 +15,13 @@ from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.eligibility import reason_name
 from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import Audit
+from fastkv.node.hash_check import HashChecker
 from fastkv.node.interfaces import NodeParameters, PeerStatus
 from fastkv.node.members import Members
-from fastkv.node.snapshot_install import Installation
-from fastkv.node.snapshots import SnapshotFetch, SnapshotServer
-from fastkv.node.versions import Versions
-from fastkv.node.watches import Watches
+from fastkv.node.snapshot_install import SnapshotInstaller
+from fastkv.node.snapshots import SnapshotFetcher, SnapshotServer
+from fastkv.node.versions import VersionTracker
+from fastkv.node.watches import WatchRegistry
 from fastkv.node.write_path import WritePath
 from fastkv.raft import LEADER, Membership, Raft
 from fastkv.storage.interfaces import LogStore
@@ -37,7 +37,7 @@ class NodeStatus:
     term: int
     leader: str
     """Who leads, as far as is known here; empty while nobody does."""
-    leads_because: str
+    election_reason: str
     """Why this node last became the leader: a word of `fastkv.node.eligibility`."""
     membership: Membership
     """The one in force, committed or not."""
@@ -47,7 +47,7 @@ class NodeStatus:
     """The version of the protocol that the cluster speaks."""
     peers: Mapping[str, PeerStatus]
     """The last status of each peer that was heard from lately."""
-    heard_ms: Mapping[str, int]
+    status_age_ms: Mapping[str, int]
     """How long ago each of them was heard from."""
     lags: Mapping[str, int]
     """On the leader: how many committed entries each member lacks, as far as is known. Empty on other nodes."""
@@ -60,7 +60,7 @@ class NodeStatus:
     commit_index: int
     applied_index: int
     log_bytes: int
-    log_has_room: bool
+    log_has_space: bool
     """Whether the disk has room for everything that clients may send in one turn."""
 
     revision: int
@@ -103,13 +103,13 @@ class NodeStatus:
     """Why this node serves nothing: its state differs from the others'. Empty if all is well, as are the next ones."""
     refusal: str
     """Why other nodes refuse links from this one, while it has no leader."""
-    doubts: tuple[str, ...]
+    identity_warnings: tuple[str, ...]
     """For each member whose id another machine may use: what to do about it."""
     fetch_problem: str
     """What went wrong last with the snapshot that is being fetched."""
 
 
-class StatusMaker:
+class StatusBuilder:
     """Makes the status of one node from its parts."""
 
     def __init__(
@@ -120,23 +120,23 @@ class StatusMaker:
         log: LogStore,
         ingress: Ingress,
         *,
-        audit: Audit,
+        hash_checker: HashChecker,
         time: ClusterTime,
-        watches: Watches,
+        watches: WatchRegistry,
         gossip: Gossip,
         members: Members,
-        versions: Versions,
+        versions: VersionTracker,
         writes: WritePath,
         snapshots: SnapshotServer,
-        fetch: SnapshotFetch,
-        installation: Installation,
+        fetch: SnapshotFetcher,
+        installer: SnapshotInstaller,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
         self._machine = machine
         self._log = log
         self._ingress = ingress
-        self._audit = audit
+        self._hash_checker = hash_checker
         self._time = time
         self._watches = watches
         self._gossip = gossip
@@ -145,26 +145,26 @@ class StatusMaker:
         self._writes = writes
         self._snapshots = snapshots
         self._fetch = fetch
-        self._installation = installation
+        self._installer = installer
 
-    def make(self, now: int) -> NodeStatus:
+    def build(self, now: int) -> NodeStatus:
         """The status at tick `now`."""
         raft, machine, log, fetch = self._raft, self._machine, self._log, self._fetch
         leases, history = machine.table.leases, machine.table.history
-        peers = self._gossip.heard_lately(now)
+        peers = self._gossip.recent_statuses(now)
         here, total = fetch.progress
         return NodeStatus(
             node_id=raft.node_id,
             role=raft.role,
             term=raft.term,
             leader=raft.leader,
-            leads_because=reason_name(raft.handover_reason),
+            election_reason=reason_name(raft.transfer_reason),
             membership=raft.membership,
             newest_version=self._versions.newest,
             cluster_version=self._versions.cluster,
             peers=peers,
-            heard_ms={
-                peer: round((now - said.heard_tick) * self._parameters.tick_ms) for peer, said in peers.items()
+            status_age_ms={
+                peer: round((now - status.received_tick) * self._parameters.tick_ms) for peer, status in peers.items()
             },
             lags=self._lags(),
             base_index=raft.log.base_index,
@@ -173,7 +173,7 @@ class StatusMaker:
             commit_index=raft.commit_index,
             applied_index=raft.applied_index,
             log_bytes=log.bytes_on_disk,
-            log_has_room=log.has_space(self._ingress.open_limit_bytes),
+            log_has_space=log.has_space(self._ingress.open_limit_bytes),
             revision=machine.revision,
             keys=machine.key_count,
             state_hash=machine.state_hash,
@@ -185,19 +185,19 @@ class StatusMaker:
             keys_expiring=leases.expiring_key_count,
             keys_expired=machine.table.expired_count,
             watchers=len(self._watches),
-            watchers_dropped=self._watches.slow,
+            watchers_dropped=self._watches.dropped_count,
             history_bytes=history.nbytes,
             oldest_revision=history.compacted,
             proposals_pending=self._writes.pending,
             proposals_failed=self._writes.failed,
             refuses_writes=self._ingress.refuse_writes != Status.OK,
-            snapshots_installed=self._installation.count,
+            snapshots_installed=self._installer.count,
             snapshot_bytes_sent=self._snapshots.sent_bytes,
             snapshot_bytes_received=fetch.received_bytes,
             fetch_progress={"bytes": here, "total_bytes": total} if fetch.active else None,
-            alarm=self._audit.alarm,
+            alarm=self._hash_checker.alarm,
             refusal="" if raft.leader else self._members.refusal,
-            doubts=tuple(self._members.doubts),
+            identity_warnings=tuple(self._members.identity_warnings),
             fetch_problem=fetch.problem if fetch.active else "",
         )
 

@@ -19,13 +19,13 @@ from fastkv.raft import LEADER, ChangeRefused, Membership, Raft, RaiseVersion
 from fastkv.version import __version__
 
 
-class Applied(Protocol):
+class HasAppliedMembership(Protocol):
     """Something that knows the committed membership."""
 
     applied: Membership
 
 
-def check_speaks(membership: Membership, newest: int, where: str) -> None:
+def check_version_supported(membership: Membership, newest: int, where: str) -> None:
     """Raise NewerVersion if a membership is of a cluster that speaks a newer protocol than this node may."""
     if membership.version > newest:
         raise NewerVersion(
@@ -35,10 +35,10 @@ def check_speaks(membership: Membership, newest: int, where: str) -> None:
         )
 
 
-class Versions:
+class VersionTracker:
     """The protocol versions that one node and its cluster speak."""
 
-    def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, members: Applied) -> None:
+    def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, members: HasAppliedMembership) -> None:
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
@@ -55,14 +55,14 @@ class Versions:
         return self._members.applied.version
 
     @property
-    def in_force(self) -> int:
+    def in_log(self) -> int:
         """The version in this node's log, which may not be committed yet and so be above `cluster`.
 
         0 on a node that has not joined a cluster yet: it does not know.
         """
         return self._raft.membership.version if self._raft.membership else 0
 
-    def raise_where_due(self, now: int) -> None:
+    def maybe_raise_version(self, now: int) -> None:
         """As the leader: raise the cluster's version to what all members speak. Called every few ticks."""
         raft, newest = self._raft, self.newest
         if raft.role != LEADER or raft.membership.version >= newest or raft.history.index > raft.commit_index:

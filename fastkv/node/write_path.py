@@ -16,10 +16,18 @@ from fastkv._core.frontend.frames import encode_frame
 from fastkv._core.frontend.replies import Waiters
 from fastkv._core.log.entry import EntryBatch
 from fastkv.kv.state_machine import StateMachine
-from fastkv.node.auth_guard import Guard
+from fastkv.node.auth_guard import AuthGuard
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.interfaces import NodeParameters, Transport
-from fastkv.node.pending_writes import Answer, ForwardedBatch, Forwards, Proposal, Proposals, RemoteAnswer, WaitingBatch
+from fastkv.node.pending_writes import (
+    ForwardedBatch,
+    ForwardTable,
+    Proposal,
+    ProposalQueue,
+    RemoteReceiver,
+    ResultReceiver,
+    WaitingBatch,
+)
 from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 from fastkv.raft_log_types import Segment
 from fastkv.wire.peer import encode_forward
@@ -35,7 +43,7 @@ class WritePath:
         machine: StateMachine,
         transport: Transport,
         time: ClusterTime,
-        guard: Guard,
+        guard: AuthGuard,
     ) -> None:
         self._parameters = parameters
         self._raft = raft
@@ -43,8 +51,8 @@ class WritePath:
         self._transport = transport
         self._time = time
         self._guard = guard
-        self._proposals = Proposals()
-        self._forwards = Forwards(raft.rng.getrandbits(62))
+        self._proposals = ProposalQueue()
+        self._forwards = ForwardTable(raft.rng.getrandbits(62))
         self._waiting: deque[WaitingBatch] = deque()
         self._waiting_bytes = 0
         self._results = WriteBuffer()
@@ -65,58 +73,58 @@ class WritePath:
 
     # -- out ---------------------------------------------------------------------------------------------------------
 
-    def take(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
+    def submit(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
         """Take the writes of one turn from this node's clients. They wait until the cluster speaks `version`."""
         if self._waiting and self._raft.leader and not self._machine.over_limit:
-            self._place_waiting()       # they came first
-        arrived = self._arrived(batch, waiters, now)
+            self._route_waiting()       # they came first
+        arrived = self._new_waiting_batch(batch, waiters, now)
         arrived.version, arrived.stamp = version, self._guard.stamp
-        self._place(arrived)
+        self._route(arrived)
 
-    def _arrived(self, batch: EntryBatch, waiters: Waiters | RemoteAnswer, now: int) -> WaitingBatch:
+    def _new_waiting_batch(self, batch: EntryBatch, waiters: Waiters | RemoteReceiver, now: int) -> WaitingBatch:
         parameters = self._parameters
         return WaitingBatch(batch, waiters, now + parameters.leader_wait_ticks, now + parameters.request_timeout_ticks)
 
-    def _place(self, waiting: WaitingBatch) -> None:
+    def _route(self, waiting: WaitingBatch) -> None:
         """Propose the batch here, forward it to the leader, or keep it until one of these is possible."""
         raft, behind = self._raft, self._machine.over_limit
-        leads = raft.role == LEADER and not raft.transferee
+        is_leader = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
-        early = waiting.version > self.version or (leads and waiting.batch.needs_time and not self._time.may_write)
-        early = early or (leads and waiting.stamp > 0 and not self._guard.is_settled)
-        if leads and not behind and not early and not self._guard.accepts(waiting.stamp):
+        early = waiting.version > self.version or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
+        early = early or (is_leader and waiting.stamp > 0 and not self._guard.is_settled)
+        if is_leader and not behind and not early and not self._guard.accepts(waiting.stamp):
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
-        elif leads and not behind and not early:
+        elif is_leader and not behind and not early:
             self._propose(waiting.batch, waiting.waiters, waiting.deadline)
-        elif isinstance(waiting.waiters, RemoteAnswer) and not leads:
+        elif isinstance(waiting.waiters, RemoteReceiver) and not is_leader:
             self._fail(waiting.batch, waiting.waiters, Status.NOT_LEADER)
         elif full:
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)
         elif early or behind or raft.role == LEADER or not raft.leader or not self._forward(raft.leader, waiting):
-            self._keep(waiting)
+            self._enqueue(waiting)
 
-    def _fail(self, batch: EntryBatch, answer: Answer | Waiters, status: int) -> None:
+    def _fail(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, status: int) -> None:
         self.failed += batch.count
-        answer.fail(status)
+        receiver.fail(status)
 
-    def _keep(self, waiting: WaitingBatch) -> None:
+    def _enqueue(self, waiting: WaitingBatch) -> None:
         self._waiting.append(waiting)
         self._waiting_bytes += waiting.batch.nbytes
 
-    def _propose(self, batch: EntryBatch, answer: Answer | Waiters, deadline: int) -> None:
+    def _propose(self, batch: EntryBatch, receiver: ResultReceiver | Waiters, deadline: int) -> None:
         try:
-            if batch.needs_time or self._time.ends_something:
-                self._time.write_down()
+            if batch.needs_time or self._time.has_due_expiry:
+                self._time.propose_time()
             first, term = self._raft.propose(batch)
         except (NotLeader, Transferring):
-            self._fail(batch, answer, Status.NOT_LEADER)
+            self._fail(batch, receiver, Status.NOT_LEADER)
         except Overloaded:
-            self._fail(batch, answer, Status.OVERLOADED)
+            self._fail(batch, receiver, Status.OVERLOADED)
         else:
-            self._proposals.add(Proposal(first, first + batch.count - 1, term, answer, deadline))
+            self._proposals.add(Proposal(first, first + batch.count - 1, term, receiver, deadline))
 
     def _forward(self, leader: str, waiting: WaitingBatch) -> bool:
-        assert not isinstance(waiting.waiters, RemoteAnswer), "whoever forwarded it asks the next leader itself"
+        assert not isinstance(waiting.waiters, RemoteReceiver), "whoever forwarded it asks the next leader itself"
         forward_id = self._forwards.next_id()
         if not self._transport.send(leader, encode_forward(forward_id, waiting.batch, waiting.stamp)):
             return False
@@ -128,24 +136,24 @@ class WritePath:
         )
         return True
 
-    def take_forward(
+    def handle_forward(
         self, node_id: str, forward_id: int, batch: EntryBatch, now: int, refuse: int, stamp: int = 0
     ) -> None:
         """A batch that another node forwards to us as the leader; `refuse` is the status to refuse it with, or OK."""
-        answer = RemoteAnswer(node_id, forward_id, self._answer_forward, missing=batch.count)
+        receiver = RemoteReceiver(node_id, forward_id, self._send_forward_reply, missing=batch.count)
         if refuse != Status.OK:
-            self._fail(batch, answer, refuse)
+            self._fail(batch, receiver, refuse)
         else:
-            arrived = self._arrived(batch, answer, now)
+            arrived = self._new_waiting_batch(batch, receiver, now)
             arrived.stamp = stamp
-            self._place(arrived)
+            self._route(arrived)
 
-    def _answer_forward(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
+    def _send_forward_reply(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
         self._transport.send(node_id, encode_frame(Opcode.FORWARD_REPLY, 0, status, forward_id, results))
 
     # -- back --------------------------------------------------------------------------------------------------------
 
-    def forward_answered(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
+    def handle_forward_reply(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
         """The leader's answer to a batch that was forwarded to it."""
         if status == Status.OK:
             self._forwards.deliver(node_id, forward_id, results)
@@ -160,7 +168,7 @@ class WritePath:
             # Refused before it was appended, so provably not done: try whoever leads next, within the same deadlines.
             again = WaitingBatch(forwarded.batch, forwarded.waiters, forwarded.leader_deadline, forwarded.deadline)
             again.stamp = forwarded.stamp
-            self._keep(again)
+            self._enqueue(again)
         else:
             self._fail(forwarded.batch, forwarded.waiters, status)
 
@@ -179,7 +187,7 @@ class WritePath:
             else:
                 applied = machine.apply(segment, index, min(last, proposal.last_index), self._results)
                 if applied >= index:
-                    proposal.answer.deliver(self._results.take(), index - proposal.first_index)
+                    proposal.receiver.deliver(self._results.take(), index - proposal.first_index)
                 index = applied + 1
             if machine.ticket:
                 break
@@ -192,22 +200,22 @@ class WritePath:
         """Fail the writes that a former leader was to answer, and send the waiting ones to the new leader."""
         raft = self._raft
         if raft.role == LEADER:
-            self._guard.begins_to_lead()
+            self._guard.on_become_leader()
         else:
             self.failed += self._proposals.fail_all(raft.applied_index, Status.OUTCOME_UNKNOWN)
         if raft.leader:
-            self.failed += self._forwards.fail_where(lambda forwarded: forwarded.leader != raft.leader)
-            self._place_waiting()
+            self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader != raft.leader)
+            self._route_waiting()
 
     def peer_lost(self, node_id: str) -> None:
         """The link to a node broke: fail the writes forwarded to it, because its answers may not come."""
-        self.failed += self._forwards.fail_where(lambda forwarded: forwarded.leader == node_id)
+        self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader == node_id)
 
-    def _place_waiting(self) -> None:
+    def _route_waiting(self) -> None:
         waiting, self._waiting = self._waiting, deque()
         self._waiting_bytes = 0
         for batch in waiting:
-            self._place(batch)
+            self._route(batch)
 
     def expire(self, now: int) -> None:
         """Called each tick: end what is past its deadline, and try again with what waits."""
@@ -215,21 +223,21 @@ class WritePath:
         leader = self._raft.leader
         # A node that is not the leader as far as is known here may still answer. It has as long as a write waits for a
         # leader.
-        self.failed += self._forwards.fail_where(
+        self.failed += self._forwards.fail_matching(
             lambda forwarded: forwarded.deadline <= now
             or (forwarded.leader != leader and forwarded.leader_deadline <= now)
         )
         if self._waiting and leader:
-            self._place_waiting()       # what they wait for may have come since: a link, the version, the time
+            self._route_waiting()       # what they wait for may have come since: a link, the version, the time
         if self._waiting:
             behind = self._machine.over_limit
             # Half as long for a store that is behind: clients ask elsewhere after a while, and it would be no better.
             until = now + self._parameters.leader_wait_ticks // 2 if behind else now
-            why = Status.OVERLOADED if behind else Status.NO_LEADER
+            status = Status.OVERLOADED if behind else Status.NO_LEADER
             for waiting in self._waiting:
                 if until >= min(waiting.leader_deadline, waiting.deadline):
                     early = leader and waiting.version > self.version
-                    self._fail(waiting.batch, waiting.waiters, Status.UNSUPPORTED if early else why)
+                    self._fail(waiting.batch, waiting.waiters, Status.UNSUPPORTED if early else status)
             self._waiting = deque(w for w in self._waiting if until < min(w.leader_deadline, w.deadline))
             self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
 
@@ -239,8 +247,8 @@ class WritePath:
         for each in waiting:
             self._fail(each.batch, each.waiters, status)
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """The node stops: answer everybody."""
         self._proposals.fail_all(self._raft.applied_index, Status.OUTCOME_UNKNOWN)
-        self._forwards.fail_where(lambda forwarded: True)
+        self._forwards.fail_matching(lambda forwarded: True)
         self.refuse_waiting(Status.SHUTTING_DOWN)

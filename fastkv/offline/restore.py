@@ -34,7 +34,7 @@ from fastkv.errors import BadArchive, DirectoryInUse, NoDataDirectory, NoSpace, 
 from fastkv.kv.state_machine import StateMachine
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.node.cluster_time import LAG_MARGIN_MS
-from fastkv.node.members import founders
+from fastkv.node.members import initial_membership
 from fastkv.offline.bootstrap_check import check_not_nested
 from fastkv.offline.check import locked
 from fastkv.offline.postgres_source import PostgresSource, open_source
@@ -254,7 +254,7 @@ def _members(config: NodeConfig, previous: Membership) -> Membership:
 
     Those of the old cluster's members are known as removed: also where it had the same name, nobody lets them in.
     """
-    return replace(founders(config.cluster), removed=previous.without(previous.members).removed)
+    return replace(initial_membership(config.cluster), removed=previous.without(previous.members).removed)
 
 
 def _fingerprint(cluster: str, meta: StoreMeta) -> str:

@@ -7,7 +7,7 @@ from typing import Any
 
 from fastkv._core.log.append_entries import fill
 from fastkv.errors import NoDataDirectory
-from fastkv.node.log_inspect import PAGE_BYTES, described, first_of_page
+from fastkv.node.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.offline.check import locked
 from fastkv.storage.format_versions import check_format_versions
 from fastkv.storage.identity import IDENTITY_FILE, read_identity
@@ -37,7 +37,7 @@ def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
     if found is None:
         raise NoDataDirectory(f"{path} has no log yet")
     index, state = found.index, found.hard_state
-    start = first_of_page(first, limit, index.base_index, index.last_index)
+    start = page_start_index(first, limit, index.base_index, index.last_index)
     if found.tail:
         start = max(start, found.tail[0].first_index)
     following = [segment for segment in found.tail if segment.last_index >= start]
@@ -51,5 +51,5 @@ def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
         "durable_index": index.last_index,
         "commit_index": state.commit,
         "applied_index": None,
-        "entries": described(fill(following, start, PAGE_BYTES, limit) if following else []),
+        "entries": describe_entries(fill(following, start, PAGE_BYTES, limit) if following else []),
     }

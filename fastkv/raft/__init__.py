@@ -33,7 +33,7 @@ is in force is what the newest such entry in the log says, committed or not.
 | `raft`, `handlers` | state, terms, dispatch | 3.3 |
 | `election` | campaigns, votes, pre-vote, stickiness | 3.4, 3.6.1, 9.6, 4.2.3 |
 | `follower` | appending, conflicts, the follower's commit index | 3.5 |
-| `office` | the state that only a leader has | 3.3 |
+| `leader_state` | the state that only a leader has | 3.3 |
 | `leader` | replication, the commit rule, check-quorum | 3.5, 3.6.2, 6.2, 10.2.1 |
 | `progress` | what a leader knows of one follower | 10.2.1 |
 | `reads` | ReadIndex | 6.4 |
@@ -54,12 +54,12 @@ from fastkv.raft.membership import (
     ChangeRefused,
     Member,
     Membership,
-    NoteAddress,
-    NoteDisk,
     Promote,
     RaiseVersion,
-    Readdress,
+    RecordAddress,
+    RecordDisk,
     Remove,
+    UpdateAddress,
 )
 from fastkv.raft.messages import Message
 from fastkv.raft.raft import Raft
@@ -70,7 +70,7 @@ from fastkv.raft.types import (
     LEADER,
     LEARNER,
     PRE_CANDIDATE,
-    InvariantBroken,
+    InvariantViolation,
     Leadership,
     NotLeader,
     Overloaded,

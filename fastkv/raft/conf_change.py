@@ -1,6 +1,6 @@
 """How the membership changes: joint consensus (thesis 4.3), learners that catch up (4.2.1), leaders that leave (4.2.2).
 
-`History` is what a log says of the membership: the newest entry counts, and where entries are truncated the one before
+`MembershipHistory` is what a log says of the membership: the newest entry counts, and where entries are truncated the one before
 counts again (4.1). The functions below are the leader's: when a change may be proposed, and how it goes on by itself.
 
 A change of voters takes two entries. With the first, old and new voters decide together; once that is committed the
@@ -19,11 +19,11 @@ from fastkv.raft.membership import Change, ChangeRefused, Membership, Promote, p
 from fastkv.raft.types import NotLeader
 
 if TYPE_CHECKING:
-    from fastkv.raft.leader_state import Office
+    from fastkv.raft.leader_state import LeaderState
     from fastkv.raft.raft import Raft
 
 
-class History:
+class MembershipHistory:
     """The memberships that the log has, oldest first. The first one is behind every truncation: it is committed."""
 
     __slots__ = ("_entries",)
@@ -60,11 +60,11 @@ class History:
     def committed(self, index: int) -> bool:
         """Entries up to `index` cannot be truncated: forget all but the last. Returns whether there were any."""
         entries = self._entries
-        forgotten = False
+        discarded = False
         while len(entries) > 1 and entries[1][0] <= index:
             del entries[0]
-            forgotten = True
-        return forgotten
+            discarded = True
+        return discarded
 
     def may_campaign(self, node_id: str) -> bool:
         """Whether that node has a vote, or had one until an entry that is not known to be committed.
@@ -84,55 +84,55 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
 
     Members that were not heard from since tick `since`, by default an election timeout ago, count as gone.
     """
-    office = raft.office
-    if office is None:
+    state = raft.leader_state
+    if state is None:
         raise NotLeader(raft.leader)
-    if not office.knows_commit(raft.commit_index):
+    if not state.knows_commit(raft.commit_index):
         # Else two leaders' changes could meet that know nothing of each other (Ongaro's note on thesis 4.1, 2015).
         raise ChangeRefused("the leader is new, and nothing of its term is committed yet; try again in a moment")
     if raft.history.index > raft.commit_index:
         raise ChangeRefused("another change of members is under way")
-    if office.transfer is not None:
-        raise ChangeRefused(f"leadership is being transferred to {office.transfer.to}")
+    if state.transfer is not None:
+        raise ChangeRefused(f"leadership is being transferred to {state.transfer.to}")
     planned = plan(raft.membership, change)
-    if isinstance(change, Promote) and not leader.caught_up(office, change.node_id):
+    if isinstance(change, Promote) and not leader.caught_up(state, change.node_id):
         raise ChangeRefused(f"{change.node_id} lags: it has not caught up with the log yet")
-    _check_quorum(raft, office, planned, raft.ticks - raft.parameters.election_ticks if since is None else since)
-    return _append(raft, office, planned)
+    _check_quorum(raft, state, planned, raft.ticks - raft.parameters.election_ticks if since is None else since)
+    return _append(raft, state, planned)
 
 
-def _check_quorum(raft: Raft, office: Office, planned: Membership, since: int) -> None:
+def _check_quorum(raft: Raft, state: LeaderState, planned: Membership, since: int) -> None:
     """Refuse a change after which decisions would wait for members that do not answer."""
     for voters in (planned.voters, planned.outgoing):
-        there = [voter for voter in voters if leader.was_heard(raft, office, voter, since)]
-        if voters and len(there) < quorum.size(voters):
+        reachable = [voter for voter in voters if leader.active_since(raft, state, voter, since)]
+        if voters and len(reachable) < quorum.size(voters):
             raise ChangeRefused(
                 f"the cluster would lose its quorum: of the voters {', '.join(voters)} only "
-                f"{', '.join(there) or 'nobody'} can be reached"
+                f"{', '.join(reachable) or 'nobody'} can be reached"
             )
 
 
-def _append(raft: Raft, office: Office, membership: Membership) -> int:
+def _append(raft: Raft, state: LeaderState, membership: Membership) -> int:
     entry = BatchBuilder()
     entry.append(Kind.ENTRY_CONFIG, membership.encode())
-    return leader.append(raft, office, entry.take())
+    return leader.append(raft, state, entry.take())
 
 
-def go_on(raft: Raft, office: Office) -> None:
+def maybe_finish_change(raft: Raft, state: LeaderState) -> None:
     """The commit index moved: finish a change whose first half is committed, or leave if this leader was removed."""
     if raft.history.index > raft.commit_index:
         return
     membership = raft.membership
     if membership.outgoing:
-        _append(raft, office, membership.final())
+        _append(raft, state, membership.final())
     elif raft.node_id not in membership.voters:
-        leader_transfer.leave(raft, office)        # "steps down once C_new is committed" (4.2.2)
+        leader_transfer.resign_after_removal(raft, state)        # "steps down once C_new is committed" (4.2.2)
 
 
-def promote_learners(raft: Raft, office: Office) -> None:
+def promote_learners(raft: Raft, state: LeaderState) -> None:
     """Make learners that are to vote voters, once they have caught up. Called every election timeout."""
     for member in raft.membership.members:
-        if member.promote and leader.caught_up(office, member.node_id):
+        if member.promote and leader.caught_up(state, member.node_id):
             try:
                 propose(raft, Promote(member.node_id))
             except ChangeRefused:

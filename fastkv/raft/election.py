@@ -34,7 +34,7 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
     pre-vote.
     """
     raft.become_follower(raft.term, "")
-    raft.handover_reason = None
+    raft.transfer_reason = None
     if pre_vote:
         raft.role, kind, term = PRE_CANDIDATE, PRE_VOTE, raft.term + 1
     else:
@@ -50,10 +50,10 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
     for peer in raft.peers:
         if raft.membership.votes(peer):
             send(Message(kind, raft.node_id, peer, term, index=index, log_term=log_term, context=context))
-    _count(raft)
+    _count_votes(raft)
 
 
-def heard_newer_term(raft: Raft, message: Message) -> bool:
+def handle_newer_term(raft: Raft, message: Message) -> bool:
     """The sender is in a later term: enter it if the rules allow that. Returns whether to handle the message."""
     kind = message.kind
     transferred = kind == VOTE and message.context == TRANSFERRED
@@ -66,7 +66,7 @@ def heard_newer_term(raft: Raft, message: Message) -> bool:
     return True
 
 
-def heard_older_term(raft: Raft, message: Message) -> None:
+def handle_older_term(raft: Raft, message: Message) -> None:
     """The sender is in an earlier term: tell it ours, so that it gives up what it leads or campaigns for."""
     if message.kind == PRE_VOTE:
         raft.send(Message(PRE_VOTE_REPLY, raft.node_id, message.frm, raft.term, reject=True))
@@ -80,10 +80,10 @@ def _has_leader(raft: Raft) -> bool:
     """Whether this node leads, or heard from a leader within the smallest election timeout."""
     if not raft.parameters.check_quorum:
         return False
-    return raft.office is not None or raft.since_leader < raft.parameters.election_ticks
+    return raft.leader_state is not None or raft.since_leader < raft.parameters.election_ticks
 
 
-def heard_vote_request(raft: Raft, message: Message) -> None:
+def handle_vote_request(raft: Raft, message: Message) -> None:
     """Vote, at most once a term, for a candidate whose log has everything that may be committed (thesis 3.6.1).
 
     A node that does not know its cluster yet does not vote: no member can rightly count on its vote, but one that has
@@ -104,14 +104,14 @@ def heard_vote_request(raft: Raft, message: Message) -> None:
             raft.campaign()
         return
     free = raft.vote == message.frm or (raft.vote == "" and raft.leader == "")
-    grant = free and up_to_date and raft.office is None
+    grant = free and up_to_date and raft.leader_state is None
     if grant:
         raft.vote = message.frm
         raft.elapsed = 0        # give the one we voted for time to win
     raft.send_once_durable(Message(VOTE_REPLY, raft.node_id, message.frm, raft.term, reject=not grant))
 
 
-def heard_vote_reply(raft: Raft, message: Message) -> None:
+def handle_vote_reply(raft: Raft, message: Message) -> None:
     """Count a vote for the campaign under way; each voter counts once, and only for that campaign's kind."""
     expected = {PRE_CANDIDATE: PRE_VOTE_REPLY, CANDIDATE: VOTE_REPLY}.get(raft.role)
     if message.kind != expected:
@@ -119,10 +119,10 @@ def heard_vote_reply(raft: Raft, message: Message) -> None:
     if message.kind == PRE_VOTE_REPLY and not message.reject and message.term != raft.term + 1:
         return                  # granted for an earlier campaign
     raft.votes.setdefault(message.frm, not message.reject)
-    _count(raft)
+    _count_votes(raft)
 
 
-def _count(raft: Raft) -> None:
+def _count_votes(raft: Raft) -> None:
     outcome = quorum.tally(raft.membership.voters, raft.votes, raft.membership.outgoing)
     if outcome == quorum.LOST:
         raft.become_follower(raft.term, "")
@@ -130,4 +130,4 @@ def _count(raft: Raft) -> None:
         if raft.role == PRE_CANDIDATE:
             campaign(raft, pre_vote=False)
         else:
-            leader.take_office(raft)
+            leader.become_leader(raft)

@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from fastkv.raft.raft import Raft
 
 HANDLERS: dict[int, Callable[[Raft, Message], None]] = {
-    PRE_VOTE: election.heard_vote_request,
-    VOTE: election.heard_vote_request,
-    PRE_VOTE_REPLY: election.heard_vote_reply,
-    VOTE_REPLY: election.heard_vote_reply,
-    APPEND: follower.heard_append,
-    HEARTBEAT: follower.heard_heartbeat,
-    APPEND_REPLY: leader.heard_append_reply,
-    HEARTBEAT_REPLY: leader.heard_heartbeat_reply,
-    READ_INDEX: leader.heard_read_index,
-    READ_INDEX_REPLY: follower.heard_read_index_reply,
-    TIMEOUT_NOW: follower.heard_timeout_now,
-    SNAPSHOT: snapshots.heard_snapshot,
+    PRE_VOTE: election.handle_vote_request,
+    VOTE: election.handle_vote_request,
+    PRE_VOTE_REPLY: election.handle_vote_reply,
+    VOTE_REPLY: election.handle_vote_reply,
+    APPEND: follower.handle_append,
+    HEARTBEAT: follower.handle_heartbeat,
+    APPEND_REPLY: leader.handle_append_reply,
+    HEARTBEAT_REPLY: leader.handle_heartbeat_reply,
+    READ_INDEX: leader.handle_read_index,
+    READ_INDEX_REPLY: follower.handle_read_index_reply,
+    TIMEOUT_NOW: follower.handle_timeout_now,
+    SNAPSHOT: snapshots.handle_snapshot,
 }

@@ -18,7 +18,7 @@ from collections import deque
 class LeaderLease:
     """How long a leader is known to be the only one, in one term."""
 
-    __slots__ = ("_given_up", "_length_ns", "_sent", "_until_ns", "confirmed_ns")
+    __slots__ = ("_length_ns", "_revoked", "_sent", "_until_ns", "confirmed_ns")
 
     def __init__(self, length_ns: int) -> None:
         self._length_ns = length_ns
@@ -26,15 +26,15 @@ class LeaderLease:
         self._until_ns = 0
         self.confirmed_ns = -1
         """When the newest round that a majority has answered was sent; -1 if no such round was counted."""
-        self._given_up = length_ns <= 0
+        self._revoked = length_ns <= 0
 
-    def give_up(self) -> None:
+    def revoke(self) -> None:
         """End the lease for the rest of this term, because another member is about to be asked to campaign."""
-        self._given_up = True
+        self._revoked = True
 
     def round_sent(self, round_number: int, now_ns: int) -> None:
         """A round of heartbeats leaves, at `now_ns` or a little later."""
-        if not self._given_up:
+        if not self._revoked:
             self._sent.append((round_number, now_ns))
 
     def round_confirmed(self, round_number: int) -> None:
@@ -44,6 +44,6 @@ class LeaderLease:
             self.confirmed_ns = sent.popleft()[1]
             self._until_ns = self.confirmed_ns + self._length_ns
 
-    def holds(self, now_ns: int) -> bool:
+    def is_valid(self, now_ns: int) -> bool:
         """Whether nobody else can lead at `now_ns`."""
-        return not self._given_up and now_ns < self._until_ns
+        return not self._revoked and now_ns < self._until_ns

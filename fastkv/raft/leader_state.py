@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from fastkv.raft.leader_lease import LeaderLease
 from fastkv.raft.progress import Progress
 from fastkv.raft.read_index import ReadRounds
-from fastkv.raft.thrifty import Spares
+from fastkv.raft.thrifty import DeferredFollowers
 
 
 class Uncommitted:
@@ -25,7 +25,7 @@ class Uncommitted:
         self.nbytes = 0
         self._batches: deque[tuple[int, int]] = deque()
 
-    def has_room(self, nbytes: int, limit_bytes: int) -> bool:
+    def can_append(self, nbytes: int, limit_bytes: int) -> bool:
         """Whether a batch may be appended; with nothing outstanding, one of any size may."""
         return self.nbytes == 0 or self.nbytes + nbytes <= limit_bytes
 
@@ -49,8 +49,8 @@ class Transfer:
     """For how many ticks it has been under way."""
 
 
-class Office:
-    """The state that only a leader has, for one term. `Raft.office` is None while the member does not lead."""
+class LeaderState:
+    """The state that only a leader has, for one term. `Raft.leader_state` is None while the member does not lead."""
 
     __slots__ = (
         "first_index",
@@ -77,11 +77,11 @@ class Office:
         self.replicate_due = False
         """Whether the next Ready has to look for entries that followers can be sent."""
         self.reads = ReadRounds(newest_round)
-        self.spares = Spares()
+        self.deferred = DeferredFollowers()
         self.leader_lease = LeaderLease(leader_lease_ns)
         self.transfer: Transfer | None = None
         """None while leadership is not being handed over."""
-        self.mark = self.newer_mark = first_index
+        self.catch_up_index = self.next_catch_up_index = first_index
         """Where the log ended one to two election timeouts ago, and less than one: see `leader.caught_up`."""
         self.since_heartbeat = self.since_quorum_check = 0
         """Ticks since heartbeats went out by themselves, and since the leader looked whether a majority is there."""

@@ -14,10 +14,10 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from fastkv._core.log.append_entries import fill
-from fastkv.raft.types import InvariantBroken, require
+from fastkv.raft.types import InvariantViolation, require
 from fastkv.raft_log_types import Segment
 
-MESSAGE_SEGMENTS = 64
+MAX_SEGMENTS_PER_MESSAGE = 64
 """How many segments one message may take: those behind are not looked at."""
 
 
@@ -73,7 +73,7 @@ class RaftLog:
     def append(self, segment: Segment) -> None:
         """Add entries right behind the last."""
         if segment.first_index != self.last_index + 1 or segment.term < self.last_term:
-            raise InvariantBroken(f"{segment!r} does not follow entry {self.last_index} of term {self.last_term}")
+            raise InvariantViolation(f"{segment!r} does not follow entry {self.last_index} of term {self.last_term}")
         self._segments.append(segment)
         self._firsts.append(segment.first_index)
         self.nbytes_in_memory += segment.nbytes
@@ -84,14 +84,14 @@ class RaftLog:
         """Drop entry `from_index` and everything behind it. The caller knows that none of them is committed."""
         last_term = self.term(from_index - 1)
         if last_term is None or from_index > self.last_index:
-            raise InvariantBroken(f"no entry {from_index} to truncate from")
+            raise InvariantViolation(f"no entry {from_index} to truncate from")
         while self._segments and self._segments[-1].first_index >= from_index:
             self.nbytes_in_memory -= self._segments.pop().nbytes
             self._firsts.pop()
         if self._segments and self._segments[-1].last_index >= from_index:
-            whole = self._segments[-1]
-            kept = whole.slice(whole.first_index, from_index - 1)
-            self.nbytes_in_memory += kept.nbytes - whole.nbytes
+            last = self._segments[-1]
+            kept = last.slice(last.first_index, from_index - 1)
+            self.nbytes_in_memory += kept.nbytes - last.nbytes
             self._segments[-1] = kept
         self.last_index = from_index - 1
         self.last_term = last_term
@@ -116,7 +116,7 @@ class RaftLog:
         """Whether a log that ends so is at least as up to date as this one (thesis 3.6.1): term first, then index."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
-    def last_not_above(self, index: int, term: int) -> tuple[int, int]:
+    def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """The last entry at or before `index` whose term is at most `term`, as (index, its term).
 
         With this rule both sides of a conflict skip whole terms (paper section 5.3, end). Each row shows a log by its
@@ -151,9 +151,9 @@ class RaftLog:
             last = min(first + max_entries - 1, (self._firsts[0] if self._firsts else self.last_index + 1) - 1)
             return fill(self._reader.read(first, last, max_bytes), first, max_bytes, max_entries)
         # A message takes few segments: do not copy the list's whole rest to look at its beginning.
-        return fill(self._segments[at : at + MESSAGE_SEGMENTS], first, max_bytes, max_entries)
+        return fill(self._segments[at : at + MAX_SEGMENTS_PER_MESSAGE], first, max_bytes, max_entries)
 
-    def from_to(self, first: int, last: int, max_bytes: int, max_entries: int) -> list[Segment]:
+    def entries_between(self, first: int, last: int, max_bytes: int, max_entries: int) -> list[Segment]:
         """The entries `first` to `last`, both included, or the first of them within both budgets; at least one."""
         at = bisect_right(self._firsts, first) - 1
         if at < 0:
@@ -162,7 +162,7 @@ class RaftLog:
         segments = self._segments[at : bisect_right(self._firsts, last)]
         return fill(segments, first, max_bytes, min(last - first + 1, max_entries))
 
-    def cut(self, index: int, term: int) -> None:
+    def compact(self, index: int, term: int) -> None:
         """Drop the entries up to `index`, the last of which is of `term`, for good."""
         require(index <= self.durable_index, f"entry {index} is cut, and durable are those up to {self.durable_index}")
         if index > self.base_index:
@@ -172,7 +172,7 @@ class RaftLog:
     def restore(self, index: int, term: int) -> None:
         """Drop the entries up to `index`: a snapshot on the disk has them, and they match this log's."""
         self.durable_index = max(self.durable_index, index)
-        self.cut(index, term)
+        self.compact(index, term)
 
     def reset(self, index: int, term: int) -> None:
         """Drop all entries: a snapshot on the disk ends with `index`, and nothing of this log belongs behind it."""

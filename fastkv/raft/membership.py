@@ -16,9 +16,9 @@ import json
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
-REMEMBERED_DISKS = 64
+MAX_REMOVED_DISKS = 64
 """How many removed members' disks are remembered. A removed member that comes back is told why nobody talks to it."""
-MEMBERS_LIMIT = 64
+MAX_MEMBERS = 64
 
 
 class ChangeRefused(Exception):
@@ -115,19 +115,19 @@ class Membership:
         if not body:
             return cls()
         try:
-            said = json.loads(body)
+            fields = json.loads(body)
             members = tuple(
                 Member(
                     str(m["id"]), str(m["raft"]), str(m["http"]), int(m["disk"]), bool(m["promote"]), str(m["replaces"])
                 )
-                for m in said["members"]
+                for m in fields["members"]
             )
             return cls(
                 members,
-                tuple(str(voter) for voter in said["voters"]),
-                tuple(str(voter) for voter in said["outgoing"]),
-                tuple(int(disk) for disk in said["removed"]),
-                int(said.get("version", 1)),
+                tuple(str(voter) for voter in fields["voters"]),
+                tuple(str(voter) for voter in fields["outgoing"]),
+                tuple(int(disk) for disk in fields["removed"]),
+                int(fields.get("version", 1)),
             )
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"not a membership: {error!r}") from error
@@ -145,16 +145,16 @@ class Membership:
 
     def final(self) -> Membership:
         """The second step (C_new): only the new voters decide, and those who have lost their vote are removed."""
-        gone = [m for m in self.members if m.node_id in self.outgoing and m.node_id not in self.voters]
-        return replace(self, outgoing=()).without(gone)
+        removed = [m for m in self.members if m.node_id in self.outgoing and m.node_id not in self.voters]
+        return replace(self, outgoing=()).without(removed)
 
-    def without(self, gone: Iterable[Member]) -> Membership:
+    def without(self, removed: Iterable[Member]) -> Membership:
         """This membership without those members."""
-        gone = list(gone)
-        ids = {member.node_id for member in gone}
-        disks = (*self.removed, *(member.disk for member in gone if member.disk))
+        removed = list(removed)
+        ids = {member.node_id for member in removed}
+        disks = (*self.removed, *(member.disk for member in removed if member.disk))
         return replace(
-            self, members=tuple(m for m in self.members if m.node_id not in ids), removed=disks[-REMEMBERED_DISKS:]
+            self, members=tuple(m for m in self.members if m.node_id not in ids), removed=disks[-MAX_REMOVED_DISKS:]
         )
 
 
@@ -183,7 +183,7 @@ class Remove:
 
 
 @dataclass(frozen=True, slots=True)
-class Readdress:
+class UpdateAddress:
     """A member has moved; an empty address stays as it is."""
 
     node_id: str
@@ -192,7 +192,7 @@ class Readdress:
 
 
 @dataclass(frozen=True, slots=True)
-class NoteDisk:
+class RecordDisk:
     """A member has linked for the first time: from then on, only the node with that disk is this member."""
 
     node_id: str
@@ -200,7 +200,7 @@ class NoteDisk:
 
 
 @dataclass(frozen=True, slots=True)
-class NoteAddress:
+class RecordAddress:
     """A member has been found at another address.
 
     The log may still have that address for another member that has moved as well: nodes can swap addresses.
@@ -218,65 +218,65 @@ class RaiseVersion:
     version: int
 
 
-Change = AddMember | Promote | Remove | Readdress | NoteDisk | NoteAddress | RaiseVersion
+Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddress | RaiseVersion
 
 
-def plan(now: Membership, change: Change) -> Membership:
+def plan(current: Membership, change: Change) -> Membership:
     """The membership to propose: joint where voters change. ChangeRefused where it makes no sense."""
-    if now.outgoing:
+    if current.outgoing:
         raise ChangeRefused("another change of members is under way")
     if isinstance(change, AddMember):
-        return _added(now, change.member)
+        return _plan_add(current, change.member)
     if isinstance(change, RaiseVersion):
-        if change.version <= now.version:
-            raise ChangeRefused(f"the cluster speaks version {now.version} of the protocol already")
-        return replace(now, version=change.version)
-    member = now.get(change.node_id)
+        if change.version <= current.version:
+            raise ChangeRefused(f"the cluster speaks version {current.version} of the protocol already")
+        return replace(current, version=change.version)
+    member = current.get(change.node_id)
     if member is None:
         raise ChangeRefused(f"there is no member {change.node_id!r}")
     if isinstance(change, Remove):
-        return _removed(now, member)
+        return _plan_remove(current, member)
     if isinstance(change, Promote):
-        return _promoted(now, member)
-    if isinstance(change, NoteDisk):
+        return _plan_promote(current, member)
+    if isinstance(change, RecordDisk):
         if member.disk:
             raise ChangeRefused(f"{member.node_id} is already known by its disk {member.disk:#x}")
-        return now.with_member(replace(member, disk=change.disk))
-    if isinstance(change, Readdress):
-        _check_addresses(now, member.node_id, change.raft, change.http)
-    return now.with_member(replace(member, raft=change.raft or member.raft, http=change.http or member.http))
+        return current.with_member(replace(member, disk=change.disk))
+    if isinstance(change, UpdateAddress):
+        _check_addresses(current, member.node_id, change.raft, change.http)
+    return current.with_member(replace(member, raft=change.raft or member.raft, http=change.http or member.http))
 
 
-def _added(now: Membership, member: Member) -> Membership:
+def _plan_add(current: Membership, member: Member) -> Membership:
     if not member.node_id:
         raise ChangeRefused("a member has an id")
-    if now.get(member.node_id) is not None:
+    if current.get(member.node_id) is not None:
         raise ChangeRefused(f"there is a member {member.node_id!r} already; remove it first, or take another id")
-    if len(now.members) >= MEMBERS_LIMIT:
-        raise ChangeRefused(f"a cluster has at most {MEMBERS_LIMIT} members")
-    if member.replaces and member.replaces not in now.voters:
+    if len(current.members) >= MAX_MEMBERS:
+        raise ChangeRefused(f"a cluster has at most {MAX_MEMBERS} members")
+    if member.replaces and member.replaces not in current.voters:
         raise ChangeRefused(f"there is no voter {member.replaces!r} to replace")
-    _check_addresses(now, member.node_id, member.raft, member.http)
-    return now.with_member(member)
+    _check_addresses(current, member.node_id, member.raft, member.http)
+    return current.with_member(member)
 
 
-def _check_addresses(now: Membership, node_id: str, raft: str, http: str) -> None:
-    for other in now.members:
+def _check_addresses(current: Membership, node_id: str, raft: str, http: str) -> None:
+    for other in current.members:
         if other.node_id != node_id and ((raft and raft == other.raft) or (http and http == other.http)):
             raise ChangeRefused(f"{other.node_id} has the address {raft if raft == other.raft else http} already")
 
 
-def _removed(now: Membership, member: Member) -> Membership:
-    if member.node_id not in now.voters:
-        return now.without([member])
-    if now.voters == (member.node_id,):
+def _plan_remove(current: Membership, member: Member) -> Membership:
+    if member.node_id not in current.voters:
+        return current.without([member])
+    if current.voters == (member.node_id,):
         raise ChangeRefused(f"{member.node_id} is the only voter")
-    return now.joint(voter for voter in now.voters if voter != member.node_id)
+    return current.joint(voter for voter in current.voters if voter != member.node_id)
 
 
-def _promoted(now: Membership, member: Member) -> Membership:
-    if member.node_id in now.voters:
+def _plan_promote(current: Membership, member: Member) -> Membership:
+    if member.node_id in current.voters:
         raise ChangeRefused(f"{member.node_id} is a voter already")
-    voters = {*now.voters, member.node_id} - {member.replaces}
+    voters = {*current.voters, member.node_id} - {member.replaces}
     promoted = replace(member, promote=False, replaces="")
-    return now.with_member(promoted).joint(voters)
+    return current.with_member(promoted).joint(voters)

@@ -38,7 +38,7 @@ SNAPSHOT: Final = 12
 TRANSFERRED: Final = 1
 """The `context` of a VOTE that the leader has asked for: members answer it even if they hear a leader."""
 
-COUNTED = frozenset({PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, APPEND_REPLY, HEARTBEAT_REPLY})
+QUORUM_KINDS = frozenset({PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, APPEND_REPLY, HEARTBEAT_REPLY})
 """Kinds that count towards a majority, or begin a candidacy. They count only if the sender is surely that member."""
 
 URGENT: Final = frozenset(

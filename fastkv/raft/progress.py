@@ -13,13 +13,13 @@ from typing import Final
 
 PROBE: Final = 0
 REPLICATE: Final = 1
-CUT: Final = 2
+NEEDS_SNAPSHOT: Final = 2
 
 
 class Progress:
     """One follower, as seen by the leader of one term."""
 
-    __slots__ = ("_inflight", "check_due", "heard", "inflight_bytes", "match", "next", "probing", "state")
+    __slots__ = ("_inflight", "check_due", "inflight_bytes", "last_active_tick", "match", "next", "probing", "state")
 
     def __init__(self, next_index: int, now: int) -> None:
         self.state = PROBE
@@ -31,7 +31,7 @@ class Progress:
         """A probe is under way: send no second one."""
         self.check_due = False
         """A heartbeat interval has passed since it was last asked whether anything was lost."""
-        self.heard = now
+        self.last_active_tick = now
         """The tick in which it was last heard from; at first the current one, so that it has time to answer."""
         self.inflight_bytes = 0
         self._inflight: deque[tuple[int, int]] = deque()
@@ -50,22 +50,22 @@ class Progress:
         inflight = self._inflight
         while inflight and inflight[0][0] <= index:
             self.inflight_bytes -= inflight.popleft()[1]
-        news = index > self.match
-        if news:
+        updated = index > self.match
+        if updated:
             self.match = index
             self.next = max(self.next, index + 1)
         if self.state != REPLICATE and index >= self.match:
             self.state = REPLICATE
             self.next = self.match + 1
             self.probing = False
-        return news
+        return updated
 
-    def refused(self, rejected_index: int, next_index: int) -> bool:
+    def rejected(self, rejected_index: int, next_index: int) -> bool:
         """The follower has no entry `rejected_index` that matches; `next_index` is where to try. False when stale."""
         if self.state == REPLICATE:
             if rejected_index <= self.match:
                 return False
-            self.back_to_probe()
+            self.become_probe()
             return True
         if rejected_index != self.next - 1:
             return False            # an answer to a probe before this one
@@ -73,12 +73,12 @@ class Progress:
         self.probing = False
         return True
 
-    def cut_off(self) -> None:
+    def require_snapshot(self) -> None:
         """It needs entries that were cut: none are sent to it until it says that it has restored a snapshot."""
-        self.back_to_probe()
-        self.state = CUT
+        self.become_probe()
+        self.state = NEEDS_SNAPSHOT
 
-    def back_to_probe(self) -> None:
+    def become_probe(self) -> None:
         """Entries under way may be lost: find out again up to where the logs match."""
         if self.state == REPLICATE:
             # Only here is `match` known; while probing it may still be 0, and `next` is the better knowledge.

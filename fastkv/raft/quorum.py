@@ -11,7 +11,7 @@ from typing import Final
 
 WON: Final = 1
 LOST: Final = -1
-OPEN: Final = 0
+PENDING: Final = 0
 
 
 def size(voters: Collection[str]) -> int:
@@ -19,7 +19,7 @@ def size(voters: Collection[str]) -> int:
     return len(voters) // 2 + 1
 
 
-def common(values: list[int]) -> int:
+def majority_value(values: list[int]) -> int:
     """The largest value that a majority of these has reached. The list is sorted."""
     values.sort()
     return values[-(len(values) // 2 + 1)]
@@ -30,7 +30,7 @@ def reached(voters: Collection[str], value_of: Mapping[str, int], outgoing: Coll
 
     With match indexes it is the index that a majority holds, with acknowledged rounds the confirmed round.
     """
-    value = common([value_of.get(voter, 0) for voter in voters])
+    value = majority_value([value_of.get(voter, 0) for voter in voters])
     return min(value, reached(outgoing, value_of)) if outgoing else value
 
 
@@ -45,4 +45,4 @@ def tally(voters: Collection[str], votes: Mapping[str, bool], outgoing: Collecti
         return WON
     if refused > len(voters) - size(voters):
         return LOST
-    return OPEN
+    return PENDING

@@ -18,11 +18,11 @@ from collections import deque
 from fastkv.raft import quorum
 from fastkv.raft.membership import Membership
 
-WAITING_LIMIT = 1024
+MAX_PENDING_READS = 1024
 """How many questions of one kind may wait; further ones fail."""
 
 
-class Asked:
+class ReadRequest:
     """A read that takes part in a round."""
 
     def __init__(self, round_number: int, node_id: str, context: int, index: int) -> None:
@@ -37,15 +37,15 @@ class ReadRounds:
     `newest_round` is the last round of this member's earlier terms: answers to those confirm nothing.
     """
 
-    __slots__ = ("_confirmed", "_early", "_unsent", "_waiting", "answered")
+    __slots__ = ("_confirmed", "_early", "_unsent", "_waiting", "acked_rounds")
 
     def __init__(self, newest_round: int) -> None:
         self._confirmed = newest_round
-        self.answered: dict[str, int] = {}
+        self.acked_rounds: dict[str, int] = {}
         """The newest round that each member has answered."""
         self._early: list[tuple[str, int]] = []
         self._unsent: list[tuple[str, int]] = []
-        self._waiting: deque[Asked] = deque()
+        self._waiting: deque[ReadRequest] = deque()
 
     @property
     def round_due(self) -> bool:
@@ -53,15 +53,15 @@ class ReadRounds:
         return bool(self._unsent)
 
     @property
-    def under_way(self) -> bool:
+    def in_flight(self) -> bool:
         """Whether reads wait for a round to be confirmed."""
         return bool(self._waiting)
 
-    def ask(self, node_id: str, context: int, *, knows_commit: bool) -> bool:
+    def add(self, node_id: str, context: int, *, knows_commit: bool) -> bool:
         """Somebody asks for a read index. False where too many wait already."""
         if knows_commit:
             self._unsent.append((node_id, context))
-        elif len(self._early) < WAITING_LIMIT:
+        elif len(self._early) < MAX_PENDING_READS:
             self._early.append((node_id, context))
         else:
             return False
@@ -76,23 +76,23 @@ class ReadRounds:
     def begin(self, round_number: int, commit_index: int) -> None:
         """A round of heartbeats is about to leave, and the reads before it take part in it."""
         for node_id, context in self._unsent:
-            self._waiting.append(Asked(round_number, node_id, context, commit_index))
+            self._waiting.append(ReadRequest(round_number, node_id, context, commit_index))
         self._unsent = []
 
     def acknowledged(self, node_id: str, round_number: int, membership: Membership) -> int:
         """A member accepted this leader after that round began. Returns the round that this confirms, or 0."""
-        if round_number <= self.answered.get(node_id, 0):
+        if round_number <= self.acked_rounds.get(node_id, 0):
             return 0
-        self.answered[node_id] = round_number
+        self.acked_rounds[node_id] = round_number
         if round_number <= self._confirmed:
             return 0
-        confirmed = quorum.reached(membership.voters, self.answered, membership.outgoing)
+        confirmed = quorum.reached(membership.voters, self.acked_rounds, membership.outgoing)
         if confirmed <= self._confirmed:
             return 0
         self._confirmed = confirmed
         return confirmed
 
-    def take(self, round_number: int) -> list[Asked]:
+    def pop_confirmed(self, round_number: int) -> list[ReadRequest]:
         """The reads of the rounds up to that one, which is confirmed."""
         waiting, taken = self._waiting, []
         while waiting and waiting[0].round <= round_number:

@@ -57,5 +57,5 @@ class Ready:
         """Set when another membership is in force: who is to be reached, and where."""
         self.snapshot_wanted = 0
         """The leader has cut entries that this member needs: fetch a snapshot of this index or later. 0: none."""
-        self.full = False
+        self.has_more = False
         """A budget was reached, and the next Ready goes on with the rest. First handle what else has been waiting."""

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from fastkv.raft.raft import Raft
 
 
-def tell_cut(raft: Raft, peer: str) -> None:
+def send_snapshot_required(raft: Raft, peer: str) -> None:
     """Leader: entries that `peer` needs are cut; a snapshot at our base or later helps it."""
     raft.send(
         Message(
@@ -28,7 +28,7 @@ def tell_cut(raft: Raft, peer: str) -> None:
     )
 
 
-def heard_snapshot(raft: Raft, message: Message) -> None:
+def handle_snapshot(raft: Raft, message: Message) -> None:
     """Follower: the entries that this member needs were cut. Late messages change nothing that is committed."""
     follower.follow(raft, message)
     if message.index > raft.commit_index:
@@ -44,7 +44,7 @@ def restored(raft: Raft, index: int, term: int, membership: Membership, *, log_k
     otherwise discard the whole log (thesis figure 5.3). The caller says which of the two with `log_kept`, and has done
     the same to the log on the disk before.
     """
-    require(raft.office is None, "a leader needs no snapshot")
+    require(raft.leader_state is None, "a leader needs no snapshot")
     # A snapshot from before the first change of members does not name them: they are the cluster's founders.
     membership = membership or raft.history.oldest
     require(index > raft.applied_index, f"a snapshot of entry {index} goes back from {raft.applied_index}")

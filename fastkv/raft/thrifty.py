@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from fastkv.raft.progress import REPLICATE, Progress
 
 
-class Spares:
+class DeferredFollowers:
     """The followers that one leader does without, for `entries` and for `rounds`."""
 
     __slots__ = ("entries", "rounds")
@@ -31,8 +31,8 @@ class Spares:
             if progress.match < index < progress.next and progress.state == REPLICATE:
                 self.entries.add(peer)
 
-    def confirmed(self, round_number: int, peers: tuple[str, ...], answered: Mapping[str, int]) -> None:
-        """A round was confirmed; `answered` has the newest round that each member has answered."""
+    def confirmed(self, round_number: int, peers: tuple[str, ...], acked_rounds: Mapping[str, int]) -> None:
+        """A round was confirmed; `acked_rounds` has the newest round that each member has answered."""
         for peer in peers:
-            if answered.get(peer, 0) < round_number:
+            if acked_rounds.get(peer, 0) < round_number:
                 self.rounds.add(peer)

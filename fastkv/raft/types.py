@@ -30,14 +30,14 @@ class Overloaded(ProposalRefused):
     """More bytes are appended and not yet committed than the configuration allows."""
 
 
-class InvariantBroken(AssertionError):
+class InvariantViolation(AssertionError):
     """What Raft guarantees does not hold. Raised also under `python -O`: the node has to stop before it does harm."""
 
 
-def require(holds: bool, invariant: str) -> None:
+def require(condition: bool, invariant: str) -> None:
     """Stop the node where an invariant is broken."""
-    if not holds:
-        raise InvariantBroken(invariant)
+    if not condition:
+        raise InvariantViolation(invariant)
 
 
 @dataclass(slots=True)

@@ -4,40 +4,40 @@ from __future__ import annotations
 
 from collections import deque
 
-from fastkv.raft.types import InvariantBroken
+from fastkv.raft.types import InvariantViolation
 from fastkv.raft_log_types import Segment
 
 
 class _Write:
-    __slots__ = ("last_index", "lasting_index", "term")
+    __slots__ = ("last_index", "term", "valid_index")
 
     def __init__(self, last: Segment) -> None:
-        self.last_index = self.lasting_index = last.last_index
-        """Of its entries, those up to `lasting_index` have not been replaced since."""
+        self.last_index = self.valid_index = last.last_index
+        """Of its entries, those up to `valid_index` have not been replaced since."""
         self.term = last.term
 
     def __repr__(self) -> str:
         return f"entry {self.last_index} of term {self.term}"
 
 
-class WritesUnderWay:
+class UnstableWrites:
     """The writes under way, in the order in which they began. The disk ends them in the same order."""
 
     def __init__(self) -> None:
         self._writes: deque[_Write] = deque()
 
-    def began(self, last: Segment) -> None:
+    def begin(self, last: Segment) -> None:
         """A write whose last run of entries is this one."""
         self._writes.append(_Write(last))
 
-    def replaced(self, from_index: int) -> None:
+    def truncate(self, from_index: int) -> None:
         """The entries from `from_index` on were dropped from the log, including those in writes under way."""
         for write in self._writes:
-            write.lasting_index = min(write.lasting_index, from_index - 1)
+            write.valid_index = min(write.valid_index, from_index - 1)
 
-    def ended(self, index: int, term: int) -> int:
+    def complete(self, index: int, term: int) -> int:
         """The oldest write, which ends with this entry, is on the disk. Returns up to where its entries still count."""
         write = self._writes.popleft() if self._writes else None
         if write is None or (write.last_index, write.term) != (index, term):
-            raise InvariantBroken(f"entry {index} of term {term} is persisted, and the write under way is {write}")
-        return write.lasting_index
+            raise InvariantViolation(f"entry {index} of term {term} is persisted, and the write under way is {write}")
+        return write.valid_index

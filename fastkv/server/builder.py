@@ -19,8 +19,8 @@ from typing import Any
 from fastkv.config import OFF, NodeConfig
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import Addresses, Node, NodeParameters, Transport
-from fastkv.node.members import founders
-from fastkv.node.versions import check_speaks
+from fastkv.node.members import initial_membership
+from fastkv.node.versions import check_version_supported
 from fastkv.offline import postgres
 from fastkv.raft import Membership, Raft, RaftLog, RaftParameters
 from fastkv.server.memory_limit import usable_bytes
@@ -207,7 +207,7 @@ class NodeBuilder:
         """The founders of the cluster: the members in the configuration, until the log names others."""
         if self._config.cluster.join or self._directory.joins:
             return Membership()         # the cluster exists already, and will tell who belongs to it
-        return founders(self._config.cluster)
+        return initial_membership(self._config.cluster)
 
     # -- the node ------------------------------------------------------------------------------------------------------
 
@@ -224,7 +224,7 @@ class NodeBuilder:
         """The node, over a transport; see `Node` for the callbacks."""
         limits = self._config.limits
         raft = self._raft()
-        check_speaks(raft.membership, self._config.cluster.protocol_version, str(self._config.data_dir))
+        check_version_supported(raft.membership, self._config.cluster.protocol_version, str(self._config.data_dir))
         node = Node(
             self._parameters(),
             raft,
@@ -239,7 +239,7 @@ class NodeBuilder:
             count_time=count_time,
             on_members=on_members,
             on_removed=on_removed,
-            on_disowned=self._directory.record_join,
+            on_bootstrap_rejected=self._directory.record_join,
             report=report,
             value_limit_bytes=limits.value_bytes,
             open_limit_bytes=self._config.raft.open_limit_bytes,
@@ -265,12 +265,12 @@ class NodeBuilder:
             snapshot_chunk_bytes=raft.snapshot_chunk_bytes,
             snapshot_window_bytes=raft.snapshot_window_bytes,
             snapshot_timeout_ticks=self._ticks(raft.snapshot_timeout_ms),
-            rest_ticks=TICKS_PER_HEARTBEAT,
+            member_update_ticks=TICKS_PER_HEARTBEAT,
             idle_ticks=self._ticks(IDLE_MS),
-            disk_patience_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
+            max_disk_lag_ticks=self._ticks(max(MAX_DISK_LAG_MS, 2 * raft.election_timeout_ms)),
             watches=limits.watches,
             watch_unread_bytes=limits.watch_bytes,
-            watch_mark_ticks=self._ticks(WATCH_PROGRESS_MS),
+            watch_progress_ticks=self._ticks(WATCH_PROGRESS_MS),
             lease_reads=raft.reads == "lease",
             raft_address=str(own.raft),
             http_address=str(own.http),

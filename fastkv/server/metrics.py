@@ -20,7 +20,7 @@ from prometheus_client.registry import Collector
 
 from fastkv._core.log import wal_writer
 from fastkv.node import NodeStatus
-from fastkv.node.eligibility import Reason, reason_name
+from fastkv.node.eligibility import TransferReason, reason_name
 from fastkv.raft import LEADER
 from fastkv.server.process_metrics import ProcessMetrics
 from fastkv.service.request_metrics import Distribution, Requests
@@ -42,7 +42,7 @@ _ALERT_CODES = {
 _PREINITIALIZED = tuple((op, code) for op, codes in _ALERT_CODES.items() for code in codes)
 """Shown also while they are 0: Prometheus sees the first failure as an increase only if it has seen the 0 before."""
 
-_REASONS = tuple(reason_name(number) for number in (None, *Reason))
+_REASONS = tuple(reason_name(number) for number in (None, *TransferReason))
 
 
 @dataclass(slots=True, kw_only=True)

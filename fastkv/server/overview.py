@@ -16,7 +16,7 @@ from typing import Any
 from fastkv._core.operations import OPERATIONS
 from fastkv.api.redis import server as redis_server
 from fastkv.node import NodeStatus
-from fastkv.node.members import part_in
+from fastkv.node.members import member_role
 from fastkv.raft import LEADER
 from fastkv.server.metrics import NodeStats
 from fastkv.service.node_service import ROLE_NAMES
@@ -60,7 +60,7 @@ class Overview:
             self._leaderships.append({"at_ms": _now_ms(), "leader": leader or None, "term": term, "reason": None})
             node = self._status()
             if leader == node.node_id:
-                reason = self._leaderships[-1]["reason"] = node.leads_because
+                reason = self._leaderships[-1]["reason"] = node.election_reason
                 self._began.append((term, reason))
                 self.leads_because[reason] += 1
 
@@ -106,7 +106,7 @@ class Overview:
         for member in node.membership.members:
             node_id = member.node_id
             described = self._own(node, now_ms) if node_id == node.node_id else _other(node, node_id, now_ms)
-            address = {"address": member.raft, "http": member.http, "role": part_in(node.membership, node_id)}
+            address = {"address": member.raft, "http": member.http, "role": member_role(node.membership, node_id)}
             members.append({"id": node_id, **address, **described, "lag": lags.get(node_id)})
         return {
             "now_ms": now_ms,
@@ -147,7 +147,7 @@ def _other(node: NodeStatus, node_id: str, now_ms: int) -> dict[str, Any]:
     if status is None:
         unknown = dict.fromkeys(("commit_index", "applied_index", "heard_ms", "counted_at_ms", "load"))
         return {"state": "Unknown", "term": 0, **unknown, "round_trips_ms": {}}
-    heard_ms = node.heard_ms[node_id]
+    heard_ms = node.status_age_ms[node_id]
     return {
         "state": ROLE_NAMES[status.role],
         "term": status.term,

@@ -149,7 +149,7 @@ class Runtime:
             on_linked=self._on_linked,
             on_lost=self._on_lost,
             on_refused=self._on_refused,
-            cluster_version=lambda: self.node.versions.in_force,
+            cluster_version=lambda: self.node.versions.in_log,
             encryption=encryption,
         )
         transport: Transport = self.links
@@ -375,7 +375,7 @@ class Runtime:
         self.overview.record_leader(node.leader, node.term)
         if node.role == LEADER:
             self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)
-        extra = {"reason": node.leads_because} if node.role == LEADER else None
+        extra = {"reason": node.election_reason} if node.role == LEADER else None
         log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "not known", extra=extra)
 
     def _on_alarm_change(self) -> None:

@@ -86,7 +86,7 @@ class Scheduler:
         self._scheduled = False
         self._iterations += 1
         if self._iterations % CPU_SAMPLE_ITERATIONS == 0:
-            node.gathering.wanted = self._cpu_pressure.was_contended(self._loop.time())
+            node.batcher.enabled = self._cpu_pressure.was_contended(self._loop.time())
         try:
             node.pump()
         except Exception as error:
@@ -98,7 +98,7 @@ class Scheduler:
         if node.alarm != self._alarm:
             self._alarm = node.alarm
             self._on_alarm()
-        if self._idle is not None and not (node.resting.busy or node.ingress.writes_bytes or self._idle.done()):
+        if self._idle is not None and not (node.idle.busy or node.ingress.writes_bytes or self._idle.done()):
             self._idle.set_result(None)
 
     def _tick(self, passed: int) -> None:
@@ -116,7 +116,7 @@ class Scheduler:
             self._on_fatal(error)
 
     def _idle_ticks(self) -> int:
-        return self.node.resting.ticks()
+        return self.node.idle.sleep_ticks()
 
     def _on_durable(self) -> None:
         try:

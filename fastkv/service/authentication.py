@@ -70,8 +70,8 @@ class Authenticator:
         self._pending: dict[bytes, list[AuthCallback]] = {}
         """Who waits for each password that is being checked; a browser asks several times at once."""
         self._pool: ThreadPoolExecutor | None = None
-        node.guard.asks = enabled
-        node.guard.on_rules = self.reload
+        node.guard.auth_required = enabled
+        node.guard.on_auth_change = self.reload
         self.reload()
 
     def reload(self) -> None:
@@ -211,7 +211,7 @@ class Authenticator:
         have users.
         """
         guard = self._node.guard
-        if not self.enabled or self.access.users or not guard.leads:
+        if not self.enabled or self.access.users or not guard.is_leader:
             return
         retry = partial(asyncio.get_running_loop().call_later, BOOTSTRAP_RETRY_S, self.bootstrap_admin, path)
         if not guard.is_settled:

@@ -14,7 +14,7 @@ from typing import Any, Protocol
 
 from fastkv.config import NodeConfig
 from fastkv.node import NodeStatus
-from fastkv.node.watches import Tell, Wanted
+from fastkv.node.watches import WatchCallback, WatchFilter
 from fastkv.service.authentication import AuthCallback
 from fastkv.service.principal import Caller
 from fastkv.service.rate_limits import RateLimiterRegistry
@@ -97,7 +97,7 @@ class Service(Protocol):
         """Tell all other nodes of a message. It may be lost, where a link is down or busy."""
 
     def watch(
-        self, caller: Caller, wanted: Wanted, after: int | None, tell: Tell, unread: Callable[[], int]
+        self, caller: Caller, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
         """Be told of changes, from now on or from those behind a revision. Call the answer to end it.
 

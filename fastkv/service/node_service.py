@@ -16,8 +16,8 @@ from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
 from fastkv.net.tls import Encryption
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
-from fastkv.node.log_inspect import PAGE_BYTES, described, first_of_page
-from fastkv.node.watches import Tell, Wanted, Watch
+from fastkv.node.log_inspect import PAGE_BYTES, describe_entries, page_start_index
+from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, LEARNER, PRE_CANDIDATE
 from fastkv.service.audit_log import audited
 from fastkv.service.authentication import AuthCallback, Authenticator
@@ -131,7 +131,7 @@ class NodeService:
             self.on_published(channel, message)
 
     def watch(
-        self, caller: Caller, wanted: Wanted, after: int | None, tell: Tell, unread: Callable[[], int]
+        self, caller: Caller, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
         """Be told of changes; see `service.Service.watch`."""
         watch: Watch | None = None
@@ -146,7 +146,7 @@ class NodeService:
             if ended:
                 return
             if _may_read(caller, *keys):        # the caller's token may have expired meanwhile
-                watch = self._node.watches.begin(wanted, after, tell, unread)
+                watch = self._node.watches.open(wanted, after, tell, unread)
             else:
                 tell(Status.PERMISSION_DENIED, 0, b"")
 
@@ -154,7 +154,7 @@ class NodeService:
             nonlocal ended
             ended = True
             if watch is not None:
-                self._node.watches.end(watch)
+                self._node.watches.cancel(watch)
 
         ingress = self._node.ingress
         if ingress.refuse_reads:
@@ -423,7 +423,7 @@ class NodeService:
     def _problems(self, node: NodeStatus) -> list[str]:
         archive = self._archive.problem if self._archive is not None else ""
         storage_problems = [node.fetch_problem, archive, node.store_away]
-        return [node.alarm, node.refusal, *node.doubts, *self._unreachable_peers(node), *storage_problems]
+        return [node.alarm, node.refusal, *node.identity_warnings, *self._unreachable_peers(node), *storage_problems]
 
     def _unreachable_peers(self, node: NodeStatus) -> list[str]:
         """While there is no leader: which nodes this one cannot find, and where it looks for them."""
@@ -437,7 +437,7 @@ class NodeService:
     def log(self, first: int, limit: int) -> dict[str, Any]:
         """A page of this node's log; see `service.Service.log`."""
         node = self._node.status()
-        first = first_of_page(first, limit, node.base_index, node.last_index)
+        first = page_start_index(first, limit, node.base_index, node.last_index)
         return {
             "node": self.config.node_id,
             "term": node.term,
@@ -446,7 +446,7 @@ class NodeService:
             "durable_index": node.durable_index,
             "commit_index": node.commit_index,
             "applied_index": node.applied_index,
-            "entries": described(self._node.entries(first, PAGE_BYTES, limit)),
+            "entries": describe_entries(self._node.entries(first, PAGE_BYTES, limit)),
         }
 
     def overview(self) -> dict[str, Any]:
@@ -473,7 +473,7 @@ def _checks(node: NodeStatus) -> dict[str, bool]:
     """The checks that a node has to pass to serve."""
     return {
         "leader": bool(node.leader),
-        "log": node.log_has_room,
+        "log": node.log_has_space,
         "checkpoint": node.store_keeps_up,
         "state": not node.alarm,
         "membership": not node.refusal,

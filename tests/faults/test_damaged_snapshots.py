@@ -14,7 +14,7 @@ from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.state.state_hash import hash_of
 from fastkv.errors import DamagedStore
 from fastkv.kv.store import Snapshot, SnapshotInfo, SnapshotRefused, StoreMeta
-from fastkv.node.hash_check import Audit
+from fastkv.node.hash_check import HashChecker
 from fastkv.node.snapshots import SnapshotServer
 from fastkv.storage.lmdb.format import NAMED_DATABASES, UNCHECKED_FORMAT, decode_meta, encode_meta
 from fastkv.storage.lmdb.snapshot import KIND, pending_install
@@ -72,14 +72,14 @@ def test_a_store_that_is_damaged_while_it_is_open_is_not_handed_on(full: Opened,
 
 def test_its_node_serves_nothing_from_then_on(full: Opened, tmp_path: Path) -> None:
     sent: list[bytes] = []
-    audit = Audit("node-1", patience_ticks=10)
+    audit = HashChecker("node-1", timeout_ticks=10)
     with full:
 
         def send(to: str, frame: bytes) -> bool:
             sent.append(frame)
             return True
 
-        server = SnapshotServer(full.store, send, parameters(), audit.accuse)
+        server = SnapshotServer(full.store, send, parameters(), audit.raise_alarm)
         damage(tmp_path / "one" / "store" / "data.mdb")
         ((*_, body),) = FrameReader(1 << 20).feed(encode_snapshot_request(SnapshotRequest(1, 0, 0, 0, 1000)))
         server.asked("node-2", body)

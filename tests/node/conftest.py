@@ -80,7 +80,7 @@ class Bench:
         protocol_version: int = 1,
         value_limit_bytes: int = 100,
         open_limit_bytes: int = 8192,
-        rest_ticks: int = 1,
+        member_update_ticks: int = 1,
     ) -> None:
         self.wire = Wire()
         self.disk = MemoryDisk()
@@ -117,7 +117,7 @@ class Bench:
             read_retry_ticks=20,
             status_ticks=10,
             status_expiry_ticks=30,
-            rest_ticks=rest_ticks,
+            member_update_ticks=member_update_ticks,
             waiting_limit_bytes=4096,
             log_memory_bytes=1 << 20,
             snapshot_log_bytes=1 << 20,

@@ -10,8 +10,8 @@ import pytest
 from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.node.admin import change_of
-from fastkv.raft import AddMember, Member, Message, Promote, Readdress, Remove
+from fastkv.node.admin import parse_change
+from fastkv.raft import AddMember, Member, Message, Promote, Remove, UpdateAddress
 from fastkv.raft.membership import plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, TIMEOUT_NOW
 from fastkv.raft_log_types import Segment
@@ -245,8 +245,8 @@ def test_a_frame_that_is_no_request_closes_the_link(three: Bench, body: bytes) -
 
 
 def test_requests_and_the_changes_they_ask_for() -> None:
-    assert change_of({"do": "add", "id": "d", "raft": "r:1"}) == AddMember(Member("d", "r:1", promote=True))
-    assert change_of(ADD) == AddMember(Member("node-4", "there:4", "there:84"))
-    assert change_of({"do": "promote", "id": "d"}) == Promote("d")
-    assert change_of({"do": "remove", "id": "d"}) == Remove("d")
-    assert change_of({"do": "update", "id": "d", "http": "h:1"}) == Readdress("d", "", "h:1")
+    assert parse_change({"do": "add", "id": "d", "raft": "r:1"}) == AddMember(Member("d", "r:1", promote=True))
+    assert parse_change(ADD) == AddMember(Member("node-4", "there:4", "there:84"))
+    assert parse_change({"do": "promote", "id": "d"}) == Promote("d")
+    assert parse_change({"do": "remove", "id": "d"}) == Remove("d")
+    assert parse_change({"do": "update", "id": "d", "http": "h:1"}) == UpdateAddress("d", "", "h:1")

@@ -19,7 +19,7 @@ def former() -> Bench:
     """The leader of a cluster whose other members have said nothing of their release."""
     bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3)
     bench.lead()
-    bench.node.guard.asks = True
+    bench.node.guard.auth_required = True
     return bench
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.node.batching import ENOUGH_BYTES, FEW, MOST_TICKS
+from fastkv.node.batching import MAX_DELAY_TICKS, SMALL_BATCH_WRITES, TARGET_BATCH_BYTES
 from fastkv.raft.messages import HEARTBEAT, Message
 from tests.node.conftest import Bench
 from tests.node.test_auth_guard import change_rules, finish_upgrade
@@ -15,11 +15,11 @@ from tests.node.test_versions import acknowledge
 @pytest.fixture
 def leader():
     """It has one batch under way."""
-    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3, value_limit_bytes=ENOUGH_BYTES)
+    bench = Bench(("node-1", "node-2", "node-3"), protocol_version=3, value_limit_bytes=TARGET_BATCH_BYTES)
     bench.lead()
     finish_upgrade(bench)
-    bench.node.gathering.wanted = True
-    for _ in range(FEW + 1):
+    bench.node.batcher.enabled = True
+    for _ in range(SMALL_BATCH_WRITES + 1):
         bench.put(b"first")
     bench.node.pump()
     assert under_way(bench) == 1
@@ -44,7 +44,7 @@ def test_writes_of_several_turns_become_one_batch(leader):
 
 
 def test_with_processors_to_spare_nothing_waits(leader):
-    leader.node.gathering.wanted = False
+    leader.node.batcher.enabled = False
     leader.put(b"a")
     leader.node.pump()
     assert under_way(leader) == 2
@@ -60,7 +60,7 @@ def test_nor_behind_a_few_writes(leader):
 
 def test_a_batch_that_is_large_enough_does_not_wait(leader):
     wakes = leader.wakes
-    leader.put(b"a", bytes(ENOUGH_BYTES))
+    leader.put(b"a", bytes(TARGET_BATCH_BYTES))
     assert leader.wakes > wakes
     leader.node.pump()
     assert under_way(leader) == 2
@@ -68,7 +68,7 @@ def test_a_batch_that_is_large_enough_does_not_wait(leader):
 
 def test_writes_do_not_wait_for_a_slow_majority(leader):
     leader.put(b"a")
-    leader.ticks(MOST_TICKS - 1)
+    leader.ticks(MAX_DELAY_TICKS - 1)
     assert under_way(leader) == 1
     wakes = leader.wakes
     leader.node.tick()
@@ -91,7 +91,7 @@ def test_they_go_to_the_next_leader(leader):
 
 
 def test_they_do_not_outlast_the_rules_that_let_them_in(leader):
-    leader.node.guard.asks = True
+    leader.node.guard.auth_required = True
     answers = leader.put(b"a")
     outcome = change_rules(leader)
     acknowledge(leader)

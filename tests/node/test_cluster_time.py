@@ -68,7 +68,7 @@ class Peer:
         """As gossip answers."""
         return SimpleNamespace(time=self.told[node_id]) if node_id in self.told else None
 
-    def tell_soon(self) -> None:
+    def broadcast_soon(self) -> None:
         """As gossip does it: the others hear this node's status now."""
         for peer in self.group.peers:
             if peer is not self and self.group.linked:
@@ -79,11 +79,11 @@ class Peer:
         self.take(other.node_id, other.status())
 
     def status(self) -> Status:
-        return self.time.told(), self.time.read_clocks()
+        return self.time.time_and_term(), self.time.read_clocks()
 
     def take(self, node_id: str, status: Status) -> None:
         self.told[node_id] = status[0]
-        self.time.heard(node_id, *status)
+        self.time.handle_status(node_id, *status)
 
     def catch_up(self, entries: int = 1 << 30) -> None:
         """Apply what is committed."""
@@ -138,7 +138,7 @@ class Group:
             peer.catch_up()
             self.peers[0].hear(peer)
         self.peers[0].time.tick(1)
-        assert self.peers[0].time.may_write
+        assert self.peers[0].time.can_propose
         self.spread(self.peers[0])
         return tuple(self.peers)
 
@@ -150,7 +150,7 @@ class Group:
                 peer.hear(leader)
 
     def put(self, leader: Peer, key: bytes, ttl_ms: int) -> None:
-        leader.time.write_down()
+        leader.time.propose_time()
         self.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, b"", lease=TTL_FLAG | ttl_ms))
         leader.catch_up()
 
@@ -159,7 +159,7 @@ class Group:
         while leader.keys:
             self.now_ms += step_ms
             leader.time.tick(1)
-            leader.time.end_what_is_due()
+            leader.time.expire_due()
             leader.catch_up()
         return self.now_ms
 
@@ -172,9 +172,9 @@ def test_a_new_leader_neither_restarts_nor_forgives_a_deadline() -> None:
     group.spread(first)
     group.now_ms = 6_000            # nobody leads for two seconds
     group.elect(second)
-    assert not second.time.may_write, "it does not know yet what the one before has written"
+    assert not second.time.can_propose, "it does not know yet what the one before has written"
     second.catch_up()
-    assert second.time.may_write
+    assert second.time.can_propose
     assert 10_000 <= group.gone_at(second) <= 10_000 + 2_000 * DRIFT + 2
 
 
@@ -250,7 +250,7 @@ def test_an_entry_that_waited_through_an_outage_does_not_turn_the_time_back() ->
     group.linked = True
     group.elect(second)
     second.catch_up()
-    second.time.write_down()        # the others have it, and for a minute nobody can commit it
+    second.time.propose_time()        # the others have it, and for a minute nobody can commit it
     group.now_ms = 60_000
     group.elect(first)
     first.catch_up()
@@ -265,7 +265,7 @@ def test_a_restarted_node_learns_the_time_from_another() -> None:
     third.ahead_ms = HOUR_MS
     third.start()
     third.catch_up()
-    assert third.time.told()[1] == 0, "a guess"
+    assert third.time.time_and_term()[1] == 0, "a guess"
     group.now_ms = 5_000
     third.hear(second)
     assert 0 <= BEGIN_MS + 5_000 - third.time.now_ms <= 5_000 * DRIFT + 1
@@ -281,11 +281,11 @@ def test_a_leader_that_hears_the_time_after_its_first_entry_needs_no_other_one_t
     group.elect(third)
     third.catch_up()
     third.time.tick(1)
-    assert not third.time.may_write
+    assert not third.time.can_propose
     third.hear(first)
-    assert not third.time.may_write, "that is the time of an earlier leader"
+    assert not third.time.can_propose, "that is the time of an earlier leader"
     third.time.tick(2)
-    assert third.time.may_write
+    assert third.time.can_propose
 
 
 @pytest.mark.parametrize("ahead_ms", [(0, 0, 0), (HOUR_MS, 0, 0), (0, HOUR_MS, 0), (0, -HOUR_MS, 0)])
@@ -300,7 +300,7 @@ def test_when_all_were_down_the_middle_wall_clock_counts(ahead_ms: tuple[int, ..
     group.elect(first)
     first.catch_up()
     first.time.tick(1)
-    assert not first.time.may_write, "it has heard from nobody"
+    assert not first.time.can_propose, "it has heard from nobody"
     for peer in group.peers[1:]:
         peer.catch_up()
         first.hear(peer)
@@ -322,7 +322,7 @@ def restart_all(group: Group, leader: Peer) -> None:
         if peer is not leader:
             leader.hear(peer)
     leader.time.tick(1)
-    assert leader.time.may_write
+    assert leader.time.can_propose
 
 
 def lagging_group(by_ms: int) -> tuple[Group, Peer]:
@@ -346,7 +346,7 @@ def run_for(group: Group, leader: Peer, duration_ms: int) -> None:
             if peer is not leader:
                 leader.hear(peer)
         leader.time.tick(1)
-        leader.time.end_what_is_due()
+        leader.time.expire_due()
         group.spread(leader)
 
 
@@ -368,9 +368,9 @@ def test_a_status_that_waited_for_a_paused_follower_causes_no_lag(new_term: bool
 def test_an_old_status_of_an_older_release_causes_no_lag() -> None:
     group = Group(drift=0.001)
     first, second, _ = group.begin()
-    waiting = first.time.told()
+    waiting = first.time.time_and_term()
     group.now_ms += 3_000
-    second.time.heard(first.node_id, waiting)
+    second.time.handle_status(first.node_id, waiting)
     assert 0 <= lag_ms(second) <= 3 + ROUNDED_MS
 
 
@@ -434,7 +434,7 @@ def test_the_time_does_not_catch_up_while_a_ttl_waits_to_be_applied() -> None:
     group, leader = lagging_group(3_000)
     for peer in group.peers[::2]:
         leader.hear(peer)
-    leader.time.write_down()
+    leader.time.propose_time()
     group.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"", lease=TTL_FLAG | 10_000))
     leader.catch_up(1)
     group.now_ms += 1_000
@@ -472,10 +472,10 @@ def test_clocks_of_fewer_than_half_end_nothing_early_whoever_is_heard_first() ->
         group.elect(first)
         first.catch_up()
         for heard, peer in enumerate(group.peers[1:], 2):
-            assert not first.time.may_write
+            assert not first.time.can_propose
             first.hear(peer)
             first.time.tick(heard)
-            if first.time.may_write:
+            if first.time.can_propose:
                 break
         assert heard == count // 2 + 1, "a majority"
         assert first.time.now_ms == BEGIN_MS
@@ -489,7 +489,7 @@ def test_what_another_leader_has_cut_off_is_not_waited_for() -> None:
     kept = len(group.segments)
     group.now_ms = 1_001
     for _ in range(5):
-        first.time.write_down()     # nobody else gets these
+        first.time.propose_time()     # nobody else gets these
     first.time.tick(2)
     del group.segments[kept:]
     group.elect(second)
@@ -518,7 +518,7 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
         elif what < 0.08 and peer is not leader:
             peer.start()            # the others know the time: at most one is down
             peer.catch_up()
-            peer.hear(leader if leader.time.told()[1] else next(p for p in group.peers if p.time.told()[1]))
+            peer.hear(leader if leader.time.time_and_term()[1] else next(p for p in group.peers if p.time.time_and_term()[1]))
         elif what < 0.4:
             under_way += [(other, peer.node_id, peer.status()) for other in group.peers if other is not peer]
         elif what < 0.7 and under_way:
@@ -529,8 +529,8 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
         leader.catch_up(rng.choice([1, 1 << 30]))
         leader.time.tick(number)
         before = leader.machine.table.leases.time_ms
-        if leader.time.may_write:
-            leader.time.end_what_is_due()
+        if leader.time.can_propose:
+            leader.time.expire_due()
             if rng.random() < 0.2:
                 key, ttl_ms = b"%d" % number, rng.choice([50, 500, 5_000])
                 deadlines[key] = group.now_ms + ttl_ms / (1 + DRIFT / 2)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import orjson
 
 from fastkv._core.codes import Opcode, Status
-from fastkv.node.eligibility import SILENCE, Reason, reason_name
+from fastkv.node.eligibility import SILENCE, TransferReason, reason_name
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY, HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
 from tests.node.conftest import Answer, Bench
@@ -98,12 +98,12 @@ def test_a_disk_that_always_lags_loses_leadership_though_it_answers_now_and_then
 def test_where_leadership_has_just_moved_for_a_disk_the_next_leader_bears_with_its_own(three: Bench) -> None:
     raft = three.node.raft
     three.follow("node-2")
-    three.hear(Message(TIMEOUT_NOW, "node-2", "node-1", 1, context=Reason.SLOW_DISK))
+    three.hear(Message(TIMEOUT_NOW, "node-2", "node-1", 1, context=TransferReason.SLOW_DISK))
     three.sync()
     three.hear(Message(VOTE_REPLY, "node-2", "node-1", 2))
     three.sync()
     hear_from_both(three, index=1)
-    assert (raft.role, three.node.status().leads_because) == (LEADER, "slow_disk")
+    assert (raft.role, three.node.status().election_reason) == (LEADER, "slow_disk")
     three.wire.sent.clear()
     put_on_the_others_disks(three)
     alive(three, 3 * PATIENCE)
@@ -150,7 +150,7 @@ def test_a_drained_leader_hands_over_and_keeps_writes_for_the_next(three: Bench)
     three.ticks(1)
     assert done == [True]
     assert answers == []        # forwarded: the new leader has it now
-    assert three.node.resting.busy
+    assert three.node.idle.busy
 
 
 def test_a_drained_follower_is_done_at_once(three: Bench) -> None:
@@ -171,7 +171,7 @@ def test_a_single_node_is_drained_soon(single: Bench) -> None:
 
 def test_who_was_asked_by_nobody_leads_because_of_silence(three: Bench) -> None:
     three.lead()
-    assert three.node.status().leads_because == SILENCE
+    assert three.node.status().election_reason == SILENCE
 
 
 def test_a_reason_of_a_later_release_is_a_handover_all_the_same() -> None:

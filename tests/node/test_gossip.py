@@ -9,7 +9,7 @@ import orjson
 import pytest
 
 from fastkv.node.gossip import Gossip
-from fastkv.node.hash_check import Audit
+from fastkv.node.hash_check import HashChecker
 from fastkv.node.interfaces import NodeParameters
 from fastkv.raft import Raft
 
@@ -41,19 +41,19 @@ class Sent:
 def gossip(sent: Sent, **options: Any) -> Gossip:
     """That of a follower in term 3."""
     raft = SimpleNamespace(peers=("node-2",), role=0, term=3, commit_index=9, applied_index=8, leader="node-2")
-    return Gossip(PARAMETERS, cast("Raft", raft), sent, Audit("node-1", patience_ticks=300), list, **options)
+    return Gossip(PARAMETERS, cast("Raft", raft), sent, HashChecker("node-1", timeout_ticks=300), list, **options)
 
 
 def told(**options: Any) -> bytes:
     sent = Sent()
-    gossip(sent, **options).tell(0, disks={}, room=True, time=(1, 3))
+    gossip(sent, **options).broadcast(0, disks={}, has_space=True, time=(1, 3))
     (body,) = sent.bodies
     return body
 
 
 def report_of(body: bytes) -> dict[str, Any]:
     hearing = gossip(Sent())
-    hearing.heard("node-2", body, 0)
+    hearing.handle_status("node-2", body, 0)
     status = hearing.status_of("node-2", 0)
     assert status is not None
     return status.report

@@ -56,34 +56,34 @@ def test_it_counts_from_when_the_round_was_sent(leased: Bench) -> None:
     context = max(m.context for m in leased.wire.messages() if m.kind == HEARTBEAT)
     leased.clock_ns = 5000 + LEASE_NS
     leased.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term, context=context))
-    assert not leased.node.raft.leader_lease_holds(leased.clock_ns)
+    assert not leased.node.raft.has_leader_lease(leased.clock_ns)
 
 
 def test_a_transfer_gives_it_up_for_the_whole_term(leased: Bench) -> None:
     renew(leased, 5000)
     leased.node.raft.transfer("node-2")
-    assert not leased.node.raft.leader_lease_holds(5001)
+    assert not leased.node.raft.has_leader_lease(5001)
     for _ in range(20):
         leased.ticks(1)
         leased.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term))
     assert not leased.node.raft.transferee      # it did not come about, and the word to campaign may still be under way
     renew(leased, 9000)
-    assert not leased.node.raft.leader_lease_holds(9001)
+    assert not leased.node.raft.has_leader_lease(9001)
 
 
 def test_a_new_leader_has_none_before_a_commit_of_its_term() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), leader_lease_ns=LEASE_NS)
     bench.lead(acknowledged=False)
     renew(bench, 5000)
-    assert not bench.node.raft.leader_lease_holds(5001)
+    assert not bench.node.raft.has_leader_lease(5001)
     bench.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=1))
-    assert bench.node.raft.leader_lease_holds(5001)
+    assert bench.node.raft.has_leader_lease(5001)
 
 
 def test_who_was_deposed_has_none(leased: Bench) -> None:
     renew(leased, 5000)
     leased.follow("node-2", leased.node.raft.term + 1)
-    assert not leased.node.raft.leader_lease_holds(5001)
+    assert not leased.node.raft.has_leader_lease(5001)
 
 
 @pytest.fixture

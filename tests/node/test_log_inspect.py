@@ -5,17 +5,17 @@ from __future__ import annotations
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder
-from fastkv.node.log_inspect import described, first_of_page
+from fastkv.node.log_inspect import describe_entries, page_start_index
 from fastkv.raft_log_types import Segment
 
 
 def test_where_a_page_begins() -> None:
-    assert first_of_page(0, 20, 0, 100) == 81
-    assert first_of_page(0, 20, 0, 5) == 1
-    assert first_of_page(0, 20, 95, 100) == 96
-    assert first_of_page(7, 20, 0, 100) == 7
-    assert first_of_page(7, 20, 50, 100) == 51
-    assert first_of_page(101, 20, 0, 100) == 101
+    assert page_start_index(0, 20, 0, 100) == 81
+    assert page_start_index(0, 20, 0, 5) == 1
+    assert page_start_index(0, 20, 95, 100) == 96
+    assert page_start_index(7, 20, 0, 100) == 7
+    assert page_start_index(7, 20, 50, 100) == 51
+    assert page_start_index(101, 20, 0, 100) == 101
 
 
 def test_what_is_said_of_each_kind_of_entry() -> None:
@@ -28,7 +28,7 @@ def test_what_is_said_of_each_kind_of_entry() -> None:
         (Kind.ENTRY_SESSION, encode_session(100)),
     ):
         builder.append(kind, body)
-    lines = described([Segment(10, 5, builder.take())])
+    lines = describe_entries([Segment(10, 5, builder.take())])
     assert [(line["index"], line["term"], line["kind"]) for line in lines] == [
         (10, 5, "noop"), (11, 5, "put"), (12, 5, "put"), (13, 5, "delete"), (14, 5, "session"),
     ]  # fmt: skip

@@ -6,7 +6,7 @@ import orjson
 
 from fastkv._core.codes import Opcode, Status
 from fastkv.node.peer_identities import PeerIdentities
-from fastkv.raft import PRE_CANDIDATE, Member, Membership, Message, NoteDisk
+from fastkv.raft import PRE_CANDIDATE, Member, Membership, Message, RecordDisk
 from fastkv.raft.messages import HEARTBEAT, PRE_VOTE, PRE_VOTE_REPLY, VOTE
 from tests.node.conftest import Bench
 
@@ -44,16 +44,16 @@ def test_who_was_removed_is_told_so_once_that_is_committed() -> None:
 
 def test_a_disk_is_noted_when_its_member_is_met() -> None:
     a = PeerIdentities("a", 1)
-    assert a.to_note(BOTH) is None
+    assert a.unrecorded_disk(BOTH) is None
     a.hello("c", 3, "there:3", BOTH, BOTH)
-    assert a.to_note(BOTH) == NoteDisk("c", 3)
+    assert a.unrecorded_disk(BOTH) == RecordDisk("c", 3)
 
 
 def test_the_leader_notes_disks_in_the_log(three: Bench) -> None:
     three.lead()
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2"))
-    assert three.node.hear_hello("node-2", 22, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 22, "there:2") == (Status.OK, "")
     three.ticks(1)
     found = raft.membership.get("node-2")
     assert found is not None
@@ -67,17 +67,17 @@ UNMET = Membership.of([Member("a", "here:1", disk=1), Member("b", "there:1")])
 def test_one_at_another_address_is_doubtful_until_it_is_known_by_its_disk_or_in_its_place() -> None:
     a = PeerIdentities("a", 1)
     assert a.hello("b", 2, "elsewhere:1", UNMET, UNMET) == (Status.OK, "")
-    assert (a.doubtful(UNMET), a.impostors(UNMET), a.to_note(UNMET)) == ({"b"}, set(), None)
+    assert (a.unverified_ids(UNMET), a.wrong_disk_ids(UNMET), a.unrecorded_disk(UNMET)) == ({"b"}, set(), None)
     for told in (Member("b", "elsewhere:1"), Member("b", "there:1", disk=2), Member("b")):
-        assert a.doubtful(UNMET.with_member(told)) == set()
-    assert a.impostors(UNMET.with_member(Member("b", "there:1", disk=3))) == {"b"}
+        assert a.unverified_ids(UNMET.with_member(told)) == set()
+    assert a.wrong_disk_ids(UNMET.with_member(Member("b", "there:1", disk=3))) == {"b"}
 
 
 def test_one_who_was_met_in_its_place_may_move_and_nobody_else_takes_its_name() -> None:
     a = PeerIdentities("a", 1)
     assert a.hello("b", 2, "there:1", UNMET, UNMET) == (Status.OK, "")
     assert a.hello("b", 2, "elsewhere:1", UNMET, UNMET) == (Status.OK, "")
-    assert (a.doubtful(UNMET), a.to_note(UNMET)) == (set(), NoteDisk("b", 2))
+    assert (a.unverified_ids(UNMET), a.unrecorded_disk(UNMET)) == (set(), RecordDisk("b", 2))
     status, text = a.hello("b", 3, "elsewhere:2", UNMET, UNMET)
     assert status == Status.WRONG_ADDRESS
     assert "two nodes use this id" in text
@@ -87,9 +87,9 @@ def test_one_who_was_met_in_its_place_may_move_and_nobody_else_takes_its_name() 
 def test_one_who_may_have_moved_is_followed_and_does_not_count(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2", "there:2"))
-    assert three.node.hear_hello("node-2", 22, "elsewhere:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 22, "elsewhere:2") == (Status.OK, "")
     assert three.addresses["node-2"] == ("there:2", "elsewhere:2")
-    assert "if it has moved" in three.node.status().doubts[0].lower()
+    assert "if it has moved" in three.node.status().identity_warnings[0].lower()
     for kind in (PRE_VOTE, VOTE):
         three.hear(Message(kind, "node-2", "node-1", 7, index=9, log_term=6))
     assert (raft.term, raft.vote, three.wire.messages()) == (0, "", [])
@@ -101,7 +101,7 @@ def test_one_who_may_have_moved_is_followed_and_does_not_count(three: Bench) -> 
     assert (raft.term, raft.leader) == (3, "node-2")
     raft.membership = raft.membership.with_member(Member("node-2", "elsewhere:2"))
     three.node._members.changed()
-    assert three.node.status().doubts == ()
+    assert three.node.status().identity_warnings == ()
     three.hear(Message(HEARTBEAT, "node-2", "node-1", 4))
     assert raft.term == 4
 
@@ -135,12 +135,12 @@ def test_whoever_answers_has_to_be_the_member(three: Bench) -> None:
 def test_one_who_was_let_in_before_its_disk_was_known_is_heard_no_longer(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2"))
-    assert three.node.hear_hello("node-2", 23, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 23, "there:2") == (Status.OK, "")
     raft.membership = raft.membership.with_member(Member("node-2", raft="there:2", disk=22))
     three.node._members.changed()
     assert three.addresses["node-2"] == ()
     three.node.peer_frame("node-2", 0xFF, 0, 0, b"")        # not even looked at
-    assert three.node.hear_hello("node-2", 22, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 22, "there:2") == (Status.OK, "")
     assert three.addresses["node-2"] == ("there:2",)
 
 
@@ -154,11 +154,11 @@ def test_whoever_others_vouch_for_is_let_in_and_followed_and_does_not_count(thre
     raft = three.node.raft
     assert raft.membership.get("node-2") == Member("node-2", disk=2)
     three.node.peer_frame("node-3", Opcode.PEER_STATUS, 0, 0, status(0, node_2=99))
-    assert three.node.hear_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK, "it knows no more than we do"
+    assert three.node.handle_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK, "it knows no more than we do"
     assert not three.node.peer_linked("node-2", 99)
     three.node.peer_frame("node-3", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
-    assert three.node.hear_hello("node-2", 98, "there:2")[0] == Status.WRONG_DISK
-    assert three.node.hear_hello("node-2", 99, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 98, "there:2")[0] == Status.WRONG_DISK
+    assert three.node.handle_hello("node-2", 99, "there:2") == (Status.OK, "")
     assert three.node.peer_linked("node-2", 99)
     assert three.addresses["node-2"] == ("there:2",)
     three.hear(Message(VOTE, "node-2", "node-1", 7, index=9, log_term=6))
@@ -169,7 +169,7 @@ def test_whoever_others_vouch_for_is_let_in_and_followed_and_does_not_count(thre
 
 def test_nobody_vouches_for_himself(three: Bench) -> None:
     three.node.peer_frame("node-2", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
-    assert three.node.hear_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK
+    assert three.node.handle_hello("node-2", 99, "there:2")[0] == Status.WRONG_DISK
 
 
 def without(membership: Membership, gone: str) -> Membership:
@@ -180,23 +180,23 @@ def test_a_removed_member_is_forgotten_and_not_who_has_taken_its_name(three: Ben
     """node-2 was removed, and another machine added under its name, before this node hears of either from the log."""
     raft = three.node.raft
     three.node._members.committed(raft.membership)
-    assert three.node.hear_hello("node-3", 3, "there:3") == (Status.OK, "")
+    assert three.node.handle_hello("node-3", 3, "there:3") == (Status.OK, "")
     three.node.peer_frame("node-3", Opcode.PEER_STATUS, 0, 0, status(5, node_2=99))
-    assert three.node.hear_hello("node-2", 99, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 99, "there:2") == (Status.OK, "")
     for gone in ("node-2", "node-3"):
         raft.membership = without(raft.membership, gone)
         three.node._members.committed(raft.membership)
     assert three.addresses == {"node-2": ("there:2",)}      # the link of the new one is up: it says HELLO only once
-    assert three.node.hear_hello("node-3", 33, "elsewhere:3") == (Status.OK, "")
-    assert three.node.hear_hello("node-2", 98, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-3", 33, "elsewhere:3") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 98, "there:2") == (Status.OK, "")
 
 
 def test_one_whose_disk_nobody_knew_may_have_been_the_new_one(three: Bench) -> None:
     raft = three.node.raft
     raft.membership = raft.membership.with_member(Member("node-2", raft="there:2"))
     three.node._members.committed(raft.membership)
-    assert three.node.hear_hello("node-2", 99, "there:2") == (Status.OK, "")
+    assert three.node.handle_hello("node-2", 99, "there:2") == (Status.OK, "")
     raft.membership = without(raft.membership, "node-2")
     three.node._members.committed(raft.membership)
     assert three.addresses["node-2"] == ("there:2",)
-    assert three.node.hear_hello("node-2", 98, "elsewhere:2") == (Status.OK, "")    # whoever comes under that name
+    assert three.node.handle_hello("node-2", 98, "elsewhere:2") == (Status.OK, "")    # whoever comes under that name

@@ -44,10 +44,10 @@ def test_nobody_waits_once_the_last_write_is_answered(single: Bench) -> None:
     single.lead()
     answer = single.put(b"a")
     single.node.pump()
-    assert single.node.resting.busy
+    assert single.node.idle.busy
     single.sync()
     assert answer
-    assert not single.node.resting.busy
+    assert not single.node.idle.busy
 
 
 def test_a_leader_needs_a_majority_on_disk(three: Bench) -> None:

@@ -64,7 +64,7 @@ def test_a_read_that_comes_during_a_round_waits_for_the_next(three: Bench) -> No
 
 def test_the_question_of_a_doubtful_member_confirms_nothing(three: Bench) -> None:
     three.lead()
-    three.node._members.doubtful = {"node-2"}
+    three.node._members.unverified_ids = {"node-2"}
     three.hear(Message(READ_INDEX, "node-2", "node-1", 1, context=7))
     assert {message.kind for message in three.wire.messages()} == {HEARTBEAT}
 

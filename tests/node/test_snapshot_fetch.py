@@ -12,7 +12,7 @@ from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader
 from fastkv.kv.store import Changes, SnapshotInfo, StoreMeta
 from fastkv.node.interfaces import NodeParameters
-from fastkv.node.snapshots import MAKING_TIMEOUTS, SnapshotFetch, SnapshotServer
+from fastkv.node.snapshots import FIRST_CHUNK_TIMEOUTS, SnapshotFetcher, SnapshotServer
 from fastkv.wire.peer import decode_snapshot_chunk, decode_snapshot_request
 from tests.node.conftest import Bench
 from tests.sim.memory_store import MemoryIncoming, MemoryStore, StoredState
@@ -55,7 +55,7 @@ class Ways:
     def restart(self) -> None:
         """The fetching node begins anew, on what its disk has."""
         self.store = MemoryStore(self.disk)
-        self.fetch = SnapshotFetch(self.store, self._sender("a"), parameters(), self.ready.append)
+        self.fetch = SnapshotFetcher(self.store, self._sender("a"), parameters(), self.ready.append)
 
     def _sender(self, frm: str) -> Callable[[str, bytes], bool]:
         def send(to: str, frame: bytes) -> bool:
@@ -73,9 +73,9 @@ class Ways:
             if not self.down & {frm, to}:
                 for opcode, _, code, _, body in FrameReader(1 << 20).feed(frame):
                     if opcode == Opcode.SNAPSHOT_ASK:
-                        self.servers[to].asked(frm, body)
+                        self.servers[to].handle_request(frm, body)
                     else:
-                        self.fetch.heard_chunk(frm, code, body)
+                        self.fetch.handle_chunk(frm, code, body)
             for store in (*self.stores.values(), self.store):
                 while store.jobs:
                     store.step()
@@ -107,7 +107,7 @@ class Ways:
 
 def test_it_comes_in_pieces_and_whole() -> None:
     ways = Ways(b=7, c=7)
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     ways.run()
     (info,) = ways.ready
     assert (info.applied_index, ways.installed()) == (7, 7)
@@ -118,7 +118,7 @@ def test_it_comes_in_pieces_and_whole() -> None:
 
 def test_no_more_is_asked_for_than_the_window_allows() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(2)                      # the question, and the first chunk
     assert ways.asked() == [("b", CHUNK_BYTES * n) for n in (1, 2, 3)]
     ways.arrive(4)                      # the three questions, and one answer
@@ -127,7 +127,7 @@ def test_no_more_is_asked_for_than_the_window_allows() -> None:
 
 def test_pieces_may_come_twice_and_in_any_order() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(2)
     while ways.fetch.active:
         ways.arrive(len(ways.asked()))
@@ -139,16 +139,16 @@ def test_pieces_may_come_twice_and_in_any_order() -> None:
 
 def test_after_a_break_it_goes_on_where_it_was_also_in_another_life() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(5)
     here, total = ways.fetch.progress
     assert 0 < here < total
     ways.frames.clear()
-    ways.fetch.lost("b")                # the link broke, and comes up again
+    ways.fetch.peer_lost("b")                # the link broke, and comes up again
     assert ways.asked() == [("b", here + CHUNK_BYTES * n) for n in range(3)]
     ways.frames.clear()
     ways.restart()                      # a stop, with what was written on the disk
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.run()
     assert ways.installed() == 7
     assert ways.fetch.received_bytes == total - here
@@ -156,7 +156,7 @@ def test_after_a_break_it_goes_on_where_it_was_also_in_another_life() -> None:
 
 def test_a_frame_that_was_lost_is_asked_for_again_of_the_same_node() -> None:
     ways = Ways(b=7, c=7)
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     ways.arrive(2)
     ways.frames.clear()
     for _ in range(TIMEOUT_TICKS):
@@ -172,7 +172,7 @@ def test_a_frame_that_was_lost_is_asked_for_again_of_the_same_node() -> None:
 
 def test_a_first_question_that_was_lost_is_asked_again_of_the_same_node_and_does_no_harm_twice() -> None:
     ways = Ways(b=7, c=7)
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     (first,) = ways.frames
     ways.frames.clear()
     for _ in range(TIMEOUT_TICKS):
@@ -188,9 +188,9 @@ def test_a_first_question_that_was_lost_is_asked_again_of_the_same_node_and_does
 
 def test_whoever_does_not_answer_at_all_is_passed_over() -> None:
     ways = Ways(b=7, c=7)
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     ways.frames.clear()
-    for _ in range(MAKING_TIMEOUTS * TIMEOUT_TICKS):
+    for _ in range(FIRST_CHUNK_TIMEOUTS * TIMEOUT_TICKS):
         assert ways.asked() in ([], [("b", 0)]), "it may have to make a snapshot first, and the question may be lost"
         ways.frames.clear()
         ways.fetch.tick()
@@ -203,14 +203,14 @@ def test_whoever_does_not_answer_at_all_is_passed_over() -> None:
 def test_whoever_cannot_be_reached_is_passed_over_at_once() -> None:
     ways = Ways(b=7, c=7)
     ways.down.add("b")
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     ways.fetch.tick()
     assert ways.asked() == [("c", 0)]
 
 
 def test_whoever_has_none_that_is_new_enough_is_passed_over() -> None:
     ways = Ways(b=4, c=7)
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     ways.arrive(2)
     assert "b has no snapshot of entry 5 or later" in ways.fetch.problem
     ways.run()
@@ -220,7 +220,7 @@ def test_whoever_has_none_that_is_new_enough_is_passed_over() -> None:
 
 def test_one_that_is_gone_at_its_source_is_begun_anew_with_the_next() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(4)
     ways.stores["b"] = store_at(9)      # it has made another, and let go of the first
     ways.servers["b"] = SnapshotServer(ways.stores["b"], ways._sender("b"), parameters())
@@ -230,31 +230,31 @@ def test_one_that_is_gone_at_its_source_is_begun_anew_with_the_next() -> None:
 
 def test_a_newer_one_that_is_needed_takes_its_place() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(3)
     ways.stores["b"] = store_at(12)
     ways.servers["b"] = SnapshotServer(ways.stores["b"], ways._sender("b"), parameters())
-    ways.fetch.want(10, "b", [])
+    ways.fetch.start(10, "b", [])
     ways.run()
     assert (ways.installed(), len(ways.ready)) == (12, 1)
 
 
 def test_the_same_wish_again_changes_nothing_and_another_leader_only_who_is_asked() -> None:
     ways = Ways(b=7, c=7)
-    ways.fetch.want(5, "b", ["c"])
+    ways.fetch.start(5, "b", ["c"])
     ways.arrive(2)
     before = ways.asked()
-    ways.fetch.want(5, "b", ["c"])
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "b", ["c"])
+    ways.fetch.start(5, "c", ["b"])
     assert ways.asked() == before
     ways.frames.clear()
-    ways.fetch.want(6, "b", [])         # c is a member no more
+    ways.fetch.start(6, "b", [])         # c is a member no more
     assert ways.asked()[0] == ("b", CHUNK_BYTES)
 
 
 def test_bytes_that_were_altered_on_their_way_end_the_link() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive()
     _, _, frame = ways.frames[0]
     ((_, _, code, _, body),) = FrameReader(1 << 20).feed(frame)
@@ -262,9 +262,9 @@ def test_bytes_that_were_altered_on_their_way_end_the_link() -> None:
     # What names the snapshot is checked when all of it is here; the rest in every frame.
     for at in (*range(40, 56), *range(len(body) - data_bytes, len(body))):
         with pytest.raises(ValueError, match="SNAPSHOT_CHUNK"):
-            ways.fetch.heard_chunk("b", code, body[:at] + bytes([body[at] ^ 1]) + body[at + 1 :])
+            ways.fetch.handle_chunk("b", code, body[:at] + bytes([body[at] ^ 1]) + body[at + 1 :])
     with pytest.raises(ValueError, match="SNAPSHOT_CHUNK"):
-        ways.fetch.heard_chunk("b", code, body[:-1])
+        ways.fetch.handle_chunk("b", code, body[:-1])
     assert ways.fetch.progress == (0, 0)
 
 
@@ -280,7 +280,7 @@ class Altering(MemoryStore):
 def test_a_snapshot_that_is_not_what_was_announced_is_thrown_away_and_had_from_another() -> None:
     ways = Ways(b=7, c=7)
     ways.stores["b"].__class__ = Altering
-    ways.fetch.want(5, "c", ["b"])
+    ways.fetch.start(5, "c", ["b"])
     ways.run()
     assert ways.installed() == 7
     assert ways.servers["b"].sent_bytes == ways.ready[0].nbytes, "all of it came, and was of no use"
@@ -289,7 +289,7 @@ def test_a_snapshot_that_is_not_what_was_announced_is_thrown_away_and_had_from_a
 
 def test_a_full_disk_is_said_and_passes(monkeypatch: pytest.MonkeyPatch) -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(2)
 
     def refuse(incoming: MemoryIncoming, data: bytes) -> None:
@@ -307,23 +307,23 @@ def test_a_full_disk_is_said_and_passes(monkeypatch: pytest.MonkeyPatch) -> None
 @pytest.mark.parametrize("status", [Status.KEY_NOT_FOUND, Status.NO_SPACE])
 def test_answers_of_others_and_late_ones_are_nobody_s(status: Status) -> None:
     ways = Ways(b=7, c=7)
-    ways.fetch.heard_chunk("b", status, b"")
-    ways.fetch.want(5, "c", ["b"])
-    ways.fetch.heard_chunk("c", status, b"")
+    ways.fetch.handle_chunk("b", status, b"")
+    ways.fetch.start(5, "c", ["b"])
+    ways.fetch.handle_chunk("c", status, b"")
     assert ways.asked() == [("b", 0)]
     ways.run()
-    ways.fetch.heard_chunk("b", status, b"")
+    ways.fetch.handle_chunk("b", status, b"")
     assert not ways.fetch.active
 
 
 def test_what_is_given_up_stays_for_another_time() -> None:
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ways.arrive(5)
     here, _ = ways.fetch.progress
     ways.fetch.cancel()
     ways.frames.clear()
-    ways.fetch.want(6, "b", [])
+    ways.fetch.start(6, "b", [])
     ways.arrive(2)
     assert ways.fetch.progress[0] == here
 
@@ -336,15 +336,15 @@ def test_a_snapshot_is_made_once_for_all_who_ask_and_let_go_when_nobody_does() -
     store = store_at(7)
     server = SnapshotServer(store, lambda to, frame: bool(made.append(to)) or True, parameters())
     ways = Ways(b=7)
-    ways.fetch.want(5, "b", [])
+    ways.fetch.start(5, "b", [])
     ((_, _, frame),) = ways.frames
     ((_, _, _, _, body),) = FrameReader(1 << 20).feed(frame)
     for node in ("x", "y", "x"):
-        server.asked(node, body)
+        server.handle_request(node, body)
     assert len(store.jobs) == 1
     store.step()
     assert sorted(made) == ["x", "y"]
     for _ in range(31 * TIMEOUT_TICKS):
         server.tick()
-    server.asked("x", body)
+    server.handle_request("x", body)
     assert len(store.jobs) == 1, "another one"

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fastkv.kv.store import SnapshotInfo
-from fastkv.node.snapshot_install import Installation
+from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.raft.messages import APPEND_REPLY, Message
 from tests.raft.alone import Alone
 from tests.sim.memory_store import MemoryStore, StoredState
@@ -44,9 +44,9 @@ def test_what_is_committed_here_needs_no_snapshot(index: int, begins: bool) -> N
     log: Any = Log()
     machine: Any = Machine()
     store = MemoryStore(StoredState())
-    installation = Installation(member.raft, machine, store, log, keep_bytes=0, on_installed=lambda: None)
+    installation = SnapshotInstaller(member.raft, machine, store, log, keep_bytes=0, on_installed=lambda: None)
     installation.fetched(SnapshotInfo(index, 1, 0, 0, ""))
-    installation.go_on()
+    installation.advance()
     assert log.restarted == ([(index, 1)] if begins else [])
     assert installation.busy == installation.restarting == begins
 

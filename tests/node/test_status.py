@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from fastkv._core.codes import LeaseOp, Opcode, Status
-from fastkv.node.watches import Wanted
+from fastkv.node.watches import WatchFilter
 from fastkv.raft import FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND_REPLY
 from fastkv.wire.transactions import TTL_FLAG, encode_lease_argument, write_step
@@ -22,7 +22,7 @@ def test_a_leader_knows_who_is_behind(three: Bench) -> None:
     three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
     assert len(answers) == 1
     status = three.node.status()
-    assert (status.role, status.leader, status.term, status.leads_because) == (LEADER, "node-1", 1, "silence")
+    assert (status.role, status.leader, status.term, status.election_reason) == (LEADER, "node-1", 1, "silence")
     assert (status.last_index, status.durable_index, status.commit_index, status.applied_index) == (2, 2, 2, 2)
     assert (status.keys, status.revision) == (1, 1)
     assert status.lags == {"node-1": 0, "node-2": 0, "node-3": 1}
@@ -69,7 +69,7 @@ def test_what_ends_who_watches_and_how_far_the_past_goes_back() -> None:
         return answer
 
     unread = 0
-    bench.node.watches.begin(Wanted(b"", b""), None, lambda *told: None, lambda: unread)
+    bench.node.watches.open(WatchFilter(b"", b""), None, lambda *told: None, lambda: unread)
     granted = write(Opcode.LEASE, b"", encode_lease_argument(LeaseOp.GRANT, ttl_ms=5000))
     write(Opcode.PUT, b"leased", b"v", int.from_bytes(granted[-8:], "little"))
     write(Opcode.PUT, b"short", b"v", TTL_FLAG | 1000)

@@ -10,7 +10,7 @@ import pytest
 from fastkv._core.codes import CompareTarget, Kind, Opcode, Relation, Status
 from fastkv._core.log.command import encode_command
 from fastkv.errors import NewerVersion
-from fastkv.node.versions import check_speaks
+from fastkv.node.versions import check_version_supported
 from fastkv.raft import Member, Membership, Message, RaiseVersion
 from fastkv.raft.messages import APPEND_REPLY
 from fastkv.wire.counter import decode_number, encode_number
@@ -44,10 +44,10 @@ def leader() -> Bench:
 def test_raised_once_all_members_speak_it(leader: Bench) -> None:
     hear_status(leader, "node-2", protocol=2, release="0.2.0")
     leader.ticks(1)
-    assert leader.node.versions.in_force == 1, "node-3 was not heard from"
+    assert leader.node.versions.in_log == 1, "node-3 was not heard from"
     hear_status(leader, "node-3", protocol=2, release="0.2.0")
     leader.ticks(1)
-    assert (leader.node.versions.in_force, leader.node.versions.cluster) == (2, 1), "not committed yet"
+    assert (leader.node.versions.in_log, leader.node.versions.cluster) == (2, 1), "not committed yet"
     acknowledge(leader)
     assert leader.node.versions.cluster == 2
     assert Membership.decode(leader.machine.membership).version == 2, "it goes with the state, into store and snapshots"
@@ -60,7 +60,7 @@ def test_not_raised_while_a_member_is_of_the_former_release(leader: Bench) -> No
     hear_status(leader, "node-2", protocol=2)
     hear_status(leader, "node-3")
     leader.ticks(3)
-    assert leader.node.versions.in_force == 1
+    assert leader.node.versions.in_log == 1
 
 
 def test_not_raised_while_this_node_is_held_back() -> None:
@@ -69,14 +69,14 @@ def test_not_raised_while_this_node_is_held_back() -> None:
     for other in ("node-2", "node-3"):
         hear_status(bench, other, protocol=2)
     bench.ticks(3)
-    assert bench.node.versions.in_force == 1
+    assert bench.node.versions.in_log == 1
 
 
 def test_not_raised_beyond_what_this_node_speaks(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
         hear_status(leader, other, protocol=3)
     leader.ticks(1)
-    assert leader.node.versions.in_force == 2
+    assert leader.node.versions.in_log == 2
 
 
 def test_not_raised_on_what_a_member_said_long_ago(leader: Bench) -> None:
@@ -84,7 +84,7 @@ def test_not_raised_on_what_a_member_said_long_ago(leader: Bench) -> None:
     leader.ticks(31)        # status_expiry_ticks is 30
     hear_status(leader, "node-3", protocol=2)
     leader.ticks(1)
-    assert leader.node.versions.in_force == 1
+    assert leader.node.versions.in_log == 1
 
 
 def test_a_learner_counts_too(leader: Bench) -> None:
@@ -93,7 +93,7 @@ def test_a_learner_counts_too(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
         hear_status(leader, other, protocol=2)
     leader.ticks(1)
-    assert leader.node.versions.in_force == 1
+    assert leader.node.versions.in_log == 1
 
 
 def test_not_raised_into_the_way_of_a_change_that_is_asked_for(leader: Bench) -> None:
@@ -103,7 +103,7 @@ def test_not_raised_into_the_way_of_a_change_that_is_asked_for(leader: Bench) ->
     for other in ("node-2", "node-3"):
         hear_status(leader, other, protocol=2)
     leader.ticks(1)
-    assert leader.node.versions.in_force == 1
+    assert leader.node.versions.in_log == 1
     for other in ("node-2", "node-3"):
         leader.hear(Message(APPEND_REPLY, other, "node-1", 1, index=1))
     while leader.node.raft.membership.get("node-4") is None:
@@ -113,7 +113,7 @@ def test_not_raised_into_the_way_of_a_change_that_is_asked_for(leader: Bench) ->
     for other in ("node-2", "node-3", "node-4"):
         hear_status(leader, other, protocol=2)
     leader.ticks(1)
-    assert leader.node.versions.in_force == 2
+    assert leader.node.versions.in_log == 2
 
 
 def test_a_single_node_needs_nobody() -> None:
@@ -141,9 +141,9 @@ def test_a_node_stops_where_its_cluster_goes_beyond_what_it_speaks(leader: Bench
 
 
 def test_nor_does_it_start_there() -> None:
-    check_speaks(Membership(version=2), 2, "data/node-1")
+    check_version_supported(Membership(version=2), 2, "data/node-1")
     with pytest.raises(NewerVersion, match=r"^data/node-1 is of a cluster that speaks version 3 .* up to 2: start it"):
-        check_speaks(Membership(version=3), 2, "data/node-1")
+        check_version_supported(Membership(version=3), 2, "data/node-1")
 
 
 # -- operations that came with a version -----------------------------------------------------------------------------

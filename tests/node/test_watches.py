@@ -13,7 +13,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node import watches as module
-from fastkv.node.watches import Wanted, Watch, Watches
+from fastkv.node.watches import Watch, WatchFilter, WatchRegistry
 from fastkv.raft_log_types import Segment
 from fastkv.wire.transactions import Step, encode_transaction
 from fastkv.wire.watches import Event, decode_events
@@ -21,20 +21,20 @@ from tests.node.conftest import Bench
 from tests.reference.state_machine import State
 from tests.sim.memory_store import MemoryStore, StoredState
 
-ALL = Wanted(b"", b"")
+ALL = WatchFilter(b"", b"")
 
 
 class Node:
     """A state machine with watches, and the twin that knows all changes."""
 
-    def __init__(self, *, limit: int = 10_000, unread_limit: int = 10_000, mark_ticks: int = 10) -> None:
+    def __init__(self, *, limit: int = 10_000, unread_limit: int = 10_000, progress_ticks: int = 10) -> None:
         self.store = MemoryStore(StoredState())
         self.machine = StateMachine(
             self.store, memtable_bytes=1 << 20, checkpoint_log_bytes=1 << 20, checkpoint_age_ticks=50, retry_ticks=10,
             max_views=4, view_ttl_ticks=100, first_view_id=1,
         )  # fmt: skip
-        self.watches = Watches(
-            self.machine, limit=limit, unread_limit=unread_limit, mark_ticks=mark_ticks, leader_wait_ticks=9
+        self.watches = WatchRegistry(
+            self.machine, limit=limit, unread_limit=unread_limit, progress_ticks=progress_ticks, leader_wait_ticks=9
         )
         self.twin = State()
 
@@ -61,7 +61,7 @@ class Node:
 class Watcher:
     """Keeps what it was told, and checks what has to be true of it at any time."""
 
-    def __init__(self, node: Node, wanted: Wanted = ALL, after: int | None = None) -> None:
+    def __init__(self, node: Node, wanted: WatchFilter = ALL, after: int | None = None) -> None:
         self.node = node
         self.wanted = wanted
         self.events: list[Event] = []
@@ -69,7 +69,7 @@ class Watcher:
         self.calls = self.unread = 0
         self.reads = True
         self.on_told: Callable[[], None] = lambda: None
-        self.watch: Watch | None = node.watches.begin(wanted, after, self.tell, self.left)
+        self.watch: Watch | None = node.watches.open(wanted, after, self.tell, self.left)
         self.begin = self.answers[0][1]
 
     def left(self) -> int:
@@ -112,12 +112,12 @@ class Watcher:
 
 @pytest.mark.parametrize("seed", range(8))
 def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PIECE_BYTES", 150)
-    monkeypatch.setattr(module, "PIECES_A_TURN", 3)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 150)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 3)
     rng = random.Random(seed)
     node = Node(unread_limit=250)
     keys = [b"a", b"b", b"ba", b"bb", b"c"]
-    interests = [ALL, Wanted(b"b"), Wanted(b"b", b"c"), Wanted(b"a", b"bb", True), Wanted(b"b", b"", causes=2)]
+    interests = [ALL, WatchFilter(b"b"), WatchFilter(b"b", b"c"), WatchFilter(b"a", b"bb", True), WatchFilter(b"b", b"", causes=2)]
     watchers: list[Watcher] = []
     ended = 0
     for _ in range(400):
@@ -145,14 +145,14 @@ def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, m
     for watcher in watchers:
         watcher.reads, watcher.unread = True, 0
     node.watches.advance()
-    while node.watches.behind:
+    while node.watches.has_backlog:
         node.watches.advance()
     for _ in range(10):
         node.watches.tick()
     for watcher in watchers:
         assert watcher.revision == node.twin.revision or watcher.status != Status.OK
         watcher.check()
-    assert ended == node.watches.slow
+    assert ended == node.watches.dropped_count
 
 
 def test_a_slow_watcher_costs_its_own_watch_only() -> None:
@@ -165,11 +165,11 @@ def test_a_slow_watcher_costs_its_own_watch_only() -> None:
         node.watches.advance()
     assert (slow.status, len(slow.events), slow.revision) == (Status.WATCH_ENDED, 2, 2)
     assert (quick.status, len(quick.events)) == (Status.OK, 10)
-    assert (len(node.watches), node.watches.slow) == (1, 1)
+    assert (len(node.watches), node.watches.dropped_count) == (1, 1)
 
 
 def test_who_does_not_read_the_past_is_waited_for_without_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PIECE_BYTES", 100)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 100)
     node = Node()
     for _ in range(20):
         node.put(b"k")
@@ -178,15 +178,15 @@ def test_who_does_not_read_the_past_is_waited_for_without_turns(monkeypatch: pyt
     node.watches.advance()
     heard = len(watcher.events)
     assert 0 < heard < 20
-    assert not node.watches.behind, "the node would turn for nothing until it reads"
+    assert not node.watches.has_backlog, "the node would turn for nothing until it reads"
     watcher.reads, watcher.unread = True, 0
     node.watches.advance()
     assert len(watcher.events) == 20
 
 
 def test_marks_come_in_time_and_only_where_all_is_told() -> None:
-    node = Node(mark_ticks=10)
-    watcher = Watcher(node, Wanted(b"mine"))
+    node = Node(progress_ticks=10)
+    watcher = Watcher(node, WatchFilter(b"mine"))
     node.watches.advance()
     for _ in range(50):
         node.put(b"other")
@@ -200,7 +200,7 @@ def test_marks_come_in_time_and_only_where_all_is_told() -> None:
 
 def test_nothing_follows_a_cancel_also_where_it_comes_in_the_middle_of_a_turn() -> None:
     node = Node()
-    first, second, third = Watcher(node), Watcher(node), Watcher(node, Wanted(b"k"))
+    first, second, third = Watcher(node), Watcher(node), Watcher(node, WatchFilter(b"k"))
     node.watches.advance()
     told: list[int] = []
 
@@ -208,8 +208,8 @@ def test_nothing_follows_a_cancel_also_where_it_comes_in_the_middle_of_a_turn() 
         told.extend(len(one.answers) for one in (second, third) if len(told) < 2)
         for one in second, third:
             assert one.watch is not None
-            node.watches.end(one.watch)
-            node.watches.end(one.watch)
+            node.watches.cancel(one.watch)
+            node.watches.cancel(one.watch)
 
     first.on_told = cancel
     node.put(b"k")
@@ -223,7 +223,7 @@ def test_nothing_follows_a_cancel_also_where_it_comes_in_the_middle_of_a_turn() 
 
 def test_a_snapshot_ends_them_behind_what_they_know() -> None:
     node = Node()
-    watcher, behind = Watcher(node, Wanted(b"mine")), Watcher(node)
+    watcher, behind = Watcher(node, WatchFilter(b"mine")), Watcher(node)
     node.watches.advance()
     for _ in range(3):
         node.put(b"other")
@@ -249,8 +249,8 @@ def test_a_watch_cannot_begin_where_nothing_is_known() -> None:
 
 
 def test_what_is_forgotten_while_a_watcher_catches_up_ends_its_watch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PIECE_BYTES", 1)
-    monkeypatch.setattr(module, "PIECES_A_TURN", 1)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 1)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNKS_PER_PUMP", 1)
     node = Node()
     for _ in range(5):
         node.put(b"k")
@@ -263,9 +263,9 @@ def test_what_is_forgotten_while_a_watcher_catches_up_ends_its_watch(monkeypatch
 
 def test_thousands_of_watchers_cost_only_when_something_concerns_them() -> None:
     node = Node()
-    watchers = [Watcher(node, Wanted(b"key-%d" % (number % 5_000))) for number in range(10_000)]
+    watchers = [Watcher(node, WatchFilter(b"key-%d" % (number % 5_000))) for number in range(10_000)]
     node.watches.advance()
-    while node.watches.behind:
+    while node.watches.has_backlog:
         node.watches.advance()
     looked_at = sum(watcher.calls for watcher in watchers)
     for _ in range(100):
@@ -276,17 +276,17 @@ def test_thousands_of_watchers_cost_only_when_something_concerns_them() -> None:
 
 
 def test_thousands_who_come_back_at_once_share_a_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(module, "PIECE_BYTES", 1000)
+    monkeypatch.setattr(module, "CATCH_UP_CHUNK_BYTES", 1000)
     node = Node()
     for _ in range(100):
         node.put(b"k")
     watchers = [Watcher(node, after=0) for _ in range(200)]
     turns = 1
     node.watches.advance()
-    while node.watches.behind:
+    while node.watches.has_backlog:
         before = sum(len(watcher.answers) for watcher in watchers)
         node.watches.advance()
-        assert sum(len(watcher.answers) for watcher in watchers) - before <= module.PIECES_A_TURN
+        assert sum(len(watcher.answers) for watcher in watchers) - before <= module.CATCH_UP_CHUNKS_PER_PUMP
         turns += 1
     assert turns > 50
     assert all(len(watcher.events) == 100 for watcher in watchers)
@@ -295,7 +295,7 @@ def test_thousands_who_come_back_at_once_share_a_turn(monkeypatch: pytest.Monkey
 def test_a_node_that_has_lost_the_others_hands_its_watches_over(three: Bench) -> None:
     told: list[tuple[int, int, bytes]] = []
     three.follow()
-    three.node.watches.begin(Wanted(b"", b""), None, lambda *said: told.append(said), lambda: 0)
+    three.node.watches.open(WatchFilter(b"", b""), None, lambda *said: told.append(said), lambda: 0)
     three.ticks(three.node.parameters.leader_wait_ticks)
     assert told == [(Status.OK, 0, b"")]
     three.ticks(1000)

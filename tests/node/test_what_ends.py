@@ -8,7 +8,7 @@ from fastkv._core.codes import Kind, Opcode, Status
 from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv._core.state.leases import MAX_EXPIRED_PER_ENTRY
-from fastkv.node.cluster_time import PORTION
+from fastkv.node.cluster_time import EXPIRY_BATCH_KEYS
 from fastkv.raft import Message
 from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
 from fastkv.wire.peer import encode_forward
@@ -169,7 +169,7 @@ def settled_alone(version, **more):
     return alone
 
 
-@pytest.mark.parametrize(("version", "together"), [(3, MAX_EXPIRED_PER_ENTRY), (4, PORTION)])
+@pytest.mark.parametrize(("version", "together"), [(3, MAX_EXPIRED_PER_ENTRY), (4, EXPIRY_BATCH_KEYS)])
 def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(version, together):
     alone = settled_alone(version, open_limit_bytes=1 << 20)
     for number in range(3 * MAX_EXPIRED_PER_ENTRY):
@@ -185,7 +185,7 @@ def test_what_one_entry_leaves_over_ends_in_portions_once_all_nodes_know_them(ve
 
 @pytest.mark.parametrize("ticks_before", range(5))
 def test_every_tick_wakes_the_node_for_what_is_due(ticks_before):
-    alone = settled_alone(NEWEST, rest_ticks=5)
+    alone = settled_alone(NEWEST, member_update_ticks=5)
     put(alone, 100)
     alone.ticks(1)
     alone.sync()

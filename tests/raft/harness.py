@@ -230,18 +230,18 @@ class Cluster:
                     self.settle(name)
                     while self.disks[name].under_way:
                         self.sync(name)
-                    self.recall_spares(name)
+                    self.resume_deferred(name)
             self.wire = [m for m in self.wire if m.frm not in lost and m.to not in lost]
             if not self.wire:
                 return
             self.deliver()
         raise AssertionError("the messages never end")
 
-    def recall_spares(self, name: str) -> None:
+    def resume_deferred(self, name: str) -> None:
         """What a leader's next tick does for its spares, without letting time pass."""
         raft = self.rafts[name]
-        if raft.office is not None:
-            leader.recall_spares(raft, raft.office)
+        if raft.leader_state is not None:
+            leader.resume_deferred(raft, raft.leader_state)
             self.settle(name)
 
     def elect(self, name: str, *, without: Iterable[str] = ()) -> Raft:

@@ -212,7 +212,7 @@ class Script:
     def do_cut(self, name: str, index: str) -> None:
         raft, disk = self.cluster.rafts[name], self.cluster.disks[name]
         disk.cut(int(index), raft.log.term(int(index)) or 0)
-        raft.log.cut(disk.base_index, disk.base_term)
+        raft.log.compact(disk.base_index, disk.base_term)
 
     def do_restore(self, name: str, source: str) -> list[str]:
         return [f"{name} restores entry {self.cluster.restore(name, source)}"]

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv.raft import InvariantBroken, Message, Raft, RaftLog, RaftParameters
+from fastkv.raft import InvariantViolation, Message, Raft, RaftLog, RaftParameters
 from fastkv.raft.messages import APPEND
 from fastkv.raft_log_types import HardState, Segment
 from tests.raft.harness import Disk, log_of, members, run_of
@@ -52,11 +52,11 @@ def test_what_was_not_replaced_of_a_write_is_durable() -> None:
 
 def test_writes_end_in_their_order() -> None:
     raft = follower(1)
-    with pytest.raises(InvariantBroken, match="the write under way is None"):
+    with pytest.raises(InvariantViolation, match="the write under way is None"):
         raft.persisted(1, 1)
     raft.step(append("a", 2, (1, 1), run_of(2, 2)))
     raft.take_ready()
-    with pytest.raises(InvariantBroken, match="the write under way is entry 2 of term 2"):
+    with pytest.raises(InvariantViolation, match="the write under way is entry 2 of term 2"):
         raft.persisted(2, 3)
 
 
@@ -72,7 +72,7 @@ def test_the_commit_index_on_disk_is_never_ahead_of_the_entries_there() -> None:
 def test_a_term_behind_the_log_is_refused() -> None:
     disk = Disk(HardState(1), log_of(1, 2))
     log = RaftLog(0, 0, disk.segments, disk)
-    with pytest.raises(InvariantBroken, match="the log ends in term 2"):
+    with pytest.raises(InvariantViolation, match="the log ends in term 2"):
         Raft(RaftParameters("b"), disk.hard_state, log, random.Random(1), membership=members("a", "b"))
 
 

@@ -42,7 +42,7 @@ def test_the_next_term_begins_like_that_of_a_member_which_has_never_led(how: str
     member = busy_leader()
     assert (member.raft.role, member.raft.transferee, set(member.raft.progress)) == (LEADER, "c", {"b", "c"})
     step_down(member, how)
-    assert (member.raft.office, member.raft.transferee, member.raft.progress) == (None, "", {})
+    assert (member.raft.leader_state, member.raft.transferee, member.raft.progress) == (None, "", {})
 
     other = Alone(*member.terms, term=member.raft.term, pre_vote=False, leader_lease_ns=500)
     other.raft.ticks = member.raft.ticks
@@ -53,9 +53,9 @@ def test_the_next_term_begins_like_that_of_a_member_which_has_never_led(how: str
 
 def office_of(member: Alone) -> Any:
     """All of it but the number that rounds of heartbeats go on from."""
-    office = state_of(member.raft)["office"]  # type: ignore[index]
-    del office["reads"]["_confirmed"]
-    return office
+    state = state_of(member.raft)["office"]  # type: ignore[index]
+    del state["reads"]["_confirmed"]
+    return state
 
 
 def test_a_leader_that_is_removed_has_none_once_another_one_leads() -> None:
@@ -63,6 +63,6 @@ def test_a_leader_that_is_removed_has_none_once_another_one_leads() -> None:
     member.raft.change(Remove("a"))
     member.act()
     all_acknowledge(member)
-    assert member.raft.office is not None, "it leads until its successor is elected"
+    assert member.raft.leader_state is not None, "it leads until its successor is elected"
     member.hear_leader("b", 2)
-    assert member.raft.office is None
+    assert member.raft.leader_state is None

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv.raft import InvariantBroken, RaftLog
+from fastkv.raft import InvariantViolation, RaftLog
 from fastkv.raft_log_types import Segment
 from tests.raft.harness import NothingEvicted, log_of, run_of
 
@@ -37,9 +37,9 @@ def test_an_empty_log_ends_at_index_0_in_term_0() -> None:
 
 def test_entries_follow_each_other_in_index_and_term() -> None:
     log = RaftLog(0, 0, log_of(1, 2), NothingEvicted())
-    with pytest.raises(InvariantBroken):
+    with pytest.raises(InvariantViolation):
         log.append(run_of(4, 2))
-    with pytest.raises(InvariantBroken):
+    with pytest.raises(InvariantViolation):
         log.append(run_of(3, 1))
 
 
@@ -58,17 +58,17 @@ def test_truncation_may_fall_within_a_segment() -> None:
     log.truncate(3)
     assert (log.last_index, log.last_term, log.term(3)) == (2, 1, None)
     assert log.nbytes_in_memory == 16
-    with pytest.raises(InvariantBroken):
+    with pytest.raises(InvariantViolation):
         log.truncate(3)
 
 
 def test_the_last_entry_not_above_skips_whole_terms() -> None:
     log = RaftLog(0, 0, log_of(1, 1, 4, 4, 5, 5, 6), NothingEvicted())
-    assert log.last_not_above(7, 9) == (7, 6)
-    assert log.last_not_above(7, 4) == (4, 4)
-    assert log.last_not_above(7, 3) == (2, 1)
-    assert log.last_not_above(20, 6) == (7, 6)
-    assert log.last_not_above(7, 0) == (0, 0)
+    assert log.find_conflict_by_term(7, 9) == (7, 6)
+    assert log.find_conflict_by_term(7, 4) == (4, 4)
+    assert log.find_conflict_by_term(7, 3) == (2, 1)
+    assert log.find_conflict_by_term(20, 6) == (7, 6)
+    assert log.find_conflict_by_term(7, 0) == (0, 0)
 
 
 def test_budgets_bound_a_slice_but_one_entry_always_goes() -> None:
@@ -85,10 +85,10 @@ def test_what_is_not_durable_is_neither_evicted_nor_cut() -> None:
     log.evict(3)
     assert log.nbytes_in_memory == 8
     assert terms_of(log.slice(3, 100, 100)) == [(3, 1)]
-    with pytest.raises(InvariantBroken):
-        log.cut(3, 1)
+    with pytest.raises(InvariantViolation):
+        log.compact(3, 1)
     log.durable_index = 3
-    log.cut(3, 1)
+    log.compact(3, 1)
     assert (log.base_index, log.nbytes_in_memory) == (3, 0)
 
 
@@ -108,15 +108,15 @@ def test_terms_of_a_long_evicted_log_are_found_by_bisection() -> None:
 
     log = RaftLog(0, 0, [run_of(1_000_001, 2)], Reader())
     looked_at.clear()
-    assert log.last_not_above(1_000_000, 1) == (10, 1)
+    assert log.find_conflict_by_term(1_000_000, 1) == (10, 1)
     assert len(looked_at) <= 21
 
 
 def test_a_cut_moves_the_base() -> None:
     log = RaftLog(0, 0, log_of(1, 1, 2, 2), NothingEvicted())
-    log.cut(2, 1)
+    log.compact(2, 1)
     assert (log.base_index, log.base_term, log.term(1), log.term(2), log.term(3)) == (2, 1, None, 1, 2)
-    log.cut(1, 1)
+    log.compact(1, 1)
     assert log.base_index == 2, "it never moves back"
 
 
@@ -148,13 +148,13 @@ def test_a_random_life_against_a_list(seed: int) -> None:
             last = rng.randint(first, len(terms))
             found: list[tuple[int, int]] = []
             while first + len(found) <= last:
-                part = terms_of(log.from_to(first + len(found), last, rng.choice([8, 24, 1000]), 5))
+                part = terms_of(log.entries_between(first + len(found), last, rng.choice([8, 24, 1000]), 5))
                 assert 1 <= len(part) <= 5
                 found += part
             assert found == [(i, terms[i - 1]) for i in range(first, last + 1)]
             wanted = rng.randint(0, terms[-1])
             at_most = [(i, t) for i, t in enumerate(terms[:last], 1) if t <= wanted]
-            assert log.last_not_above(last, wanted) == (at_most[-1] if at_most else (0, 0))
+            assert log.find_conflict_by_term(last, wanted) == (at_most[-1] if at_most else (0, 0))
             piece = terms_of(log.slice(first, rng.choice([8, 24, 1000]), 3))
             assert piece == [(i, terms[i - 1]) for i in range(first, first + len(piece))]
             assert 1 <= len(piece) <= 3

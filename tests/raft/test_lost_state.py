@@ -17,7 +17,7 @@ from fastkv.raft.messages import (
     VOTE,
     VOTE_REPLY,
 )
-from fastkv.raft.types import InvariantBroken
+from fastkv.raft.types import InvariantViolation
 from fastkv.raft_log_types import HardState
 from tests.raft.alone import entry
 from tests.raft.harness import Disk, members
@@ -45,7 +45,7 @@ def heartbeat(raft: Raft, *, index: int = LAST, commit: int = LAST) -> None:
 
 
 def test_without_leave_such_a_member_does_not_start() -> None:
-    with pytest.raises(InvariantBroken):
+    with pytest.raises(InvariantViolation):
         lost(awaits_snapshot=False)
 
 

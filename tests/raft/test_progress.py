@@ -42,38 +42,38 @@ def test_a_refusal_while_replicating_goes_back_to_what_is_certain() -> None:
     progress = replicating(5)
     progress.sent(7, 100)
     progress.sent(9, 100)
-    assert progress.refused(7, 1)
+    assert progress.rejected(7, 1)
     assert (progress.state, progress.next, progress.inflight_bytes) == (PROBE, 6, 0)
-    assert not progress.refused(9, 1), "the answer to what came behind says nothing new"
+    assert not progress.rejected(9, 1), "the answer to what came behind says nothing new"
 
 
 def test_a_stale_refusal_is_ignored() -> None:
     progress = replicating(5)
-    assert not progress.refused(5, 1)
-    assert not progress.refused(4, 1)
+    assert not progress.rejected(5, 1)
+    assert not progress.rejected(4, 1)
     probing = Progress(10, 0)
-    assert not probing.refused(5, 2), "that was an earlier probe"
+    assert not probing.rejected(5, 2), "that was an earlier probe"
     assert probing.next == 10
 
 
 def test_a_refused_probe_follows_the_hint_but_never_below_the_match() -> None:
     progress = Progress(10, 0)
-    assert progress.refused(9, 4)
+    assert progress.rejected(9, 4)
     assert progress.next == 4
-    assert progress.refused(3, 9)
+    assert progress.rejected(3, 9)
     assert progress.next == 3, "at least one step back"
     progress.match = 2
     progress.next = 4
-    assert progress.refused(3, 1)
+    assert progress.rejected(3, 1)
     assert progress.next == 3
 
 
 def test_a_broken_link_forgets_what_was_under_way_and_nothing_else() -> None:
     progress = replicating(5)
     progress.sent(9, 100)
-    progress.back_to_probe()
+    progress.become_probe()
     assert (progress.state, progress.next, progress.inflight_bytes) == (PROBE, 6, 0)
     fresh = Progress(10, 0)
     fresh.sent(10, 1)
-    fresh.back_to_probe()
+    fresh.become_probe()
     assert (fresh.next, fresh.probing) == (10, False), "the match is not known yet: probing goes on where it was"

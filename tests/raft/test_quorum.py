@@ -45,7 +45,7 @@ def test_tally_against_brute_force(count: int) -> None:
             sum(vote if vote is not None else later for vote, later in zip(votes, rest, strict=True)) > count / 2
             for rest in itertools.product((True, False), repeat=count)
         ]
-        expected = quorum.WON if all(could) else quorum.OPEN if any(could) else quorum.LOST
+        expected = quorum.WON if all(could) else quorum.PENDING if any(could) else quorum.LOST
         assert quorum.tally(voters, cast) == expected
 
 
@@ -69,11 +69,11 @@ def test_a_joint_decision_needs_both_majorities(voters: str, outgoing: str) -> N
         if agree({m for m in everybody if cast.get(m) is True}):
             expected = quorum.WON
         elif agree({m for m in everybody if cast.get(m) is not False}):
-            expected = quorum.OPEN
+            expected = quorum.PENDING
         else:
             expected = quorum.LOST
         assert quorum.tally(voters, cast, outgoing) == expected
 
 
 def test_only_voters_count() -> None:
-    assert quorum.tally("abc", {"a": True, "x": True, "y": True}) == quorum.OPEN
+    assert quorum.tally("abc", {"a": True, "x": True, "y": True}) == quorum.PENDING

@@ -15,8 +15,8 @@ import pytest
 
 from fastkv.raft import LEADER, Message, ProposalRefused, Raft, RaftLog, Ready, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
-from fastkv.raft.leader_state import Office
-from fastkv.raft.progress import CUT
+from fastkv.raft.leader_state import LeaderState
+from fastkv.raft.progress import NEEDS_SNAPSHOT
 from fastkv.raft_log_types import Segment
 from tests.raft.harness import Cluster, batch
 from tests.seeds import seeds
@@ -81,7 +81,7 @@ class Life(Cluster):
 
     def check_leader(self, raft: Raft) -> None:
         """Election Safety and Leader Completeness; and no member that kept its disk needs what has been cut."""
-        assert self.cuts_deep or all(progress.state != CUT for progress in raft.progress.values())
+        assert self.cuts_deep or all(progress.state != NEEDS_SNAPSHOT for progress in raft.progress.values())
         if raft.term in self.leaders:
             assert self.leaders[raft.term] == raft.node_id, f"two leaders of term {raft.term}"
             return
@@ -126,7 +126,7 @@ class Life(Cluster):
                 self.deliver_one(to, faults=faults)
         for member in self.names:
             self.settle(member)
-            assert (self.rafts[member].role == LEADER) == (self.rafts[member].office is not None)
+            assert (self.rafts[member].role == LEADER) == (self.rafts[member].leader_state is not None)
 
     def cut_log(self, name: str) -> None:
         """The state machine has a checkpoint at what it has applied; the log goes as far as nobody needs it."""
@@ -135,7 +135,7 @@ class Life(Cluster):
         if index > raft.log.base_index:
             self.cuts += 1
             disk.cut(index, raft.log.term(index) or 0)
-            raft.log.cut(disk.base_index, disk.base_term)
+            raft.log.compact(disk.base_index, disk.base_term)
 
     def deliver_one(self, to: str | None, *, faults: bool) -> None:
         """One of the oldest messages; only to `to`, where it is given."""
@@ -204,7 +204,7 @@ def test_an_acknowledgement_before_the_disk_is_caught(monkeypatch: pytest.Monkey
 
 @pytest.mark.interpreted
 def test_a_vote_for_everybody_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    heard = election.heard_vote_request
+    heard = election.handle_vote_request
 
     def generous(raft: Raft, message: Message) -> None:
         raft.vote = ""
@@ -222,15 +222,15 @@ def test_a_vote_for_an_old_log_is_caught(monkeypatch: pytest.MonkeyPatch) -> Non
 
 @pytest.mark.interpreted
 def test_truncation_by_any_append_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    take = follower._take
+    take = follower._merge_segment
 
     def careless(raft: Raft, segment: object) -> None:
         first = segment.first_index  # type: ignore[attr-defined]
         if raft.commit_index < first <= raft.log.last_index:
-            raft.cut_conflict(first)
+            raft.truncate_conflict(first)
         take(raft, segment)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(follower, "_take", careless)
+    monkeypatch.setattr(follower, "_merge_segment", careless)
     assert caught()
 
 
@@ -238,9 +238,9 @@ def test_truncation_by_any_append_is_caught(monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_read_without_a_round_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     replicate = leader.replicate
 
-    def hasty(raft: Raft, office: Office) -> None:
-        replicate(raft, office)
-        leader.answer_reads(raft, office, raft.newest_round)
+    def hasty(raft: Raft, state: LeaderState) -> None:
+        replicate(raft, state)
+        leader.confirm_reads(raft, state, raft.newest_round)
 
     monkeypatch.setattr(leader, "replicate", hasty)
     assert caught()

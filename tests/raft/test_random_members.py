@@ -22,8 +22,8 @@ from fastkv.raft import (
     NotLeader,
     Promote,
     Raft,
-    Readdress,
     Remove,
+    UpdateAddress,
     conf_change,
     quorum,
 )
@@ -91,7 +91,7 @@ class MemberLife(Life):
             replaces = rng.choice(there) if rng.random() < 0.3 else ""
             return AddMember(Member(new, promote=rng.random() < 0.8, replaces=replaces))
         if rng.random() < 0.2:
-            return Readdress(rng.choice(there), raft=f"there:{rng.randrange(9999)}")
+            return UpdateAddress(rng.choice(there), raft=f"there:{rng.randrange(9999)}")
         return rng.choice([Promote, Remove])(rng.choice(there))
 
     def wipe(self, name: str) -> None:

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.raft import InvariantBroken, Raft, leader
-from fastkv.raft.leader_state import Office
+from fastkv.raft import InvariantViolation, Raft, leader
+from fastkv.raft.leader_state import LeaderState
 from tests.raft.script import SCRIPTS, replay
 
 ALL = sorted(SCRIPTS.glob("*.txt"))
@@ -28,16 +28,16 @@ def test_there_is_a_script_for_each_behaviour() -> None:
 def test_a_commit_of_an_old_term_shows(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """The bug of the paper's figure 8, brought back: the scripts that are there for it come out differently."""
 
-    def maybe_commit(raft: Raft, office: Office) -> None:
-        index = leader.held_by_majority(raft, office, raft.log.durable_index)
+    def maybe_commit(raft: Raft, state: LeaderState) -> None:
+        index = leader.quorum_match_index(raft, state, raft.log.durable_index)
         if index > raft.commit_index:
             raft.commit_to(index)
-            office.uncommitted.committed(index)
+            state.uncommitted.committed(index)
 
     monkeypatch.setattr(leader, "maybe_commit", maybe_commit)
     text = (SCRIPTS / f"{name}.txt").read_text()
     try:
         outcome = replay(text)
-    except InvariantBroken as broken:       # a committed entry would have been replaced
+    except InvariantViolation as broken:       # a committed entry would have been replaced
         outcome = str(broken)
     assert outcome != text

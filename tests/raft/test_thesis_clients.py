@@ -16,7 +16,7 @@ from fastkv.raft.messages import (
     READ_INDEX_REPLY,
     VOTE,
 )
-from fastkv.raft.read_index import WAITING_LIMIT
+from fastkv.raft.read_index import MAX_PENDING_READS
 from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import batch
 from tests.raft.thesis import all_acknowledge, leader, state_of
@@ -213,13 +213,13 @@ def test_6_4_who_does_not_lead_answers_no_question() -> None:
 
 def test_6_4_questions_that_wait_are_bounded() -> None:
     member = follower()
-    for context in range(WAITING_LIMIT + 3):
+    for context in range(MAX_PENDING_READS + 3):
         member.raft.read(context)
     member.act()
     assert member.reads_failed == [0, 1, 2], "the oldest are given back"
     new = Alone(pre_vote=False)
     new.lead()
-    for context in range(WAITING_LIMIT):
+    for context in range(MAX_PENDING_READS):
         new.hear(READ_INDEX, "b", 1, context=context)
     new.raft.read(1)
     assert new.hear(READ_INDEX, "b", 1, context=5000) == []
@@ -298,7 +298,7 @@ def test_6_4_1_a_lease_is_counted_from_when_the_heartbeats_were_sent_and_holds_o
             member.hear(HEARTBEAT_REPLY, peer, 1, context=rounds[number])
         confirmed = sorted((*answered, 3), reverse=True)[2]
         until = sent[confirmed] + 500 if confirmed else 1
-        holds = member.raft.leader_lease_holds
+        holds = member.raft.has_leader_lease
         assert [holds(now) for now in (until - 1, until, until + 1)] == [confirmed > 0, False, False]
 
 
@@ -308,7 +308,7 @@ def test_6_4_1_regular_heartbeats_extend_it() -> None:
         member.raft.now_ns = now
         [*_, beat] = of_kind(member.tick(5), HEARTBEAT)
         member.hear(HEARTBEAT_REPLY, "b", 1, context=beat.context)
-        assert (member.raft.leader_lease_holds(now + 499), member.raft.leader_lease_holds(now + 500)) == (True, False)
+        assert (member.raft.has_leader_lease(now + 499), member.raft.has_leader_lease(now + 500)) == (True, False)
 
 
 def test_6_4_1_it_is_no_use_before_an_entry_of_the_own_term_is_committed() -> None:
@@ -316,9 +316,9 @@ def test_6_4_1_it_is_no_use_before_an_entry_of_the_own_term_is_committed() -> No
     member.lead()
     [*_, beat] = of_kind(member.tick(5), HEARTBEAT)
     member.hear(HEARTBEAT_REPLY, "b", 2, context=beat.context)
-    assert not member.raft.leader_lease_holds(1)
+    assert not member.raft.has_leader_lease(1)
     member.acknowledge("b", 2)
-    assert member.raft.leader_lease_holds(1)
+    assert member.raft.has_leader_lease(1)
 
 
 def test_6_4_1_it_ends_with_the_term_of_office_and_another_one_begins_without() -> None:
@@ -326,26 +326,26 @@ def test_6_4_1_it_ends_with_the_term_of_office_and_another_one_begins_without() 
     number = begin(member, 1)
     begin(member, 2)
     member.hear(HEARTBEAT_REPLY, "b", 1, context=number)
-    assert member.raft.leader_lease_holds(1)
+    assert member.raft.has_leader_lease(1)
     member.hear_leader("b", 2)
-    assert not member.raft.leader_lease_holds(1)
+    assert not member.raft.has_leader_lease(1)
     member.tick(20)
     member.lead()
     all_acknowledge(member)
     assert (member.raft.role, member.raft.commit_index) == (LEADER, member.raft.log.last_index)
-    assert not member.raft.leader_lease_holds(1)
+    assert not member.raft.has_leader_lease(1)
     member.hear(HEARTBEAT_REPLY, "b", member.raft.term, context=number + 1)
-    assert not member.raft.leader_lease_holds(1), "rounds of the term before confirm nothing"
+    assert not member.raft.has_leader_lease(1), "rounds of the term before confirm nothing"
     member.hear(HEARTBEAT_REPLY, "b", member.raft.term, context=begin(member, 3))
-    assert member.raft.leader_lease_holds(1)
+    assert member.raft.has_leader_lease(1)
 
 
 def test_6_4_1_followers_have_none_and_a_length_of_zero_means_none() -> None:
-    assert not follower().raft.leader_lease_holds(0)
+    assert not follower().raft.has_leader_lease(0)
     member = leader(leader_lease_ns=0)
     before = state_of(member.raft)["office"]["leader_lease"]  # type: ignore[index]
     member.hear(HEARTBEAT_REPLY, "b", 1, context=begin(member, 1))
-    assert [member.raft.leader_lease_holds(now) for now in (-1, 0, 1)] == [False, False, False]
+    assert [member.raft.has_leader_lease(now) for now in (-1, 0, 1)] == [False, False, False]
     after = state_of(member.raft)["office"]["leader_lease"]  # type: ignore[index]
     assert after == before, "and nothing is noted down for it"
 
@@ -355,4 +355,4 @@ def test_6_4_1_a_single_voter_holds_it_by_itself() -> None:
     member.raft.now_ns = 1000
     begin_alone = member.tick(5)
     assert begin_alone == []
-    assert (member.raft.leader_lease_holds(1499), member.raft.leader_lease_holds(1500)) == (True, False)
+    assert (member.raft.has_leader_lease(1499), member.raft.has_leader_lease(1500)) == (True, False)

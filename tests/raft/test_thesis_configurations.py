@@ -17,11 +17,11 @@ from fastkv.raft import (
     ChangeRefused,
     Member,
     Membership,
-    NoteDisk,
     Promote,
     RaiseVersion,
-    Readdress,
+    RecordDisk,
     Remove,
+    UpdateAddress,
 )
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, VOTE, VOTE_REPLY
@@ -162,13 +162,13 @@ def test_4_1_a_founder_whom_the_cluster_does_not_know_waits_to_be_added() -> Non
     member = Alone(pre_vote=False)
     member.campaign()
     assert member.raft.role == CANDIDATE
-    member.raft.disown()
+    member.raft.discard_bootstrap_config()
     assert member.act() == []
     assert (member.raft.role, member.raft.membership, member.raft.peers) == (LEARNER, Membership(), ())
     assert member.tick(200) == []
     started = Alone(1)
     with pytest.raises(AssertionError, match="a node with a log is a member"):
-        started.raft.disown()
+        started.raft.discard_bootstrap_config()
 
 
 A, B, C, D = (Member(name, f"{name}:1", f"{name}:2", disk) for disk, name in enumerate("abcd", 1))
@@ -186,9 +186,9 @@ A, B, C, D = (Member(name, f"{name}:1", f"{name}:2", disk) for disk, name in enu
             Membership((A, B, C, D), ("a", "c"), ("a", "b", "c")),
             Membership((A, C, D), ("a", "c"), (), (2,))]),
         (Remove("d"), [Membership((A, B, C), ("a", "b", "c"), (), (4,))]),
-        (Readdress("b", raft="new:1"), [
+        (UpdateAddress("b", raft="new:1"), [
             Membership((A, Member("b", "new:1", "b:2", 2), C, D), ("a", "b", "c"))]),
-        (Readdress("d", http="new:2"), [
+        (UpdateAddress("d", http="new:2"), [
             Membership((A, B, C, Member("d", "d:1", "new:2", 4)), ("a", "b", "c"))]),
         (RaiseVersion(2), [Membership((A, B, C, D), ("a", "b", "c"), version=2)]),
     ],
@@ -204,7 +204,7 @@ def test_4_1_what_each_change_makes_of_a_configuration(change: Change, steps: li
 
 def test_4_1_a_member_is_bound_to_the_disk_with_which_it_was_first_met() -> None:
     member = leader()
-    member.raft.change(NoteDisk("b", 77))
+    member.raft.change(RecordDisk("b", 77))
     said = member.act()
     assert [(m.kind, m.to) for m in said] == [(APPEND, "b"), (APPEND, "c")]
     all_acknowledge(member)
@@ -222,7 +222,7 @@ def test_4_1_an_entry_that_is_no_configuration_is_refused(body: bytes) -> None:
 
 def test_a_configuration_keeps_its_version_whatever_changes() -> None:
     now = Membership((A, B, C, D), ("a", "b", "c"), version=7)
-    for change in (Promote("d"), Remove("b"), Remove("d"), Readdress("b", raft="x:1")):
+    for change in (Promote("d"), Remove("b"), Remove("d"), UpdateAddress("b", raft="x:1")):
         after = plan(now, change)
         assert (after.version, after.final().version) == (7, 7)
 

@@ -9,7 +9,7 @@ import pytest
 
 from fastkv.raft import LEADER
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, SNAPSHOT
-from fastkv.raft.progress import CUT, REPLICATE
+from fastkv.raft.progress import NEEDS_SNAPSHOT, REPLICATE
 from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import Cluster, batch
 from tests.raft.test_thesis_snapshots import restore
@@ -19,7 +19,7 @@ from tests.raft.thesis import leader
 def cut(member: Alone, index: int) -> None:
     term = member.raft.log.term(index) or 0
     member.disk.cut(index, term)
-    member.raft.log.cut(index, term)
+    member.raft.log.compact(index, term)
 
 
 def cut_leader() -> Alone:
@@ -41,7 +41,7 @@ def test_5_3_a_follower_that_needs_what_was_cut_is_told_from_where_on_there_is_a
     [told] = member.act()
     assert (told.kind, told.to, told.term) == (SNAPSHOT, "c", 1)
     assert same(told, index=5, log_term=1, low_water=told.low_water)
-    assert member.raft.progress["c"].state == CUT
+    assert member.raft.progress["c"].state == NEEDS_SNAPSHOT
 
 
 @pytest.mark.parametrize("has", range(1, 7))
@@ -95,7 +95,7 @@ def test_5_3_its_answers_confirm_reads_and_the_leader_s_quorum_as_those_of_any_o
         member.hear(HEARTBEAT_REPLY, "c", 1, index=1, context=beat.context)
     assert member.raft.role == LEADER
     assert [read.context for read in member.reads] == list(range(10))
-    assert member.raft.progress["c"].state == CUT
+    assert member.raft.progress["c"].state == NEEDS_SNAPSHOT
 
 
 def test_5_3_once_it_has_restored_a_snapshot_replication_goes_on_from_there() -> None:
@@ -120,13 +120,13 @@ def test_5_3_if_the_log_was_cut_again_meanwhile_it_is_told_again() -> None:
 def test_5_3_the_log_is_kept_for_a_member_that_is_there_until_it_has_caught_up() -> None:
     member = cut_leader()
     member.act()
-    assert member.raft.someone_lags
+    assert member.raft.has_lagging_follower
     member.tick(21)
-    assert not member.raft.someone_lags, "it is gone"
+    assert not member.raft.has_lagging_follower, "it is gone"
     member.hear(HEARTBEAT_REPLY, "c", 1, index=1)
-    assert member.raft.someone_lags
+    assert member.raft.has_lagging_follower
     member.acknowledge("c", 6)
-    assert not member.raft.someone_lags
+    assert not member.raft.has_lagging_follower
 
 
 def test_5_3_a_leader_whose_log_begins_with_a_snapshot_tells_whoever_has_less() -> None:
@@ -152,7 +152,7 @@ def test_5_3_a_follower_that_was_away_for_long_catches_up_by_two_snapshots_in_qu
             raft.propose(batch(f"k{number}"))
             cluster.calm(without="c")
         cluster.disks["a"].cut(raft.applied_index, 1)
-        raft.log.cut(raft.applied_index, 1)
+        raft.log.compact(raft.applied_index, 1)
 
     def wanted() -> int:
         cluster.ticks("a", 5)

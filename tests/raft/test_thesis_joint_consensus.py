@@ -118,7 +118,7 @@ def test_4_3_confirming_a_read_and_a_lease(now: Membership) -> None:
         for peer in sorted(yes):
             member.hear(HEARTBEAT_REPLY, peer, 1, context=said[-1].context if said else 0)
         assert bool(member.reads) == agree(now, {"a", *yes}), yes
-        assert member.raft.leader_lease_holds(1099) == agree(now, {"a", *yes}), yes
+        assert member.raft.has_leader_lease(1099) == agree(now, {"a", *yes}), yes
 
 
 @each_configuration

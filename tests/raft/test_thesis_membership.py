@@ -162,11 +162,11 @@ def test_4_2_2_it_has_no_lease_from_when_it_asks_another_one_to_campaign() -> No
     [*_, beat] = member.tick(5)
     for peer in "bc":
         member.hear(HEARTBEAT_REPLY, peer, 1, context=beat.context)
-    assert member.raft.leader_lease_holds(1)
+    assert member.raft.has_leader_lease(1)
     member.acknowledge("b", 3)
-    assert member.raft.leader_lease_holds(1)
+    assert member.raft.has_leader_lease(1)
     assert of_kind(member.acknowledge("c", 3), TIMEOUT_NOW)
-    assert (member.raft.role, member.raft.leader_lease_holds(1)) == (LEADER, False)
+    assert (member.raft.role, member.raft.has_leader_lease(1)) == (LEADER, False)
 
 
 def test_4_2_2_it_steps_down_also_when_nobody_takes_over() -> None:

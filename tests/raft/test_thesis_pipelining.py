@@ -8,7 +8,7 @@ import itertools
 
 import pytest
 
-from fastkv.raft import FOLLOWER, LEADER, InvariantBroken, Message
+from fastkv.raft import FOLLOWER, LEADER, InvariantViolation, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, KIND_NAMES, READ_INDEX_REPLY
 from fastkv.raft.progress import PROBE, REPLICATE
 from fastkv.raft_log_types import HardState
@@ -78,7 +78,7 @@ def test_10_2_1_what_is_applied_was_committed_and_once() -> None:
     member = leader()
     member.propose("x")
     for index in (0, 2):
-        with pytest.raises(InvariantBroken, match=f"applied {index}, before 1, committed 1"):
+        with pytest.raises(InvariantViolation, match=f"applied {index}, before 1, committed 1"):
             member.raft.applied(index)
 
 
@@ -101,7 +101,7 @@ def test_3_8_a_member_whose_disk_lacks_what_it_has_acknowledged_stops() -> None:
     member = Alone(1, 1, 1)
     member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=3, commit=3))
     assert member.raft.commit_index == 3
-    with pytest.raises(InvariantBroken, match="commit index 4 is behind the log's end 3"):
+    with pytest.raises(InvariantViolation, match="commit index 4 is behind the log's end 3"):
         member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=4, commit=4))
 
 
@@ -262,7 +262,7 @@ def test_10_2_1_a_leader_that_would_send_what_follows_an_entry_it_does_not_have_
     member = leader()
     member.raft.progress["b"].next = 9
     member.tick(5)
-    with pytest.raises(InvariantBroken, match="entry 8 is neither in the log nor its base"):
+    with pytest.raises(InvariantViolation, match="entry 8 is neither in the log nor its base"):
         member.hear(HEARTBEAT_REPLY, "b", 1)
 
 

@@ -17,16 +17,16 @@ from fastkv.raft import (
     ChangeRefused,
     Member,
     Membership,
-    NoteDisk,
     NotLeader,
     Overloaded,
     Promote,
     RaiseVersion,
-    Readdress,
+    RecordDisk,
     Remove,
     Transferring,
+    UpdateAddress,
 )
-from fastkv.raft.membership import MEMBERS_LIMIT, REMEMBERED_DISKS, Change, plan
+from fastkv.raft.membership import MAX_MEMBERS, MAX_REMOVED_DISKS, Change, plan
 from fastkv.raft.messages import HEARTBEAT_REPLY
 from tests.raft.alone import Alone
 from tests.raft.harness import batch, members
@@ -59,8 +59,8 @@ def well_known() -> Alone:
     [
         (Promote("x"), "there is no member 'x'"),
         (Remove("x"), "there is no member 'x'"),
-        (Readdress("x", raft="x:1"), "there is no member 'x'"),
-        (NoteDisk("x", 9), "there is no member 'x'"),
+        (UpdateAddress("x", raft="x:1"), "there is no member 'x'"),
+        (RecordDisk("x", 9), "there is no member 'x'"),
         (AddMember(Member("")), "a member has an id"),
         (AddMember(Member("b", "x:1", "x:2")), "there is a member 'b' already"),
         (AddMember(Member("d", promote=True)), "there is a member 'd' already"),
@@ -68,11 +68,11 @@ def well_known() -> Alone:
         (AddMember(Member("x", replaces="d")), "there is no voter 'd' to replace"),
         (AddMember(Member("x", "b:1", "x:2")), "b has the address b:1 already"),
         (AddMember(Member("x", "x:1", "d:2")), "d has the address d:2 already"),
-        (Readdress("b", raft="c:1"), "c has the address c:1 already"),
-        (Readdress("b", http="a:2"), "a has the address a:2 already"),
+        (UpdateAddress("b", raft="c:1"), "c has the address c:1 already"),
+        (UpdateAddress("b", http="a:2"), "a has the address a:2 already"),
         (Promote("b"), "b is a voter already"),
-        (NoteDisk("b", 9), "b is already known by its disk 0x2"),
-        (NoteDisk("b", 2), "b is already known by its disk 0x2"),
+        (RecordDisk("b", 9), "b is already known by its disk 0x2"),
+        (RecordDisk("b", 2), "b is already known by its disk 0x2"),
         (RaiseVersion(1), "the cluster speaks version 1 of the protocol already"),
     ],
     ids=str,
@@ -93,29 +93,29 @@ def test_4_1_the_only_voter_stays() -> None:
 def test_4_1_a_member_may_keep_its_own_address() -> None:
     member = well_known()
     before = member.raft.membership
-    member.raft.change(Readdress("b", raft="b:1", http="b:2"))
+    member.raft.change(UpdateAddress("b", raft="b:1", http="b:2"))
     assert member.raft.membership == before
 
 
 def test_4_1_there_are_not_more_members_than_the_limit() -> None:
-    full = members(*(f"m{number:02}" for number in range(MEMBERS_LIMIT)))
+    full = members(*(f"m{number:02}" for number in range(MAX_MEMBERS)))
     with pytest.raises(ChangeRefused, match="at most 64 members"):
         plan(full, AddMember(Member("x")))
     room = plan(full, Remove("m00")).final()
-    assert len(plan(room, AddMember(Member("x"))).members) == MEMBERS_LIMIT
+    assert len(plan(room, AddMember(Member("x"))).members) == MAX_MEMBERS
 
 
 def test_4_1_of_former_members_the_newest_disks_are_remembered() -> None:
     now = members("a")
-    for disk in range(1, REMEMBERED_DISKS + 3):
+    for disk in range(1, MAX_REMOVED_DISKS + 3):
         now = plan(plan(now, AddMember(Member("x", disk=disk))), Remove("x"))
-    assert now.removed == tuple(range(3, REMEMBERED_DISKS + 3))
+    assert now.removed == tuple(range(3, MAX_REMOVED_DISKS + 3))
     now = plan(plan(now, AddMember(Member("x"))), Remove("x"))
-    assert len(now.removed) == REMEMBERED_DISKS, "a disk that was never known is none"
+    assert len(now.removed) == MAX_REMOVED_DISKS, "a disk that was never known is none"
 
 
 @pytest.mark.parametrize(
-    "change", [AddMember(Member("x")), Promote("d"), Remove("b"), Readdress("b", raft="x:1"), NoteDisk("b", 9)], ids=str
+    "change", [AddMember(Member("x")), Promote("d"), Remove("b"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9)], ids=str
 )
 def test_4_3_nothing_follows_from_a_joint_configuration_but_its_end(change: Change) -> None:
     with pytest.raises(ChangeRefused, match="another change of members is under way"):
@@ -124,7 +124,7 @@ def test_4_3_nothing_follows_from_a_joint_configuration_but_its_end(change: Chan
 
 # -- by when it is asked for -------------------------------------------------------------------------------------------
 
-CHANGES = [AddMember(Member("x")), Promote("d"), Remove("b"), Remove("a"), Readdress("b", raft="x:1"), NoteDisk("b", 9)]
+CHANGES = [AddMember(Member("x")), Promote("d"), Remove("b"), Remove("a"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9)]
 each_change = pytest.mark.parametrize("change", CHANGES, ids=str)
 
 
@@ -240,7 +240,7 @@ def test_4_2_no_change_leaves_the_decision_to_members_that_are_not_there(names: 
     """For every set of members that were heard from: a change needs both its majorities among them."""
     outcomes = set()
     for there in (set(s) for n in range(len(names)) for s in itertools.combinations(names[1:], n)):
-        for change in [AddMember(Member("x")), Readdress("b", raft="b:9"), *map(Remove, names)]:
+        for change in [AddMember(Member("x")), UpdateAddress("b", raft="b:9"), *map(Remove, names)]:
             member, since = where_only_these_are_there(there, names, asked=asked)
             planned = plan(member.raft.membership, change)
             halves = [set(half) for half in (planned.voters, planned.outgoing) if half]
@@ -274,7 +274,7 @@ def test_4_2_1_a_promotion_that_is_refused_is_tried_again() -> None:
     member.tick(10)
     for peer in "bd":
         member.hear(HEARTBEAT_REPLY, peer, 1)
-    raft.change(Readdress("b", raft="b:1"))
+    raft.change(UpdateAddress("b", raft="b:1"))
     member.tick(10)
     assert raft.membership.voters == ("a", "b", "c"), "one change at a time"
     member.tick(10)

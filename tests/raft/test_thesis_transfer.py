@@ -124,15 +124,15 @@ def test_3_10_the_lease_is_given_up_for_the_rest_of_the_term(end: str) -> None:
     raft = member.raft
     said = member.tick(5)
     member.hear(HEARTBEAT_REPLY, "b", 1, context=said[-1].context)
-    assert raft.leader_lease_holds(999)
+    assert raft.has_leader_lease(999)
     raft.transfer("b")
-    assert not raft.leader_lease_holds(1)
+    assert not raft.has_leader_lease(1)
     member.act()
     for _ in range(8):
         said = member.tick(5)
         for peer in "bc":
             member.hear(HEARTBEAT_REPLY, peer, 1, context=said[-1].context)
-        assert not raft.leader_lease_holds(1)
+        assert not raft.has_leader_lease(1)
     assert raft.transferee == ""
     if end == "lost":
         member.hear_leader("b", 2)
@@ -141,7 +141,7 @@ def test_3_10_the_lease_is_given_up_for_the_rest_of_the_term(end: str) -> None:
         all_acknowledge(member)
         said = member.tick(5)
         member.hear(HEARTBEAT_REPLY, "b", 3, context=said[-1].context)
-        assert raft.leader_lease_holds(999), "another term of office"
+        assert raft.has_leader_lease(999), "another term of office"
 
 
 def test_3_10_a_target_that_is_still_a_voter_stays_the_target_while_members_change() -> None:
@@ -328,7 +328,7 @@ def test_3_10_a_leader_that_shuts_down_hands_over_to_the_best_and_waits_for_noth
     assert [(m.kind, m.to, m.term) for m in said] == [(TIMEOUT_NOW, "c", 1)]
     assert (member.raft.role, member.raft.term, member.raft.leader) == (FOLLOWER, 1, "")
     assert member.reads_failed == [1]
-    assert not member.raft.leader_lease_holds(1)
+    assert not member.raft.has_leader_lease(1)
     with pytest.raises(NotLeader):
         member.raft.propose(batch("y"))
 

@@ -26,9 +26,9 @@ def busy():
 
 
 def test_a_spare_gets_what_it_missed_in_one_message_at_the_next_tick(busy):
-    assert busy.raft.silent_ticks() == 1
+    assert busy.raft.skippable_ticks() == 1
     assert appends(busy.tick()) == [("c", 3, 4)]
-    assert busy.raft.silent_ticks() > 1
+    assert busy.raft.skippable_ticks() > 1
     assert appends(busy.propose("x")) == [("b", 5, 5), ("c", 5, 5)]
 
 

@@ -26,9 +26,9 @@ class Guard:
 
     def __init__(self, access: AuthDocument) -> None:
         self.document = access.encode() if access.users else b""
-        self.asks = False
+        self.auth_required = False
         self.is_settled = self.has_replayed = True
-        self.on_rules: Any = None
+        self.on_auth_change: Any = None
 
 
 def known_users(*changes: dict[str, Any]) -> AuthDocument:

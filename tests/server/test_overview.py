@@ -23,16 +23,16 @@ class Node:
 
     def __init__(self, role: int = LEADER, leader: str = "node-1") -> None:
         self.role, self.leader = role, leader
-        self.leads_because = "silence"
+        self.election_reason = "silence"
         self.heard: dict[str, PeerStatus] = {"node-2": STATUS}
 
     def status(self) -> NodeStatus:
         return status(
             role=self.role,
             leader=self.leader,
-            leads_because=self.leads_because,
+            election_reason=self.election_reason,
             peers=self.heard,
-            heard_ms=dict.fromkeys(self.heard, 50),
+            status_age_ms=dict.fromkeys(self.heard, 50),
             lags={"node-1": 1, "node-2": 0, "node-3": 5} if self.role == LEADER else {},
         )
 
@@ -121,7 +121,7 @@ def test_each_leadership_has_its_reason_from_whoever_led() -> None:
     overview.record_leader("node-1", 3)
     overview.record_leader("node-2", 4)
     overview.record_leader("node-3", 5)
-    node.leads_because = "stop"
+    node.election_reason = "stop"
     overview.record_leader("node-1", 6)
     assert overview.leads_because == {"silence": 1, "stop": 1}
     assert overview.report()["leads_because"] == {"3": "silence", "6": "stop"}

@@ -130,15 +130,15 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
             snapshot_chunk_bytes=plan.snapshot_chunk_bytes,
             snapshot_window_bytes=2 * plan.snapshot_chunk_bytes,
             snapshot_timeout_ticks=plan.ticks(1),
-            rest_ticks=5,
+            member_update_ticks=5,
             idle_ticks=8,
-            disk_patience_ticks=plan.disk_patience_ticks,
+            max_disk_lag_ticks=plan.max_disk_lag_ticks,
             lease_reads=plan.lease_reads,
             raft_address=machine.address,
             http_address=machine.address,
             clock_drift=plan.clock_drift,
             watch_unread_bytes=plan.watch_unread_bytes,
-            watch_mark_ticks=plan.ticks(4),
+            watch_progress_ticks=plan.ticks(4),
             protocol_version=PROTOCOL_VERSION,
         ),
         raft,
@@ -153,9 +153,9 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
         count_time=process.ticker.count,
         on_members=process.links.reach,
         on_removed=on_removed,
-        on_disowned=machine.disown,
+        on_bootstrap_rejected=machine.disown,
         value_limit_bytes=1 << 20,
         open_limit_bytes=1 << 16,
     )
-    node.gathering.wanted = disk % 3 > 0        # as on a machine that is short of processors
+    node.batcher.enabled = disk % 3 > 0        # as on a machine that is short of processors
     return Parts(store, state, log, raft, node)

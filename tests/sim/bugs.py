@@ -19,13 +19,13 @@ from fastkv._core.log.entry import BatchBuilder
 from fastkv.kv.state_machine import StateMachine
 from fastkv.node.cluster_time import ClusterTime
 from fastkv.node.peer_clocks import Age, PeerClocks
-from fastkv.node.pending_writes import Proposals
-from fastkv.node.reads import Reads
-from fastkv.node.watches import Watch, Watches
+from fastkv.node.pending_writes import ProposalQueue
+from fastkv.node.reads import ReadPath
+from fastkv.node.watches import Watch, WatchRegistry
 from fastkv.raft import Message, NotLeader, Raft, conf_change, election, follower, leader
 from fastkv.raft.handlers import HANDLERS
 from fastkv.raft.leader_lease import LeaderLease
-from fastkv.raft.leader_state import Office
+from fastkv.raft.leader_state import LeaderState
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import PRE_VOTE_REPLY, VOTE_REPLY
 from fastkv.raft_log_types import HardState, Segment
@@ -76,31 +76,31 @@ def _() -> AbstractContextManager[Any]:
 
 @bug("old-term-commit", "an entry of an earlier term is committed by counting its copies (paper figure 8)")
 def _() -> AbstractContextManager[Any]:
-    def maybe_commit(self: Raft, office: Office) -> None:
-        index = leader.held_by_majority(self, office, self.log.durable_index)
+    def maybe_commit(self: Raft, state: LeaderState) -> None:
+        index = leader.quorum_match_index(self, state, self.log.durable_index)
         if index > self.commit_index:
             self.commit_to(index)
-            office.uncommitted.committed(index)
-            if office.knows_commit(index):
-                office.reads.committed()
+            state.uncommitted.committed(index)
+            if state.knows_commit(index):
+                state.reads.committed()
 
     return mock.patch.object(leader, "maybe_commit", maybe_commit)
 
 
 @bug("read-at-boot", "a new leader answers reads before it has committed an entry of its own term")
 def _() -> AbstractContextManager[Any]:
-    return mock.patch.object(Office, "knows_commit", return_value=True)
+    return mock.patch.object(LeaderState, "knows_commit", return_value=True)
 
 
 @bug("reused-read-context", "a later read is asked for under the same context as an earlier one")
 def _() -> AbstractContextManager[Any]:
-    put = Reads._put
+    put = ReadPath._send_request
 
-    def put_again(self: Reads, now: int) -> None:
+    def put_again(self: ReadPath, now: int) -> None:
         self._last_context = 0
         put(self, now)
 
-    return mock.patch.object(Reads, "_put", put_again)
+    return mock.patch.object(ReadPath, "_send_request", put_again)
 
 
 @bug("truncates-always", "what a leader sends replaces all that follows, also where it is a late, shorter message")
@@ -108,11 +108,11 @@ def _() -> AbstractContextManager[Any]:
     def take(self: Raft, segment: Segment) -> None:
         first = max(segment.first_index, self.commit_index + 1)
         if first <= self.log.last_index:
-            self.cut_conflict(first)
+            self.truncate_conflict(first)
         if first <= segment.last_index:
             self.store(segment.slice(first, segment.last_index))
 
-    return mock.patch.object(follower, "_take", take)
+    return mock.patch.object(follower, "_merge_segment", take)
 
 
 @bug("ack-before-sync", "entries are acknowledged before they are on the disk")
@@ -122,14 +122,14 @@ def _() -> AbstractContextManager[Any]:
 
 @bug("votes-counted-twice", "a vote that arrives twice counts twice", faults=WEATHER, fault_us=(10 * MS, 60 * MS))
 def _() -> AbstractContextManager[Any]:
-    def heard_vote_reply(self: Raft, message: Message) -> None:
+    def handle_vote_reply(self: Raft, message: Message) -> None:
         if self.votes.get(message.frm) and not message.reject:
             unheard = [voter for voter in self.membership.voters if voter not in self.votes]
             if unheard:
                 message.frm = unheard[0]
-        election.heard_vote_reply(self, message)
+        election.handle_vote_reply(self, message)
 
-    return mock.patch.dict(HANDLERS, {VOTE_REPLY: heard_vote_reply, PRE_VOTE_REPLY: heard_vote_reply})
+    return mock.patch.dict(HANDLERS, {VOTE_REPLY: handle_vote_reply, PRE_VOTE_REPLY: handle_vote_reply})
 
 
 @bug(
@@ -144,7 +144,7 @@ def _() -> AbstractContextManager[Any]:
     change_us=(20 * MS, 100 * MS),
 )
 def _() -> AbstractContextManager[Any]:
-    return mock.patch.object(LeaderLease, "give_up", return_value=None)
+    return mock.patch.object(LeaderLease, "revoke", return_value=None)
 
 
 @bug("sync-tried-again", "a sync that failed is tried again, and succeeds; what it was for is gone")
@@ -165,18 +165,18 @@ def _() -> AbstractContextManager[Any]:
 def _() -> AbstractContextManager[Any]:
     replicate = leader.replicate
 
-    def replicate_and_answer(self: Raft, office: Office) -> None:
-        replicate(self, office)
-        leader.answer_reads(self, office, self.newest_round)
+    def replicate_and_answer(self: Raft, state: LeaderState) -> None:
+        replicate(self, state)
+        leader.confirm_reads(self, state, self.newest_round)
 
     return mock.patch.object(leader, "replicate", replicate_and_answer)
 
 
 @bug("unknown-as-not-done", "writes that a deposed leader had appended are said not to have been done")
 def _() -> AbstractContextManager[Any]:
-    fail_all = Proposals.fail_all
+    fail_all = ProposalQueue.fail_all
     return mock.patch.object(
-        Proposals, "fail_all", lambda self, applied_index, status: fail_all(self, applied_index, Status.NO_LEADER)
+        ProposalQueue, "fail_all", lambda self, applied_index, status: fail_all(self, applied_index, Status.NO_LEADER)
     )
 
 
@@ -198,10 +198,10 @@ def _() -> AbstractContextManager[Any]:
 @bug("hasty-change", "members change in one step, by a leader that does not know yet what is committed (Ongaro, 2015)")
 def _() -> AbstractContextManager[Any]:
     def propose(self: Raft, change: Change, since: int | None = None) -> int:
-        if self.office is None:
+        if self.leader_state is None:
             raise NotLeader(self.leader)
         planned = plan(self.membership, change)
-        return conf_change._append(self, self.office, planned.final() if planned.outgoing else planned)
+        return conf_change._append(self, self.leader_state, planned.final() if planned.outgoing else planned)
 
     return mock.patch.object(conf_change, "propose", propose)
 
@@ -236,7 +236,7 @@ def _() -> AbstractContextManager[Any]:
 )
 def _() -> AbstractContextManager[Any]:
     def take_over(self: ClusterTime, time_ns: int) -> None:
-        self._go_on_from(0, self._raft.term)
+        self._count_from(0, self._raft.term)
 
     return mock.patch.object(ClusterTime, "_take_over", take_over)
 
@@ -274,7 +274,7 @@ def _() -> Iterator[None]:
 @bug("catch-up-with-deadlines", "a leader catches up with the wall clocks while deadlines are pending")
 def _() -> AbstractContextManager[Any]:
     def catch_up(self: ClusterTime, now: int) -> None:
-        self._go_on_from(max(self._count_ns(), (self._median_ms(now, walls=True) or 0) * 1_000_000), self._term)
+        self._count_from(max(self._count_ns(), (self._median_ms(now, wall_clocks=True) or 0) * 1_000_000), self._term)
 
     return mock.patch.object(ClusterTime, "_catch_up", catch_up)
 
@@ -301,13 +301,13 @@ def _() -> AbstractContextManager[Any]:
 
 @bug("watch-skips-a-revision", "a watch that has caught up does not hear of what was applied in that turn")
 def _() -> AbstractContextManager[Any]:
-    join = Watches._join
+    join = WatchRegistry._join
 
-    def join_late(self: Watches, watch: Watch) -> None:
+    def join_late(self: WatchRegistry, watch: Watch) -> None:
         join(self, watch)
-        self._seen = self._machine.revision + 1
+        self._synced_revision = self._machine.revision + 1
 
-    return mock.patch.object(Watches, "_join", join_late)
+    return mock.patch.object(WatchRegistry, "_join", join_late)
 
 
 STARTS = 5

@@ -97,7 +97,7 @@ class Links:
         listener, own = self._world.listener(address), self._process
         again_us = self._world.plan.election_us // 2
         if listener is not None and self._world.network.is_whole(own.node_id, node_id):
-            status, text = listener.node.hear_hello(own.node_id, own.machine.disk_number, own.machine.address)
+            status, text = listener.node.handle_hello(own.node_id, own.machine.disk_number, own.machine.address)
             if status == Status.OK:
                 self._up[node_id] = Line(listener, own.machine.disk_number)
                 if own.node.peer_linked(node_id, listener.machine.disk_number):

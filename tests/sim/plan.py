@@ -87,7 +87,7 @@ class Plan:
     detours: float
     """Share of frames that are overtaken by later ones. 0: links keep their order, as TCP does."""
     fsync_us: int
-    disk_patience_ticks: int
+    max_disk_lag_ticks: int
     clients: int
     keys: int
     think_us: int
@@ -176,7 +176,7 @@ def draw(seed: int) -> Plan:
         wire_us=rng.choice([200, 400, 800]),
         detours=rng.choice([0, 0, 0.02, 0.1]),
         fsync_us=rng.choice([300, 1000, 3000]),
-        disk_patience_ticks=2 * election_ticks,
+        max_disk_lag_ticks=2 * election_ticks,
         clients=(clients := rng.choice([90, 120, 160])),
         keys=rng.choice([3, 5, 8]),
         think_us=rng.choice([1, 3, 5]) * MS,

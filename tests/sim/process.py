@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from fastkv._core.frontend.frames import FrameReader
 from fastkv._core.frontend.replies import CallbackSink
-from fastkv.node.watches import Tell, Wanted, Watch
+from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.ticker import Ticker
 from tests.sim.assembly import assemble
@@ -77,7 +77,7 @@ class Process:
         self.links = Links(self)
         self.ticker = Ticker(
             Clock(self), self.world.plan.tick_us / 1e6, self._tick, max_catch_up=self.world.plan.heartbeat_ticks,
-            idle_ticks=lambda: self.node.resting.ticks(),
+            idle_ticks=lambda: self.node.idle.sleep_ticks(),
         )  # fmt: skip
         parts = assemble(self, on_removed=self._removed)
         self.store, self.state, self.log, self.raft, self.node = (
@@ -122,7 +122,7 @@ class Process:
         ingress.request_wake()
 
     def watch(
-        self, wanted: Wanted, after: int | None, tell: Tell, unread: Callable[[], int]
+        self, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
         """A watcher arrives. Its watch begins once the state is confirmed, as in a server. The answer ends it."""
         watches: list[Watch | None] = []
@@ -130,7 +130,7 @@ class Process:
 
         def begin() -> None:
             if not ended:
-                watches.append(self.node.watches.begin(wanted, after, tell, unread))
+                watches.append(self.node.watches.open(wanted, after, tell, unread))
 
         def refuse(status: int) -> None:
             if not ended:
@@ -141,7 +141,7 @@ class Process:
             ended = True
             for watch in watches:
                 if watch is not None:
-                    self.node.watches.end(watch)
+                    self.node.watches.cancel(watch)
 
         self._happens(self.node.ingress.add_read_task, begin, refuse)
         return end
@@ -160,7 +160,7 @@ class Process:
         self._finish(20)
 
     def _finish(self, polls: int) -> None:
-        if self.node.resting.busy and polls:
+        if self.node.idle.busy and polls:
             self.later(self.world.plan.tick_us, self._finish, polls - 1)
         else:
             self.later(1, self.world.stops, self.machine)
@@ -285,7 +285,7 @@ class Process:
     def _note_walls(self) -> None:
         if not self._knows_time and self.node.time.known:
             self._knows_time = True
-            if self.node.time.may_write:
+            if self.node.time.can_propose:
                 self.world.truth.asked_walls.append(self.world.events.now)
 
 

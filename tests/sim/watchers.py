@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Status
-from fastkv.node.watches import Wanted
+from fastkv.node.watches import WatchFilter
 from fastkv.wire.watches import decode_events
 from tests.sim.truth import Violation
 
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 Change = tuple[int, int, bytes, bytes]
 """Cause, revision, key, and the value behind the change."""
 INTERESTS = (
-    Wanted(b"", b""),
-    Wanted(b"w", b"x", True),
-    Wanted(b"w2"),
-    Wanted(b"k", b"l"),
-    Wanted(b"w1", b"w6", causes=1 << 2 | 1 << 3),
+    WatchFilter(b"", b""),
+    WatchFilter(b"w", b"x", True),
+    WatchFilter(b"w2"),
+    WatchFilter(b"k", b"l"),
+    WatchFilter(b"w1", b"w6", causes=1 << 2 | 1 << 3),
 )
 
 

@@ -198,7 +198,7 @@ class BinaryServer:
             connection.close_with_error(Status.INVALID_REQUEST, f"not a HELLO: {error}")
             return
         cluster = self._config.cluster.name
-        version, refusal = negotiate_version(hello, self._node.versions.newest, self._node.versions.in_force)
+        version, refusal = negotiate_version(hello, self._node.versions.newest, self._node.versions.in_log)
         if not version:
             connection.close_with_error(Status.UNSUPPORTED_VERSION, refusal)
         elif hello.cluster != cluster and (hello.cluster or hello.role in PEER_ROLES):
@@ -241,7 +241,7 @@ class BinaryServer:
 
     def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:
-            status, text = self._node.hear_hello(hello.id, hello.disk, hello.address)
+            status, text = self._node.handle_hello(hello.id, hello.disk, hello.address)
             if status != Status.OK:
                 connection.close_with_error(status, text)
                 return

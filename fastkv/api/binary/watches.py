@@ -7,7 +7,7 @@ from collections.abc import Callable
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv._core.frontend.replies import status_message
-from fastkv.node.watches import Wanted
+from fastkv.node.watches import WatchFilter
 from fastkv.service.interface import Service
 from fastkv.wire.watches import decode_watch
 
@@ -51,7 +51,7 @@ class BinaryWatches:
             connection.reply(request_id, Opcode.WATCH, status, 0, payload)
             self._flush()
 
-        wanted = Wanted(request.start, request.end, request.with_prev, request.causes)
+        wanted = WatchFilter(request.start, request.end, request.with_prev, request.causes)
         end = self._service.watch(connection.caller, wanted, request.after, on_events, lambda: connection.unread)
         if not ended:               # it may have been refused at once
             watches[request_id] = end

@@ -10,7 +10,7 @@ from fastkv._core.codes import Consistency, Status
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
 from fastkv.api.http.request import Context, Finish, Request
 from fastkv.api.http.responses import read_error
-from fastkv.node.watches import Wanted
+from fastkv.node.watches import WatchFilter
 from fastkv.service.interface import Deliver
 from fastkv.wire.client import decode_record
 
@@ -59,7 +59,7 @@ class Waiting:
 
     def _watch(self, after: int | None) -> None:
         request = self._request
-        end = self._service.watch(request.caller, Wanted(request.key), after, self._tell, lambda: 0)
+        end = self._service.watch(request.caller, WatchFilter(request.key), after, self._tell, lambda: 0)
         if self._over:
             end()
         else:

@@ -27,7 +27,7 @@ from fastkv.api.http.responses import (
     read_error,
     set_bytes,
 )
-from fastkv.node.watches import Wanted
+from fastkv.node.watches import WatchFilter
 from fastkv.wire.transaction_json import range_within
 from fastkv.wire.watches import Event, decode_events
 
@@ -45,7 +45,7 @@ def watch(context: Context, request: Request) -> None:
     key = params.text("key")
     with_prev = params.truth("prev") | params.truth("former")     # aliases; `|` validates both
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
-    wanted = Wanted(key, None, with_prev) if key else Wanted(start, end, with_prev)
+    wanted = WatchFilter(key, None, with_prev) if key else WatchFilter(start, end, with_prev)
     after = _begin(params, request)
     forms = EVENT_SOURCE if is_event_source(request.headers) else LINES if wants(request, NDJSON) else STREAM
     form = forms[params.truth("keys_only")]

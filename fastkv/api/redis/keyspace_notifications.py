@@ -17,7 +17,7 @@ from fastkv.api.redis.errors import error_for_status
 from fastkv.api.redis.globs import glob, literal_prefix
 from fastkv.api.redis.replies import Push, encode
 from fastkv.api.redis.session import Session
-from fastkv.node.watches import Wanted
+from fastkv.node.watches import WatchFilter
 from fastkv.wire.watches import decode_events
 
 NOTIFICATION_PREFIX = b"__key"
@@ -27,17 +27,17 @@ KEYEVENT_PREFIX = b"__keyevent@0__:"
 EVENTS = {Cause.CHANGED: b"set", Cause.DELETED: b"del", Cause.EXPIRED: b"expired"}
 
 
-def watch_filter_for(name: bytes, *, by_pattern: bool) -> Wanted | None:
+def watch_filter_for(name: bytes, *, by_pattern: bool) -> WatchFilter | None:
     """The changes that a channel, or those like a pattern, can speak of. None if it never speaks."""
     prefix = literal_prefix(name) if by_pattern else name
     if prefix.startswith(KEYSPACE_PREFIX):
         key = prefix.removeprefix(KEYSPACE_PREFIX)
-        return Wanted(key, prefix_end(key) if key else b"") if by_pattern else Wanted(key) if key else None
+        return WatchFilter(key, prefix_end(key) if key else b"") if by_pattern else WatchFilter(key) if key else None
     causes = 0
     for cause, word in EVENTS.items():
         channel = KEYEVENT_PREFIX + word
         causes |= (channel.startswith(prefix) if by_pattern else channel == prefix) << cause
-    return Wanted(b"", b"", causes=causes) if causes else None
+    return WatchFilter(b"", b"", causes=causes) if causes else None
 
 
 class KeyspaceSubscription:

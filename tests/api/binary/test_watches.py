@@ -8,7 +8,7 @@ from typing import Any, cast
 from fastkv._core.codes import Status
 from fastkv._core.frontend.binary_connection import BinaryConnection
 from fastkv.api.binary.watches import BinaryWatches
-from fastkv.node.watches import Tell
+from fastkv.node.watches import WatchCallback
 from fastkv.service.interface import Service
 from fastkv.wire.watches import WatchRequest, encode_watch
 
@@ -33,10 +33,10 @@ class Changes:
 
     def __init__(self) -> None:
         self.status = Status.OK
-        self.under_way: dict[int, Tell] = {}
+        self.under_way: dict[int, WatchCallback] = {}
         self._begun = 0
 
-    def watch(self, caller: Any, wanted: Any, after: Any, tell: Tell, unread: Any) -> Callable[[], None]:
+    def watch(self, caller: Any, wanted: Any, after: Any, tell: WatchCallback, unread: Any) -> Callable[[], None]:
         self._begun += 1
         number = self._begun
         tell(self.status, 0, b"")

@@ -126,7 +126,7 @@ def test_there_is_a_mark_while_nothing_happens(node: NodeFace) -> None:
         events.event()
         lines.line()
         revision = node.request("PUT", "/kv/loud", b"v").json["revision"]
-        node.call(lambda: node.bench.ticks(node.bench.node.parameters.watch_mark_ticks))
+        node.call(lambda: node.bench.ticks(node.bench.node.parameters.watch_progress_ticks))
         assert events.event() == {"id": str(revision)}
         assert lines.line() == {"revision": revision}
 
@@ -139,7 +139,7 @@ def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeF
     with watching(node, "prefix=idle/", EVENT_SOURCE) as events:
         assert events.event() == {"retry": "1000", **progress(before)}
         node.request("PUT", "/kv/busy", b"v")
-        node.call(lambda: node.bench.ticks(node.bench.node.parameters.watch_mark_ticks))
+        node.call(lambda: node.bench.ticks(node.bench.node.parameters.watch_progress_ticks))
         assert events.event() == progress(before + 1)
 
 
@@ -176,7 +176,7 @@ def test_who_does_not_read_is_ended(node: NodeFace) -> None:
         listener.line()
         for number in range(100):
             node.request("PUT", f"/kv/slow/{number}", bytes(1 << 18))
-            if node.call(lambda: node.bench.node.watches.slow):
+            if node.call(lambda: node.bench.node.watches.dropped_count):
                 break
         heard = [listener.line() for _ in range(number)][-1]["revision"]
         end = listener.line()
