@@ -53,16 +53,16 @@ class LeaderState:
     """The state that only a leader has, for one term. `Raft.leader_state` is None while the member does not lead."""
 
     __slots__ = (
+        "catch_up_index",
+        "deferred",
         "first_index",
         "leader_lease",
-        "mark",
-        "newer_mark",
+        "next_catch_up_index",
         "progress",
         "reads",
         "replicate_due",
         "since_heartbeat",
         "since_quorum_check",
-        "spares",
         "transfer",
         "uncommitted",
     )

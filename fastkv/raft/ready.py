@@ -27,8 +27,8 @@ class Ready:
 
     __slots__ = (
         "committed",
-        "full",
         "hard_state",
+        "has_more",
         "leadership",
         "membership",
         "reads",

@@ -53,7 +53,7 @@ def test_the_next_term_begins_like_that_of_a_member_which_has_never_led(how: str
 
 def office_of(member: Alone) -> Any:
     """All of it but the number that rounds of heartbeats go on from."""
-    state = state_of(member.raft)["office"]  # type: ignore[index]
+    state = state_of(member.raft)["leader_state"]  # type: ignore[index]
     del state["reads"]["_confirmed"]
     return state
 

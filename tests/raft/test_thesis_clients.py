@@ -343,10 +343,10 @@ def test_6_4_1_it_ends_with_the_term_of_office_and_another_one_begins_without() 
 def test_6_4_1_followers_have_none_and_a_length_of_zero_means_none() -> None:
     assert not follower().raft.has_leader_lease(0)
     member = leader(leader_lease_ns=0)
-    before = state_of(member.raft)["office"]["leader_lease"]  # type: ignore[index]
+    before = state_of(member.raft)["leader_state"]["leader_lease"]  # type: ignore[index]
     member.hear(HEARTBEAT_REPLY, "b", 1, context=begin(member, 1))
     assert [member.raft.has_leader_lease(now) for now in (-1, 0, 1)] == [False, False, False]
-    after = state_of(member.raft)["office"]["leader_lease"]  # type: ignore[index]
+    after = state_of(member.raft)["leader_state"]["leader_lease"]  # type: ignore[index]
     assert after == before, "and nothing is noted down for it"
 
 
