@@ -291,7 +291,7 @@ def _shown(value: object, unit: str) -> str:
 def _row(section: str, key: str, rule: Rule) -> str:
     default = _shown(getattr(NodeConfig().section(section), key), rule.unit)
     allowed = f"{rule.minimum} to {rule.maximum}" if rule.kind is int else rule.allowed
-    return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.meaning} |"
+    return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.description} |"
 
 
 @pytest.mark.parametrize(("section", "key", "rule"), SETTINGS, ids=[f"{s}.{k}" for s, k, _ in SETTINGS])

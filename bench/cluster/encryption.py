@@ -27,12 +27,12 @@ from fastkv._core.loadgen.workload import Workload
 from fastkv.client.tls import encode_credentials
 from fastkv.loadgen import runner
 from fastkv.loadgen.tls import LoadTls
-from fastkv.net.ca import SHARED, Authority
-from fastkv.net.certificates import EVERY_NODE
+from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority
+from fastkv.net.certificates import WILDCARD_NODE
 
 KEYS = 100_000
 PASSWORD = "of the benchmark"
-FILES = {"ca": "ca.crt", "cert": f"{SHARED}.crt", "key": f"{SHARED}.key"}
+FILES = {"ca": "ca.crt", "cert": f"{SHARED_CERT_NAME}.crt", "key": f"{SHARED_CERT_NAME}.key"}
 LOADS = ("get", "put")
 KINDS = ("open", "linked", "signed in", "encrypted")
 RATIOS = (("signed in", "linked"), ("encrypted", "open"))
@@ -46,8 +46,8 @@ def main() -> int:
     options = parser.parse_args()
     with program.measured(options) as said, ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        authority = Authority.create(directory, "benchmark", days=1)
-        authority.node("bench", EVERY_NODE, [], days=1)
+        authority = CertificateAuthority.create(directory, "benchmark", days=1)
+        authority.node("bench", WILDCARD_NODE, [], days=1)
         (directory / "admin").write_text(f"admin:{PASSWORD}\n")
         settings: dict[str, Any] = {
             "tls": {"required": False, **{name: f"{directory}/{file}" for name, file in FILES.items()}},

@@ -95,10 +95,10 @@ def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
       fastkv cert ca
       fastkv cert ca --name "Example Ltd" --dir authority
     """
-    from fastkv.net.ca import CA_CERT, Authority
+    from fastkv.net.ca import CA_CERT, CertificateAuthority
 
     with _explained(as_json=as_json):
-        Authority.create(directory, name, days)
+        CertificateAuthority.create(directory, name, days)
     _say(directory / CA_CERT, as_json=as_json)
 
 
@@ -130,7 +130,7 @@ def node(
       fastkv cert node "*" --cluster fastkv --host kv.example.com
     """
     from fastkv.config import load_file
-    from fastkv.net.ca import Authority
+    from fastkv.net.ca import CertificateAuthority
 
     with reported(as_json=as_json):
         configured = load_file(config)[0].cluster
@@ -138,7 +138,7 @@ def node(
     if config is not None and not own:
         raise click.BadParameter(f"{config} knows no node {node_id!r}", param_hint="NODE_ID")
     with _explained(as_json=as_json):
-        made = Authority.open(directory).node(cluster or configured.name, node_id, [*hosts, *own], days)
+        made = CertificateAuthority.open(directory).node(cluster or configured.name, node_id, [*hosts, *own], days)
     _say(made, as_json=as_json)
 
 
@@ -154,8 +154,8 @@ def client(name: str, days: int, directory: Path, as_json: bool) -> None:
     Example:
       fastkv cert client alice --days 30
     """
-    from fastkv.net.ca import Authority
+    from fastkv.net.ca import CertificateAuthority
 
     with _explained(as_json=as_json):
-        made = Authority.open(directory).client(name, days)
+        made = CertificateAuthority.open(directory).client(name, days)
     _say(made, as_json=as_json)

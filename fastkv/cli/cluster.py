@@ -35,7 +35,7 @@ from fastkv.cli.options import (
 )
 from fastkv.cli.output import Exit, fail, reported, say_json
 from fastkv.cli.tables import table
-from fastkv.config import given_data_dir
+from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
 
 DEFAULT_DATA_DIR = str(DEFAULT_CLUSTER["cluster"]["data_dir"])
@@ -271,7 +271,7 @@ def _show(view: dict[str, Any]) -> None:
 
 
 def _data_dir(given: Path | None) -> Path:
-    return (given_data_dir(given, os.environ) or Path(DEFAULT_DATA_DIR)).absolute()
+    return (data_dir_override(given, os.environ) or Path(DEFAULT_DATA_DIR)).absolute()
 
 
 def _say(line: str) -> None:

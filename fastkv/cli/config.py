@@ -83,6 +83,6 @@ def _source(name: str, understood: NodeConfig, origins: Origins) -> str:
     """Return the source of a setting, or of the node address that the setting is derived from."""
     if name.startswith("cluster.nodes."):
         name = name.rpartition(".")[0]
-    elif name.startswith("server.") and origins.place(name) == "default":
+    elif name.startswith("server.") and origins.location(name) == "default":
         name = f"cluster.nodes.{understood.node_id}"
-    return origins.place(name)
+    return origins.location(name)

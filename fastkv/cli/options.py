@@ -39,9 +39,9 @@ class NumberRange(click.FloatRange):
 
 def seconds_in(text: str, *, or_none: bool = False) -> float:
     """Parse a duration such as `30s`, `5min` or `1.5` into seconds. Raises ValueError if it is invalid."""
-    from fastkv.config.parsers import measured
+    from fastkv.config.parsers import parse_quantity
 
-    seconds = measured(text.strip(), "s")
+    seconds = parse_quantity(text.strip(), "s")
     if seconds is None or not 0 <= seconds <= LONGEST_TTL_S or not (seconds or or_none):
         least = "" if or_none else "above 0 and "
         raise ValueError(f"{text!r} is not a time {least}up to a hundred years, as in 30s, 500ms or 5min")

@@ -16,7 +16,7 @@ from fastkv.client.settings import Settings
 from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError
 from fastkv.net.happy_eyeballs import AllFailed, race
-from fastkv.net.resolver import Names
+from fastkv.net.resolver import Resolver
 
 
 class Dialer:
@@ -27,12 +27,12 @@ class Dialer:
         settings: Settings,
         on_lost: Callable[[Connection], None] = lambda _: None,
         on_silent: Callable[[Connection], bool] = lambda _: False,
-        names: Names | None = None,
+        names: Resolver | None = None,
     ) -> None:
         self._settings = settings
         self._on_lost = on_lost
         self._on_silent = on_silent
-        self._names = names or Names()
+        self._names = names or Resolver()
         self._in_progress: list[str] = []
 
     @property

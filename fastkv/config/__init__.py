@@ -21,7 +21,7 @@ from fastkv.config.loader import (
     NODE_ID,
     NODE_ID_ALLOWED,
     config_path,
-    given_data_dir,
+    data_dir_override,
     load_config,
     load_file,
     load_with_origins,
@@ -42,7 +42,7 @@ from fastkv.config.settings import (
     StorageSettings,
     TlsSettings,
 )
-from fastkv.config.validation import Origins, interfaces, is_loopback
+from fastkv.config.validation import Origins, bind_addresses, is_loopback
 
 __all__ = [
     "ENVIRONMENT",

@@ -19,15 +19,15 @@ def setting(default: _T, rule: Rule) -> _T:
     return field(default=default, metadata={"rule": rule})
 
 
-def whole(default: int, unit: str, minimum: int, maximum: int, meaning: str, *, multiple: int = 1) -> int:
+def integer(default: int, unit: str, minimum: int, maximum: int, description: str, *, multiple: int = 1) -> int:
     """Declare an integer setting with a unit and bounds."""
-    return setting(default, Rule(int, meaning, unit, minimum, maximum, multiple))
+    return setting(default, Rule(int, description, unit, minimum, maximum, multiple))
 
 
-def file(meaning: str, *, secret: bool = False) -> str:
+def optional_path(description: str, *, secret: bool = False) -> str:
     """Declare an optional path setting, which defaults to `OFF`."""
     off = dict.fromkeys(("off", "no", "false", "none"), OFF)
-    return setting(OFF, Rule(str, meaning, read=read_path, words=off, secret=secret))
+    return setting(OFF, Rule(str, description, read=read_path, aliases=off, secret=secret))
 
 
 def rules(section: type) -> dict[str, Rule]:

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import Any
 
 from fastkv.config.fields import rules
-from fastkv.config.parsers import Rule, plain, read_path
+from fastkv.config.parsers import Rule, clean_text, read_path
 from fastkv.config.postgres import CONNECTION_STRING_ERROR, may_contain_password
 from fastkv.config.settings import (
-    HTTP_PORT_BELOW_RAFT,
+    HTTP_PORT_OFFSET,
     SECTIONS,
     ClusterSettings,
     HostPort,
@@ -27,7 +27,7 @@ from fastkv.config.settings import (
     ServerSettings,
     StorageSettings,
 )
-from fastkv.config.validation import Origins, check_together, is_localhost
+from fastkv.config.validation import Origins, is_localhost, validate_config
 from fastkv.config.yaml_source import Element, read_document, suggestion
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
@@ -72,7 +72,7 @@ KV_HTTP_PORT=tcp://10.0.0.1:80. They are not settings of this node.
 
 NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 NODE_ID_ALLOWED = "1 to 64 letters, digits, dots, dashes or underscores, beginning with a letter or a digit"
-SETS = {
+FLAG_SETTINGS = {
     "data_dir": "cluster.data_dir",
     "http_port": "server.http_port",
     "raft_port": "server.raft_port",
@@ -121,7 +121,7 @@ def load_with_origins(
     overrides = _overrides(environ, flags)
     file = config_path(path, environ)
     base, origins = load_file(file)
-    says_nothing = file is not None and not origins.places
+    file_is_empty = file is not None and not origins.locations
     node_id = _own_id(base, overrides.get("node_id"), origins)
     cluster = base.cluster
     if "cluster.nodes" not in origins:
@@ -132,7 +132,7 @@ def load_with_origins(
     nodes = {**cluster.nodes, node_id: address}
     known = rules(ClusterSettings)
     own = {key: overrides[key].checked(known[key]) for key in ("join", "protocol_version") if key in overrides}
-    data_dir = _given_data_dir(overrides) or cluster.data_dir
+    data_dir = _data_dir_override(overrides) or cluster.data_dir
     config = dataclasses.replace(
         base,
         node_id=node_id,
@@ -141,14 +141,14 @@ def load_with_origins(
         logging=_own_logging(base.logging, overrides),
         storage=_own_storage(base.storage, environ, origins),
     )
-    check_together(config, origins)
-    if says_nothing and "node_id" in overrides and not config.cluster.join and not os.path.exists(config.data_dir):
+    validate_config(config, origins)
+    if file_is_empty and "node_id" in overrides and not config.cluster.join and not os.path.exists(config.data_dir):
         # The file is probably truncated or not written yet: an explicit node ID suggests a multi-node cluster.
         raise ConfigError(
             f"{file}: nothing is set here, so {node_id} would found a cluster of its own: name cluster.nodes, or start "
             "a single node without a file"
         )
-    origins.places |= {SETS[key]: override.origin for key, override in overrides.items() if key in SETS}
+    origins.locations |= {FLAG_SETTINGS[key]: override.origin for key, override in overrides.items() if key in FLAG_SETTINGS}
     return config, origins
 
 
@@ -158,9 +158,9 @@ def config_path(path: Path | None, environ: Mapping[str, str]) -> Path | None:
     return Path(Override(text, origin).checked(PATH)) if text else None
 
 
-def given_data_dir(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
+def data_dir_override(flag: Path | None, environ: Mapping[str, str]) -> Path | None:
     """Return the data directory from --data-dir or KV_DATA_DIR, or None."""
-    return _given_data_dir(_overrides(environ, {"data_dir": flag}))
+    return _data_dir_override(_overrides(environ, {"data_dir": flag}))
 
 
 def load_file(path: Path | None) -> tuple[NodeConfig, Origins]:
@@ -191,18 +191,18 @@ def _value(element: Element, rule: Rule, origins: Origins) -> Any:
     section, _, key = element.path.rpartition(".")
     if (section == "storage.postgres" or key == "engine") and not rule.secret and may_contain_password(key, text):
         raise element.error(CONNECTION_STRING_ERROR)
-    origins.note(element)
+    origins.record(element)
     try:
         return rule.parse(text)
     except ValueError as reason:
         raise element.error(rule.problem(text, reason)) from None
 
 
-def _data_dir(text: str, read: str, place: str) -> Path:
+def _data_dir(text: str, read: str, location: str) -> Path:
     """Return the expanded path. Raise ConfigError if only the unexpanded `text` exists, because it may hold data."""
     path, literal = Path(read), Path(text)
     if path != literal and os.path.isdir(literal) and not os.path.exists(path):
-        raise ConfigError(f"{place}: {text!r} means {path}, and there is a directory {text!r}: move that one to {path}")
+        raise ConfigError(f"{location}: {text!r} means {path}, and there is a directory {text!r}: move that one to {path}")
     return path
 
 
@@ -216,7 +216,7 @@ def _cluster(element: Element, origins: Origins) -> ClusterSettings:
         if key == "nodes":
             values[key] = _nodes(child, origins)
         elif key == "data_dir":
-            values[key] = _data_dir(child.text(), _value(child, PATH, origins), child.place)
+            values[key] = _data_dir(child.text(), _value(child, PATH, origins), child.location)
         else:
             values[key] = _value(child, known[key], origins)
         if key == "name" and len(values[key].encode()) > CLUSTER_NAME_LIMIT_BYTES:
@@ -234,11 +234,11 @@ def _cluster(element: Element, origins: Origins) -> ClusterSettings:
 def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
     nodes: dict[str, NodeAddress] = {}
     taken: dict[HostPort, str] = {}
-    origins.note(element)
+    origins.record(element)
     for node_id, child in element.children():
         if not NODE_ID.fullmatch(node_id):
             raise child.error(f"{node_id!r} is no name for a node: must be {NODE_ID_ALLOWED}")
-        origins.note(child)
+        origins.record(child)
         address = nodes[node_id] = _node_address(child, origins)
         for what in (address.raft, address.http):
             if what in taken:
@@ -252,29 +252,29 @@ def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
 def _node_address(element: Element, origins: Origins) -> NodeAddress:
     if not element.is_mapping:
         raft = _host_port(element)
-        return NodeAddress(raft, _http_beside(raft, element))
+        return NodeAddress(raft, _default_http_address(raft, element))
     parts = {key: _host_port(child) for key, child in element.known_children(["raft", "http"])}
     if "raft" not in parts:
         raise element.error('`raft: "host:port"` is missing')
     if "http" not in parts:
-        return NodeAddress(parts["raft"], _http_beside(parts["raft"], element))
+        return NodeAddress(parts["raft"], _default_http_address(parts["raft"], element))
     origins.explicit_http.add(element.path)
     return NodeAddress(parts["raft"], parts["http"])
 
 
-def _http_beside(raft: HostPort, element: Element) -> HostPort:
-    if raft.port <= HTTP_PORT_BELOW_RAFT:
+def _default_http_address(raft: HostPort, element: Element) -> HostPort:
+    if raft.port <= HTTP_PORT_OFFSET:
         raise element.error(
-            f"the HTTP port would be {raft.port} - {HTTP_PORT_BELOW_RAFT}; give it, as in "
+            f"the HTTP port would be {raft.port} - {HTTP_PORT_OFFSET}; give it, as in "
             f'`{{raft: "{raft}", http: "{raft.host}:8081"}}`'
         )
-    return HostPort(raft.host, raft.port - HTTP_PORT_BELOW_RAFT)
+    return HostPort(raft.host, raft.port - HTTP_PORT_OFFSET)
 
 
 def _host_port(element: Element) -> HostPort:
     text = element.text()
     try:
-        address = parse_host_port(plain(text))
+        address = parse_host_port(clean_text(text))
     except ValueError as reason:
         raise element.error(f"{quote(text)} {reason}") from None
     if address is None:
@@ -310,7 +310,7 @@ def _overrides(environ: Mapping[str, str], flags: Mapping[str, Any]) -> dict[str
     return overrides
 
 
-def _given_data_dir(overrides: Mapping[str, Override]) -> Path | None:
+def _data_dir_override(overrides: Mapping[str, Override]) -> Path | None:
     given = overrides.get("data_dir")
     return _data_dir(given.value, given.checked(PATH), given.origin) if given else None
 
@@ -321,7 +321,7 @@ def _own_id(base: NodeConfig, given: Override | None, origins: Origins) -> str:
         if len(nodes) == 1:
             return next(iter(nodes))
         raise ConfigError(
-            f"{origins.place('cluster.nodes')}: the cluster has {len(nodes)} nodes, so this one has to know which it "
+            f"{origins.location('cluster.nodes')}: the cluster has {len(nodes)} nodes, so this one has to know which it "
             f"is: set RAFT_NODE_ID or --node-id to one of {', '.join(nodes)}"
         )
     node_id: str = given.checked(TEXT)
@@ -337,10 +337,10 @@ def _own_address(address: NodeAddress, overrides: Mapping[str, Override], explic
     if "raft_port" in overrides:
         raft = raft._replace(port=overrides["raft_port"].checked(PORT))
         if not explicit_http and "http_port" not in overrides:
-            if raft.port <= HTTP_PORT_BELOW_RAFT:
+            if raft.port <= HTTP_PORT_OFFSET:
                 origin = overrides["raft_port"].origin
-                raise ConfigError(f"{origin}: below {HTTP_PORT_BELOW_RAFT + 1}, give --http-port too")
-            http = http._replace(port=raft.port - HTTP_PORT_BELOW_RAFT)
+                raise ConfigError(f"{origin}: below {HTTP_PORT_OFFSET + 1}, give --http-port too")
+            http = http._replace(port=raft.port - HTTP_PORT_OFFSET)
     if "http_port" in overrides:
         http = http._replace(port=overrides["http_port"].checked(PORT))
     return NodeAddress(raft, http)
@@ -351,13 +351,13 @@ def _own_server(
 ) -> ServerSettings:
     if "host" in overrides:
         host = overrides["host"].checked(rules(ServerSettings)["host"])
-        origins.places["server.host"] = overrides["host"].origin
+        origins.locations["server.host"] = overrides["host"].origin
     elif "server.host" in origins:
         host = base.host
     else:
         # Use the address, because localhost may also resolve to ::1 on a machine without IPv6.
         host = "127.0.0.1" if is_localhost(address.raft.host) else address.raft.host
-        origins.places["server.host"] = "default"
+        origins.locations["server.host"] = "default"
     ports = {"raft_port": address.raft.port, "http_port": address.http.port}
     for key in ports:
         if f"server.{key}" in origins and key not in overrides:
@@ -375,7 +375,7 @@ def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Ori
             if may_contain_password(key, text):
                 raise ConfigError(f"{variable}: {CONNECTION_STRING_ERROR}")
             given[section][key] = Override(text, variable).checked(rules(SECTIONS[section])[key])
-            origins.places[name] = variable
+            origins.locations[name] = variable
 
     for variable, name in VARIABLES.items():
         read(variable, name)
@@ -391,4 +391,4 @@ def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Ori
 def _own_logging(base: LoggingSettings, overrides: Mapping[str, Override]) -> LoggingSettings:
     given = {name: overrides.get(f"log_{name}") for name in ("level", "format")}
     known = rules(LoggingSettings)
-    return dataclasses.replace(base, **{name: it.checked(known[name]) for name, it in given.items() if it})
+    return dataclasses.replace(base, **{name: override.checked(known[name]) for name, override in given.items() if override})

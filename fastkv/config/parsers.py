@@ -23,19 +23,19 @@ SIZES = {
     "kb": 10**3, "mb": 10**6, "gb": 10**9, "tb": 10**12,
 }  # fmt: skip
 """Size units in bytes. `64M` is not accepted because it could mean 64 MB or 64 MiB."""
-TIMES = {"ms": 1, "s": 1000, "min": 60_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+DURATIONS = {"ms": 1, "s": 1000, "min": 60_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 """Time units in milliseconds."""
-FAMILIES = {
+UNIT_FAMILIES = {
     "bytes": (SIZES, 1, "64MiB or 64MB"),
-    "ms": (TIMES, TIMES["ms"], "500ms or 5s"),
-    "s": (TIMES, TIMES["s"], "30s or 5min"),
+    "ms": (DURATIONS, DURATIONS["ms"], "500ms or 5s"),
+    "s": (DURATIONS, DURATIONS["s"], "30s or 5min"),
 }
 """For each base unit of a setting: the accepted suffixes, the base unit's value in that table, and an example."""
 
-NAMED = ("port", "version")
+UNPRINTED_UNITS = ("port", "version")
 """Units that are not printed after a number."""
 
-TRUTH = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
+BOOLEANS = {"true": True, "yes": True, "on": True, "1": True, "false": False, "no": False, "off": False, "0": False}
 QUOTES = "\"'`´“”„‟‘’‚‛«»‹›"
 PLAIN_QUOTES = "\"'"
 INVISIBLE = "\ufeff\u200b"
@@ -46,7 +46,7 @@ _OTHER_BASE = re.compile(r"0[xXoObB][0-9A-Fa-f_]{1,40}")
 _VARIABLE = re.compile(r"\$[A-Za-z_{(]")
 
 
-def plain(text: str) -> str:
+def clean_text(text: str) -> str:
     """Strip surrounding whitespace, invisible characters and one pair of quotes that no shell removed.
 
     Raise ValueError for remaining quotation marks and for control characters. Like all errors in this module, the
@@ -63,7 +63,7 @@ def plain(text: str) -> str:
     return text
 
 
-def to_the_letter(text: str) -> str:
+def read_verbatim(text: str) -> str:
     """Return the text unchanged, for a name that is stored NUL-terminated in existing data directories."""
     if "\0" in text:
         raise ValueError("has a zero byte in it")
@@ -72,7 +72,7 @@ def to_the_letter(text: str) -> str:
 
 def read_path(text: str) -> str:
     """Parse a path and expand `~`. Raise ValueError if it contains an unexpanded variable."""
-    text = plain(text)
+    text = clean_text(text)
     expanded = os.path.expanduser(text)
     if expanded.startswith("~"):
         raise ValueError(f"is the home directory of nobody here; ./{text} is a name with a tilde")
@@ -83,13 +83,13 @@ def read_path(text: str) -> str:
 
 def read_host(text: str) -> str:
     """Parse a host name or an address; IPv6 may be in brackets. Raise ValueError for a bare port number."""
-    text = plain(text)
+    text = clean_text(text)
     if text.isdigit():      # the resolver would treat it as an address: 9001 is 0.0.35.41
         raise ValueError("is no host name or address; a port has a setting of its own")
     return text[1:-1] if text.startswith("[") and text.endswith("]") else text
 
 
-def measured(text: str, own_unit: str) -> Decimal | None:
+def parse_quantity(text: str, own_unit: str) -> Decimal | None:
     """Parse a number with an optional unit and convert it to `own_unit`. Return None if the text is invalid."""
     match = _NUMBER.fullmatch(text)
     if match is None:
@@ -97,7 +97,7 @@ def measured(text: str, own_unit: str) -> Decimal | None:
     number, unit = Decimal(match[1].replace("_", "")), match[2].lower()
     if not unit:
         return number
-    units, own, _ = FAMILIES.get(own_unit, ({}, 1, ""))
+    units, own, _ = UNIT_FAMILIES.get(own_unit, ({}, 1, ""))
     return number * units[unit] / own if unit in units else None
 
 
@@ -106,15 +106,15 @@ class Rule:
     """The type and allowed values of one setting. `description` appears in docs/configuration.md."""
 
     kind: type
-    meaning: str
+    description: str
     unit: str = ""
     minimum: int = 0
     maximum: int = 0
     multiple: int = 1
     choices: tuple[str, ...] = ()
-    read: Callable[[str], str] = plain
+    read: Callable[[str], str] = clean_text
     """Normalizes the text before it is parsed."""
-    words: Mapping[str, str] = field(default_factory=dict)
+    aliases: Mapping[str, str] = field(default_factory=dict)
     """Lowercase aliases for values."""
     secret: bool = False
     """Whether it names a file with a secret. Users paste the secret itself by mistake, so errors omit the value."""
@@ -127,11 +127,11 @@ class Rule:
         if self.kind is bool:
             return "true or false"
         if self.kind is int:
-            unit = f" {self.unit}" if self.unit and self.unit not in NAMED else ""
+            unit = f" {self.unit}" if self.unit and self.unit not in UNPRINTED_UNITS else ""
             step = f", a multiple of {self.multiple}" if self.multiple > 1 else ""
             return f"a whole number from {self.minimum} to {self.maximum}{unit}{step}"
         if self.read is read_path:
-            return "a path, or off" if "off" in self.words else "a path"
+            return "a path, or off" if "off" in self.aliases else "a path"
         return "a text that is not empty"
 
     def check(self, value: object) -> Any:
@@ -151,19 +151,19 @@ class Rule:
 
     def parse(self, text: str) -> Any:
         """Parse and validate a text. Raise ValueError with the problem and the allowed values."""
-        said = self.read(text)
-        word = said.lower()
-        value: object = self.words.get(word, said)
+        cleaned = self.read(text)
+        word = cleaned.lower()
+        value: object = self.aliases.get(word, cleaned)
         if self.kind is bool:
-            value = TRUTH.get(word)
+            value = BOOLEANS.get(word)
         elif self.kind is int:
-            value = self._number(said)
+            value = self._number(cleaned)
         elif self.choices:
-            value = self.words.get(word, word.replace("_", "-"))
+            value = self.aliases.get(word, word.replace("_", "-"))
         try:
             return self.check(value)
         except ValueError as allowed:
-            example = FAMILIES[self.unit][2] if value is None and self.unit in FAMILIES else ""
+            example = UNIT_FAMILIES[self.unit][2] if value is None and self.unit in UNIT_FAMILIES else ""
             hint = f"; with a unit, write it as in {example}" if example else ""
             raise ValueError(f"is not allowed: must be {allowed}{hint}") from None
 
@@ -180,5 +180,5 @@ class Rule:
                 return int(text, 0)
             except ValueError:
                 return None
-        number = measured(text, self.unit)
+        number = parse_quantity(text, self.unit)
         return int(number) if number is not None and number == int(number) else None

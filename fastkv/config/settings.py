@@ -13,18 +13,18 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from fastkv.config.fields import OFF, file, setting, whole
-from fastkv.config.parsers import Rule, read_host, to_the_letter
+from fastkv.config.fields import OFF, integer, optional_path, setting
+from fastkv.config.parsers import Rule, read_host, read_verbatim
 from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION
 
 KIB = 1024
 MIB = 1024 * KIB
 GIB = 1024 * MIB
 
-HTTP_PORT_BELOW_RAFT = 920
+HTTP_PORT_OFFSET = 920
 """The default HTTP port is the binary protocol port minus this offset: 9001 gives 8081."""
 
-APPENDS_A_TURN = 16
+APPENDS_PER_ITERATION = 16
 """One event-loop iteration accepts writes for this many full-size APPENDs; more are rejected as OVERLOADED."""
 
 AUTO = "auto"
@@ -58,7 +58,7 @@ class ClusterSettings:
         Rule(
             str,
             "A node refuses nodes, clients and data directories that belong to another cluster.",
-            read=to_the_letter,
+            read=read_verbatim,
         ),
     )
     bootstrap_id: str = setting(
@@ -73,7 +73,7 @@ class ClusterSettings:
             "founding one with `cluster.nodes`. Also `--join`, `KV_JOIN`.",
         ),
     )
-    protocol_version: int = whole(
+    protocol_version: int = integer(
         PROTOCOL_VERSION, "version", OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION,
         "The newest version of the protocol that this node speaks. While one node is held at that of the former "
         "release, the cluster speaks it, and can go back to that release ([upgrades](upgrades.md)). Also "
@@ -99,12 +99,12 @@ class ServerSettings:
             read=read_host,
         ),
     )
-    raft_port: int = whole(
+    raft_port: int = integer(
         9001, "port", 1, 65_535,
         "The port to listen on, if others reach the node by another one. Default: that of its address.",
     )
-    http_port: int = whole(8081, "port", 1, 65_535, "The same for HTTP.")
-    redis_port: int = whole(
+    http_port: int = integer(8081, "port", 1, 65_535, "The same for HTTP.")
+    redis_port: int = integer(
         0, "port", 0, 65_535,
         "One more port for Redis clients, such as 6379, which the raw-TCP port serves as well. 0: none.",
     )
@@ -123,37 +123,37 @@ class ServerSettings:
 class RaftSettings:
     """Raft timing and flow control."""
 
-    election_timeout_ms: int = whole(
+    election_timeout_ms: int = integer(
         100, "ms", 15, 600_000,
         "How long a follower waits for a leader before it calls an election; each wait is drawn from one to two times "
         "this. At least 3 × heartbeat_timeout_ms.",
     )
-    heartbeat_timeout_ms: int = whole(25, "ms", 5, 200_000, "How often a leader tells its followers that it is there.")
-    max_append_bytes: int = whole(1 * MIB, "bytes", 4 * KIB, 8 * MIB, "The most that one message carries.")
-    max_append_entries: int = whole(16_384, "entries", 1, 1_000_000, "The most entries that one message carries.")
-    max_inflight_bytes: int = whole(
+    heartbeat_timeout_ms: int = integer(25, "ms", 5, 200_000, "How often a leader tells its followers that it is there.")
+    max_append_bytes: int = integer(1 * MIB, "bytes", 4 * KIB, 8 * MIB, "The most that one message carries.")
+    max_append_entries: int = integer(16_384, "entries", 1, 1_000_000, "The most entries that one message carries.")
+    max_inflight_bytes: int = integer(
         8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The most that is on its way to one follower before the leader waits."
     )
-    max_uncommitted_bytes: int = whole(
+    max_uncommitted_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 4 * GIB,
         "The most that waits to be committed. Beyond it, writes are refused as OVERLOADED.",
     )
-    log_memory_bytes: int = whole(
+    log_memory_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 16 * GIB,
         "Log entries kept in memory for followers that lag; older ones are read from disk.",
     )
-    snapshot_log_bytes: int = whole(
+    snapshot_log_bytes: int = integer(
         256 * MIB, "bytes", 64 * KIB, 1024 * GIB,
         "Log kept on disk for members that lag; one that needs older entries is sent a snapshot instead. Until it has "
         "caught up, more is kept: four times this, or twice the size of the store.",
     )
-    snapshot_chunk_bytes: int = whole(
+    snapshot_chunk_bytes: int = integer(
         256 * KIB, "bytes", 4 * KIB, 8 * MIB, "How much of a snapshot one message carries."
     )
-    snapshot_window_bytes: int = whole(
+    snapshot_window_bytes: int = integer(
         2 * MIB, "bytes", 4 * KIB, 256 * MIB, "How much of a snapshot may be on its way to a node that fetches one."
     )
-    snapshot_timeout_ms: int = whole(
+    snapshot_timeout_ms: int = integer(
         1000, "ms", 10, 600_000, "A node that fetches a snapshot asks another member after so long without an answer."
     )
     reads: str = setting(
@@ -179,7 +179,7 @@ class RaftSettings:
     @property
     def open_limit_bytes(self) -> int:
         """The maximum bytes of writes that a node batches in one event-loop iteration."""
-        return APPENDS_A_TURN * self.max_append_bytes
+        return APPENDS_PER_ITERATION * self.max_append_bytes
 
 
 @dataclass(frozen=True, slots=True)
@@ -187,10 +187,10 @@ class PostgresSettings:
     """The PostgreSQL connection, for `storage.engine: postgres`."""
 
     host: str = setting("localhost", Rule(str, "The server: a name, an address, or the directory of its socket."))
-    port: int = whole(5432, "port", 1, 65_535, "The server's port.")
+    port: int = integer(5432, "port", 1, 65_535, "The server's port.")
     database: str = setting("fastkv", Rule(str, "The database. It has to exist, with the encoding UTF8."))
     user: str = setting("fastkv", Rule(str, "The role to log in as. It may make schemas in the database."))
-    password_file: str = file(
+    password_file: str = optional_path(
         "A file with the role's password. `off`: `KV_DB_PASSWORD`, or what libpq knows, such as `~/.pgpass`.",
         secret=True,
     )
@@ -211,7 +211,7 @@ class PostgresSettings:
     """From `KV_DB_PASSWORD`. It cannot be set in the file and is never displayed."""
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """`host:port/database`, for messages."""
         return f"{HostPort(self.host, self.port)}/{self.database}"
 
@@ -231,34 +231,34 @@ class StorageSettings:
             "Where checkpoints go: into LMDB's file in the data directory, or into PostgreSQL as well, first "
             "([PostgreSQL](postgres.md)).",
             choices=("lmdb", "postgres"),
-            words={"postgresql": "postgres"},
+            aliases={"postgresql": "postgres"},
         ),
     )
-    segment_bytes: int = whole(
+    segment_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,
         "Size of one file of the write-ahead log; a multiple of 4096.",
         multiple=4096,
     )
-    memtable_bytes: int = whole(
+    memtable_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
         "A checkpoint begins when this much has changed since the last one. A store of several million keys gets up to "
         "as much for each half a million, up to a 20th of the memory.",
     )
-    cache_bytes: int = whole(
+    cache_bytes: int = integer(
         0, "bytes", 0, 64 * GIB,
         "The most memory for copies of the store's records, which spare the node a search in the store's file. 0: an "
         "eighth of the memory; less than 32 KiB: none.",
     )
-    checkpoint_age_s: int = whole(30, "s", 1, 86_400, "A checkpoint begins when the oldest change is this old.")
-    checkpoint_wal_bytes: int = whole(
+    checkpoint_age_s: int = integer(30, "s", 1, 86_400, "A checkpoint begins when the oldest change is this old.")
+    checkpoint_wal_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 64 * GIB,
         "A checkpoint begins when this much log would have to be replayed, or as much as the memtable may have.",
     )
-    lmdb_map_bytes: int = whole(
+    lmdb_map_bytes: int = integer(
         64 * GIB, "bytes", 16 * MIB, 16_384 * GIB,
         "Address space for LMDB's file, neither memory nor disk. A store that outgrows it is given twice as much.",
     )
-    verify_bytes: int = whole(
+    verify_bytes: int = integer(
         256 * MIB, "bytes", 0, 16_384 * GIB,
         "How large the content of a store may be for a start to compare all of it with its hash. Of a larger store, a "
         "start checks only the pages of the trees; `fastkv check` reads all.",
@@ -270,60 +270,60 @@ class StorageSettings:
 class Limits:
     """Resource limits per request, per client and per node."""
 
-    value_bytes: int = whole(1 * MIB, "bytes", 1, 16 * MIB, "The longest value.")
-    client_frame_bytes: int = whole(4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The longest frame that a client may send.")
-    peer_frame_bytes: int = whole(
+    value_bytes: int = integer(1 * MIB, "bytes", 1, 16 * MIB, "The longest value.")
+    client_frame_bytes: int = integer(4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The longest frame that a client may send.")
+    peer_frame_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 256 * MIB,
         "The longest frame that another node may send, and the most that waits to be sent to it.",
     )
-    hello_bytes: int = whole(4096, "bytes", 512, 64 * KIB, "The longest frame before a connection has said who it is.")
-    http_body_bytes: int = whole(8 * MIB, "bytes", 1 * KIB, 256 * MIB, "The longest body of an HTTP request.")
-    connections: int = whole(16_384, "connections", 8, 1_000_000, "Connections at a time, on each of the two ports.")
-    output_bytes: int = whole(
+    hello_bytes: int = integer(4096, "bytes", 512, 64 * KIB, "The longest frame before a connection has said who it is.")
+    http_body_bytes: int = integer(8 * MIB, "bytes", 1 * KIB, 256 * MIB, "The longest body of an HTTP request.")
+    connections: int = integer(16_384, "connections", 8, 1_000_000, "Connections at a time, on each of the two ports.")
+    output_bytes: int = integer(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,
         "Replies that may wait for a client that does not read them. Beyond it, the node executes none of its "
         "requests, and closes the connection after 30 s without progress.",
     )
-    request_timeout_ms: int = whole(
+    request_timeout_ms: int = integer(
         5000, "ms", 100, 600_000, "A write without a result by then is answered OUTCOME_UNKNOWN, a read TIMEOUT."
     )
-    leader_wait_ms: int = whole(
+    leader_wait_ms: int = integer(
         1000, "ms", 0, 600_000,
         "How long a request waits for a leader before it is answered NO_LEADER. A write waits half as long for a store "
         "that is behind, and is then answered OVERLOADED.",
     )
-    scan_page_items: int = whole(1000, "items", 1, 100_000, "The most items on one page of a scan.")
-    scan_page_bytes: int = whole(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The most bytes on one page of a scan.")
-    snapshots: int = whole(64, "snapshots", 1, 10_000, "States that open scans may show at a time; scans share them.")
-    snapshot_ttl_s: int = whole(30, "s", 1, 3600, "A scan whose next page is not asked for in this time is closed.")
-    user_requests_per_s: int = whole(
+    scan_page_items: int = integer(1000, "items", 1, 100_000, "The most items on one page of a scan.")
+    scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The most bytes on one page of a scan.")
+    snapshots: int = integer(64, "snapshots", 1, 10_000, "States that open scans may show at a time; scans share them.")
+    snapshot_ttl_s: int = integer(30, "s", 1, 3600, "A scan whose next page is not asked for in this time is closed.")
+    user_requests_per_s: int = integer(
         0, "requests", 0, 1_000_000,
         "How much a user may ask of this node in a second, where users [sign in](security.md#sign-in). More is refused "
         "as OVERLOADED. 0: no limit.",
     )
-    user_requests_in_flight: int = whole(
+    user_requests_in_flight: int = integer(
         0, "requests", 0, 1_000_000,
         "How many requests of a user this node may have to answer at a time, watches not counted. More is refused as "
         "OVERLOADED. 0: no limit.",
     )
-    address_requests_per_s: int = whole(
+    address_requests_per_s: int = integer(
         0, "requests", 0, 1_000_000,
         "As `user_requests_per_s`, for all clients at one address, whoever they are. The first 64 bits of IPv6 count "
         "as one address. Clients behind a balancer have its address.",
     )
-    address_requests_in_flight: int = whole(
+    address_requests_in_flight: int = integer(
         0, "requests", 0, 1_000_000, "As `user_requests_in_flight`, for all clients at one address."
     )
-    sessions: int = whole(
+    sessions: int = integer(
         4096, "sessions", 1, 65_536,
         "Sessions that clients may have open; the one unused longest makes room. Each takes up to 16 KiB.",
     )
-    watches: int = whole(16_384, "watches", 0, 1_000_000, "Watches that a node may have at a time.")
-    watch_bytes: int = whole(
+    watches: int = integer(16_384, "watches", 0, 1_000_000, "Watches that a node may have at a time.")
+    watch_bytes: int = integer(
         1 * MIB, "bytes", 4 * KIB, 1 * GIB,
         "Changes that may wait for a watcher that does not read them. Beyond it, its watch ends.",
     )
-    pipeline_bytes: int = whole(
+    pipeline_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,
         "Commands of a Redis client that may wait to be executed. If a client sends more without reading its replies, "
         "the waiting commands [fail](redis.md#pipelines).",
@@ -334,8 +334,8 @@ class Limits:
 class HistorySettings:
     """The in-memory history of changes, used for historical reads and for watches from a past revision."""
 
-    bytes: int = whole(64 * MIB, "bytes", 0, 64 * GIB, "How many bytes of changes are kept, former values included.")
-    age_s: int = whole(600, "s", 1, 86_400 * 30, "How long a change is kept, if there is room.")
+    bytes: int = integer(64 * MIB, "bytes", 0, 64 * GIB, "How many bytes of changes are kept, former values included.")
+    age_s: int = integer(600, "s", 1, 86_400 * 30, "How long a change is kept, if there is room.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -348,7 +348,7 @@ class LoggingSettings:
             str,
             "The least important line that is logged.",
             choices=("debug", "info", "warning", "error"),
-            words={"warn": "warning"},
+            aliases={"warn": "warning"},
         ),
     )
     format: str = setting(
@@ -374,18 +374,18 @@ class SecuritySettings:
 class PeerTlsSettings:
     """Certificates for connections between nodes, if they differ from those for clients."""
 
-    cert: str = file("This node's certificate for other nodes. `off`: that of `tls`.")
-    key: str = file("Its key. `off`: in the same file.", secret=True)
-    ca: str = file("Who signs the certificates of nodes. `off`: `tls.ca`.")
+    cert: str = optional_path("This node's certificate for other nodes. `off`: that of `tls`.")
+    key: str = optional_path("Its key. `off`: in the same file.", secret=True)
+    ca: str = optional_path("Who signs the certificates of nodes. `off`: `tls.ca`.")
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
     """TLS encryption and certificate verification."""
 
-    cert: str = file("This node's certificate, in PEM, with those between it and the authority. `off`: no TLS.")
-    key: str = file("The certificate's key. `off`: it is in the same file.", secret=True)
-    ca: str = file("Who signs the certificates of nodes and clients. A cluster of several nodes needs it.")
+    cert: str = optional_path("This node's certificate, in PEM, with those between it and the authority. `off`: no TLS.")
+    key: str = optional_path("The certificate's key. `off`: it is in the same file.", secret=True)
+    ca: str = optional_path("Who signs the certificates of nodes and clients. A cluster of several nodes needs it.")
     required: bool = setting(
         True,
         Rule(
@@ -406,7 +406,7 @@ class TlsSettings:
         return self.cert != OFF
 
     @property
-    def is_whole(self) -> bool:
+    def enforced(self) -> bool:
         """Whether TLS is enabled and plaintext connections are rejected."""
         return self.enabled and self.required
 
@@ -419,7 +419,7 @@ class AuthSettings:
         False,
         Rule(bool, "Whether clients have to say who they are, and may do only what their [roles](security.md) allow."),
     )
-    admin_file: str = file(
+    admin_file: str = optional_path(
         "A file with the first user, as `NAME:PASSWORD`. A cluster that has no users yet makes them its administrator.",
         secret=True,
     )
@@ -457,14 +457,14 @@ class ConsoleSettings:
 class BackupSettings:
     """Log archiving for point-in-time restore, and the backup rate limit."""
 
-    archive_dir: str = file(
+    archive_dir: str = optional_path(
         "The directory, best on another disk, to which this node copies its log. With it and a backup, any state "
         "since the backup can be restored. Each node has its own part of it. `off`: no archive."
     )
-    archive_interval_s: int = whole(
+    archive_interval_s: int = integer(
         10, "s", 1, 3600, "How often the log is archived. The writes of that time may be missing after a loss."
     )
-    max_bytes_per_s: int = whole(
+    max_bytes_per_s: int = integer(
         152 * MIB, "bytes", 1 * MIB, 64 * GIB,
         "How fast this node sends backups in a second, all of them together.",
     )  # fmt: skip

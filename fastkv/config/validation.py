@@ -5,7 +5,7 @@ from __future__ import annotations
 import ipaddress
 
 from fastkv.config.fields import OFF
-from fastkv.config.settings import APPENDS_A_TURN, KIB, NodeConfig
+from fastkv.config.settings import APPENDS_PER_ITERATION, KIB, NodeConfig
 from fastkv.config.yaml_source import Element
 from fastkv.errors import ConfigError
 from fastkv.redaction import quote
@@ -20,63 +20,63 @@ class Origins:
     """The source of each setting: a file and line, a variable or a flag. Defaults have no entry."""
 
     def __init__(self) -> None:
-        self.places: dict[str, str] = {}
+        self.locations: dict[str, str] = {}
         self.explicit_http: set[str] = set()
         """Paths of the nodes that have an explicit HTTP address."""
 
-    def note(self, element: Element) -> None:
+    def record(self, element: Element) -> None:
         """Record an element's file and line."""
-        self.places[element.path] = element.place
+        self.locations[element.path] = element.location
 
-    def place(self, path: str) -> str:
+    def location(self, path: str) -> str:
         """Return the source of a setting, for an error message."""
-        return self.places.get(path, "default")
+        return self.locations.get(path, "default")
 
     def __contains__(self, path: object) -> bool:
-        return path in self.places
+        return path in self.locations
 
 
-def check_together(config: NodeConfig, origins: Origins) -> None:
+def validate_config(config: NodeConfig, origins: Origins) -> None:
     """Raise ConfigError if settings contradict each other."""
     raft, limits = config.raft, config.limits
-    least_election_ms = ELECTION_HEARTBEATS * raft.heartbeat_timeout_ms
-    if raft.election_timeout_ms < least_election_ms:
-        _refuse(
+    min_election_ms = ELECTION_HEARTBEATS * raft.heartbeat_timeout_ms
+    if raft.election_timeout_ms < min_election_ms:
+        _raise_invalid(
             origins, "raft.election_timeout_ms", raft.election_timeout_ms,
-            f"at least {ELECTION_HEARTBEATS} x raft.heartbeat_timeout_ms, which is {least_election_ms}",
+            f"at least {ELECTION_HEARTBEATS} x raft.heartbeat_timeout_ms, which is {min_election_ms}",
             also="raft.heartbeat_timeout_ms",
         )
-    least_client_bytes = limits.value_bytes + FRAME_SLACK_BYTES
-    if limits.client_frame_bytes < least_client_bytes:
-        _refuse(
+    min_client_bytes = limits.value_bytes + FRAME_SLACK_BYTES
+    if limits.client_frame_bytes < min_client_bytes:
+        _raise_invalid(
             origins, "limits.client_frame_bytes", limits.client_frame_bytes,
-            f"at least limits.value_bytes and {FRAME_SLACK_BYTES} more, which is {least_client_bytes}",
+            f"at least limits.value_bytes and {FRAME_SLACK_BYTES} more, which is {min_client_bytes}",
             also="limits.value_bytes",
         )
     if limits.http_body_bytes < limits.value_bytes:
-        _refuse(
+        _raise_invalid(
             origins, "limits.http_body_bytes", limits.http_body_bytes,
             f"at least limits.value_bytes, which is {limits.value_bytes}",
             also="limits.value_bytes",
         )
-    least_turn_bytes = raft.open_limit_bytes + limits.value_bytes + FRAME_SLACK_BYTES
+    min_batch_bytes = raft.open_limit_bytes + limits.value_bytes + FRAME_SLACK_BYTES
     for path, value in (
         ("limits.peer_frame_bytes", limits.peer_frame_bytes),
         ("raft.max_uncommitted_bytes", raft.max_uncommitted_bytes),
     ):
-        if value < least_turn_bytes:
-            _refuse(
+        if value < min_batch_bytes:
+            _raise_invalid(
                 origins, path, value,
-                f"at least {APPENDS_A_TURN} x raft.max_append_bytes, limits.value_bytes and {FRAME_SLACK_BYTES} "
-                f"more, which is {least_turn_bytes}",
+                f"at least {APPENDS_PER_ITERATION} x raft.max_append_bytes, limits.value_bytes and {FRAME_SLACK_BYTES} "
+                f"more, which is {min_batch_bytes}",
                 also="raft.max_append_bytes",
             )
     _check_tls(config, origins)
     if config.auth.enabled and len(config.cluster.nodes) > 1 and not config.tls.enabled:
         raise ConfigError(
-            f"{origins.place('auth.enabled')}: auth.enabled needs tls.cert, or clients could speak as other nodes"
+            f"{origins.location('auth.enabled')}: auth.enabled needs tls.cert, or clients could speak as other nodes"
         )
-    _check_reach(config, origins)
+    _check_listen_address(config, origins)
 
 
 def _check_tls(config: NodeConfig, origins: Origins) -> None:
@@ -86,30 +86,30 @@ def _check_tls(config: NodeConfig, origins: Origins) -> None:
             "tls.key": tls.key != OFF, "tls.ca": tls.ca != OFF, "tls.verify_clients": tls.verify_clients,
             "tls.peers.cert": tls.peers.cert != OFF, "tls.peers.ca": tls.peers.ca != OFF,
         }  # fmt: skip
-        if said := next((path for path, is_given in given.items() if is_given), None):
-            raise ConfigError(f"{origins.place(said)}: {said} needs tls.cert, this node's certificate")
+        if setting := next((path for path, is_given in given.items() if is_given), None):
+            raise ConfigError(f"{origins.location(setting)}: {setting} needs tls.cert, this node's certificate")
     elif tls.ca == OFF and tls.verify_clients:
-        raise ConfigError(f"{origins.place('tls.verify_clients')}: tls.verify_clients needs tls.ca, who signs them")
+        raise ConfigError(f"{origins.location('tls.verify_clients')}: tls.verify_clients needs tls.ca, who signs them")
     elif tls.ca == OFF and tls.peers.ca == OFF and len(config.cluster.nodes) > 1:
-        raise ConfigError(f"{origins.place('tls.cert')}: the nodes need tls.ca to know each other's certificates")
+        raise ConfigError(f"{origins.location('tls.cert')}: the nodes need tls.ca to know each other's certificates")
 
 
-def _check_reach(config: NodeConfig, origins: Origins) -> None:
+def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
     host = config.server.host
     server = config.server
     if server.raft_port == server.http_port:
         raise ConfigError(f"the raw-TCP and the HTTP port of {config.node_id} are both {server.raft_port}")
     if server.redis_port in (server.raft_port, server.http_port):
-        place = origins.place("server.redis_port")
-        raise ConfigError(f"{place}: {config.node_id} serves something else on port {server.redis_port}")
+        location = origins.location("server.redis_port")
+        raise ConfigError(f"{location}: {config.node_id} serves something else on port {server.redis_port}")
     if not is_loopback(host) and not config.security.insecure and not (
-        config.tls.is_whole and (config.tls.verify_clients or config.auth.enabled)
+        config.tls.enforced and (config.tls.verify_clients or config.auth.enabled)
     ):
-        place = origins.place("server.host")
-        if place == "default":
-            place = origins.place("cluster.nodes")
+        location = origins.location("server.host")
+        if location == "default":
+            location = origins.location("cluster.nodes")
         raise ConfigError(
-            f"{place}: server.host: {quote(host)} can be reached from other machines: set tls.cert, and let clients "
+            f"{location}: server.host: {quote(host)} can be reached from other machines: set tls.cert, and let clients "
             "say who they are, with auth.enabled or tls.verify_clients; or listen on 127.0.0.1; or set "
             "security.insecure: true in the configuration file"
         )
@@ -120,7 +120,7 @@ def is_localhost(host: str) -> bool:
     return host.lower().removesuffix(".") == "localhost"
 
 
-def interfaces(host: str) -> list[str]:
+def bind_addresses(host: str) -> list[str]:
     """Return the addresses to bind for `host`. `::` means all addresses, but a socket bound to it is IPv6-only."""
     return ["0.0.0.0", "::"] if host == "::" else [host]
 
@@ -135,8 +135,8 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def _refuse(origins: Origins, path: str, value: int, allowed: str, *, also: str) -> None:
-    place = origins.place(path)
-    if place == "default":
-        place = origins.place(also)
-    raise ConfigError(f"{place}: {path}: {value} is not allowed: must be {allowed}")
+def _raise_invalid(origins: Origins, path: str, value: int, allowed: str, *, also: str) -> None:
+    location = origins.location(path)
+    if location == "default":
+        location = origins.location(also)
+    raise ConfigError(f"{location}: {path}: {value} is not allowed: must be {allowed}")

@@ -19,7 +19,7 @@ from fastkv.errors import ConfigError
 from fastkv.redaction import HIDDEN, redact
 
 FILE_LIMIT_BYTES = 1 << 20
-NOTHING = ("", "~", "null", "Null", "NULL")
+NULL_SPELLINGS = ("", "~", "null", "Null", "NULL")
 """The YAML spellings of null."""
 
 NO_BREAK_SPACE = "\u00a0"
@@ -45,14 +45,14 @@ class Element:
         """The dotted key, such as `raft.election_timeout_ms`; empty for the whole file."""
 
     @property
-    def place(self) -> str:
+    def location(self) -> str:
         """`file:line` of this element."""
         return f"{self.file}:{self.line}"
 
     def error(self, problem: str) -> ConfigError:
         """Return a ConfigError about this element."""
         key = f"{self.path}: " if self.path else ""
-        return ConfigError(f"{self.place}: {redact(key)}{redact(problem)}")
+        return ConfigError(f"{self.location}: {redact(key)}{redact(problem)}")
 
     @property
     def is_mapping(self) -> bool:
@@ -61,7 +61,7 @@ class Element:
     @property
     def is_empty(self) -> bool:
         """Whether the value is null, as it is for a key whose children are all commented out."""
-        return isinstance(self._node, yaml.ScalarNode) and self._node.value in NOTHING and self._node.style is None
+        return isinstance(self._node, yaml.ScalarNode) and self._node.value in NULL_SPELLINGS and self._node.style is None
 
     def text(self) -> str:
         """Return the scalar value as written. Raise ConfigError for a list or a mapping."""
@@ -96,7 +96,7 @@ class Element:
             child = Element(value_node, self.file, path, key_node.start_mark.line + 1)
             if key in seen:
                 raise child.error(f"stands here for a second time, first at {seen[key]}")
-            seen[key] = child.place
+            seen[key] = child.location
             yield key, child
 
     def known_children(self, allowed: Iterable[str]) -> Iterator[tuple[str, Element]]:

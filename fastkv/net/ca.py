@@ -16,17 +16,17 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from fastkv.net.certificates import EVERY_NODE, node_uri
+from fastkv.net.certificates import WILDCARD_NODE, node_uri
 
 CA_CERT, CA_KEY = "ca.crt", "ca.key"
-THIS_MACHINE = ("localhost", "127.0.0.1", "::1")
-SHARED = "nodes"
+LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
+SHARED_CERT_NAME = "nodes"
 """The base file name of the `WILDCARD_NODE` certificate; a shell would expand `*`."""
-SLOW_CLOCKS = timedelta(hours=1)
+BACKDATE = timedelta(hours=1)
 """Certificates are backdated by this much, for machines whose clocks are behind."""
 
 
-class Authority:
+class CertificateAuthority:
     """A CA certificate and key in a directory. Use `create` or `open` to get an instance."""
 
     def __init__(self, directory: Path, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
@@ -35,7 +35,7 @@ class Authority:
         self._key = key
 
     @classmethod
-    def create(cls, directory: Path, name: str, days: int) -> Authority:
+    def create(cls, directory: Path, name: str, days: int) -> CertificateAuthority:
         """Create a CA. Raise FileExistsError if one exists, because replacing it would invalidate its certificates."""
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in (directory / CA_KEY, directory / CA_CERT):
@@ -44,7 +44,7 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
         builder = (
-            _begin(subject, subject, key, days)
+            _certificate_builder(subject, subject, key, days)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_usage(signs=True), critical=True)
         )
@@ -54,7 +54,7 @@ class Authority:
         return authority
 
     @classmethod
-    def open(cls, directory: Path) -> Authority:
+    def open(cls, directory: Path) -> CertificateAuthority:
         """Load the CA in a directory. Raise OSError if its files are missing, and ValueError if they are invalid."""
         certificate = x509.load_pem_x509_certificate((directory / CA_CERT).read_bytes())
         key = serialization.load_pem_private_key((directory / CA_KEY).read_bytes(), password=None)
@@ -65,9 +65,9 @@ class Authority:
     def node(self, cluster: str, node_id: str, hosts: Iterable[str], days: int) -> Path:
         """Issue a node certificate for the host names and addresses that clients use, and return its path."""
         names: list[x509.GeneralName] = [x509.UniformResourceIdentifier(node_uri(cluster, node_id))]
-        names += map(_host, dict.fromkeys([*hosts, *THIS_MACHINE]))
+        names += map(_host, dict.fromkeys([*hosts, *LOCAL_HOSTS]))
         uses = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
-        return self._issue(SHARED if node_id == EVERY_NODE else node_id, names, uses, days)
+        return self._issue(SHARED_CERT_NAME if node_id == WILDCARD_NODE else node_id, names, uses, days)
 
     def client(self, name: str, days: int) -> Path:
         """Issue a client certificate and return its path."""
@@ -79,7 +79,7 @@ class Authority:
         """Generate a key, sign its certificate, and write both files, replacing each atomically."""
         key = ec.generate_private_key(ec.SECP256R1())
         builder = (
-            _begin(_name(name), self._certificate.subject, key, days)
+            _certificate_builder(_name(name), self._certificate.subject, key, days)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs=False), critical=True)
             .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
@@ -96,7 +96,7 @@ class Authority:
         return path
 
 
-def _begin(
+def _certificate_builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePrivateKey, days: int
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
@@ -106,7 +106,7 @@ def _begin(
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - SLOW_CLOCKS)
+        .not_valid_before(now - BACKDATE)
         .not_valid_after(now + timedelta(days=days))
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )

@@ -22,11 +22,11 @@ from urllib.parse import quote
 
 log = logging.getLogger(__name__)
 
-LOOK_AGAIN_S = 1.0
+RELOAD_INTERVAL_S = 1.0
 """The minimum interval between checks for changed files."""
-NODES_NAME = "node.fastkv.internal"
+PEER_SERVER_NAME = "node.fastkv.internal"
 """The TLS server name (SNI) that nodes request from each other. It makes a port present its peer certificate."""
-EVERY_NODE = "*"
+WILDCARD_NODE = "*"
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class CertificateFiles:
     """The trusted CA bundle. If empty, no client certificate is requested."""
 
 
-class NodesContext(ssl.SSLContext):
+class PeerContext(ssl.SSLContext):
     """The TLS context of peer connections. Its type distinguishes them from client connections."""
 
 
@@ -52,10 +52,10 @@ class Certificates:
     def __init__(self, files: CertificateFiles, nodes: Certificates | None = None) -> None:
         self._files = files
         self._nodes = nodes
-        self._read = self._signature()
-        self._complained = ""
-        self._looked = float("-inf")
-        self._contexts = self._make()
+        self._loaded_signature = self._signature()
+        self._last_error = ""
+        self._last_check = float("-inf")
+        self._contexts = self._create_contexts()
 
     @property
     def expires_at(self) -> float:
@@ -77,30 +77,30 @@ class Certificates:
         """The context for connections to other nodes. The caller must check the identity in their certificates."""
         return self._contexts[1]
 
-    async def look(self) -> None:
+    async def reload_if_changed(self) -> None:
         """Reload the files if they have changed. Call this before each handshake.
 
         If they cannot be loaded, the previous certificates remain in use, because a renewal may be only partly written.
         """
         if self._nodes is not None:
-            await self._nodes.look()
+            await self._nodes.reload_if_changed()
         now = asyncio.get_running_loop().time()
-        if now - self._looked >= LOOK_AGAIN_S:
-            self._looked = now
-            await asyncio.to_thread(self._read_again)
+        if now - self._last_check >= RELOAD_INTERVAL_S:
+            self._last_check = now
+            await asyncio.to_thread(self._reload)
 
-    def _read_again(self) -> None:
+    def _reload(self) -> None:
         try:
             found = self._signature()
-            if found == self._read:
+            if found == self._loaded_signature:
                 return
-            self._contexts = self._make()
+            self._contexts = self._create_contexts()
         except OSError as error:        # includes ssl.SSLError
-            if str(error) != self._complained:
-                self._complained = str(error)
+            if str(error) != self._last_error:
+                self._last_error = str(error)
                 log.error("%s cannot be used, the former certificate stays: %s", self._files.cert, error)
             return
-        self._read, self._complained = found, ""
+        self._loaded_signature, self._last_error = found, ""
         log.info("took over the new certificate in %s", self._files.cert)
 
     def _signature(self) -> list[tuple[int, int, int]]:
@@ -108,10 +108,10 @@ class Certificates:
         stats = [os.stat(path) for path in (files.cert, files.key, files.ca) if path]
         return [(stat.st_ino, stat.st_mtime_ns, stat.st_size) for stat in stats]
 
-    def _make(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    def _create_contexts(self) -> tuple[ssl.SSLContext, ssl.SSLContext]:
         files = self._files
         expires_at = _expiry(files.cert)
-        kind = ssl.SSLContext if self._nodes else NodesContext
+        kind = ssl.SSLContext if self._nodes else PeerContext
         server, client = kind(ssl.PROTOCOL_TLS_SERVER), kind(ssl.PROTOCOL_TLS_CLIENT)
         client.check_hostname = False       # peers are identified by the URI in their certificate
         for context in (server, client):
@@ -122,12 +122,12 @@ class Certificates:
         if files.ca:
             server.verify_mode = ssl.CERT_OPTIONAL
         if self._nodes is not None:
-            server.sni_callback = self._choose
+            server.sni_callback = self._select_context
         self._expires_at = expires_at       # set last: after a failure above, the previous certificate remains
         return server, client
 
-    def _choose(self, connection: ssl.SSLObject, asked_for: str | None, context: ssl.SSLContext) -> None:
-        if asked_for == NODES_NAME and self._nodes is not None:
+    def _select_context(self, connection: ssl.SSLObject, server_name: str | None, context: ssl.SSLContext) -> None:
+        if server_name == PEER_SERVER_NAME and self._nodes is not None:
             connection.context = self._nodes.server
 
 
@@ -147,34 +147,34 @@ def _no_password() -> str:
 
 def node_uri(cluster: str, node_id: str) -> str:
     """Return the URI that identifies a node in its certificate. `WILDCARD_NODE` matches every node."""
-    return f"fastkv://{quote(cluster, safe='')}/{quote(node_id, safe=EVERY_NODE)}"
+    return f"fastkv://{quote(cluster, safe='')}/{quote(node_id, safe=WILDCARD_NODE)}"
 
 
 def is_node(connection: ssl.SSLObject, cluster: str, node_id: str) -> bool:
     """Return whether the other side of a peer connection has authenticated as `node_id`."""
-    return _is_between_nodes(connection) and names_node(connection.getpeercert(), cluster, node_id)
+    return _verified_by_peer_ca(connection) and names_node(connection.getpeercert(), cluster, node_id)
 
 
 def is_any_node(connection: ssl.SSLObject, cluster: str) -> bool:
     """Return whether the other side of a peer connection has authenticated as any node of this cluster."""
     certificate: Mapping[str, Any] = connection.getpeercert() or {}
     names = [name for kind, name in certificate.get("subjectAltName", ()) if kind == "URI"]
-    return _is_between_nodes(connection) and any(name.startswith(node_uri(cluster, "")) for name in names)
+    return _verified_by_peer_ca(connection) and any(name.startswith(node_uri(cluster, "")) for name in names)
 
 
-def _is_between_nodes(connection: ssl.SSLObject) -> bool:
+def _verified_by_peer_ca(connection: ssl.SSLObject) -> bool:
     """Return whether the other side's certificate was verified against the peer CA.
 
     A resumed session reuses a certificate that may have been verified against the client CA. Nodes never resume
     sessions.
     """
-    return isinstance(connection.context, NodesContext) and not connection.session_reused
+    return isinstance(connection.context, PeerContext) and not connection.session_reused
 
 
 def names_node(certificate: Mapping[str, Any] | None, cluster: str, node_id: str) -> bool:
     """Return whether a certificate, in the format of `SSLObject.getpeercert`, was issued for this node."""
     names = (certificate or {}).get("subjectAltName", ())
-    return any(("URI", node_uri(cluster, who)) in names for who in (node_id, EVERY_NODE))
+    return any(("URI", node_uri(cluster, name)) in names for name in (node_id, WILDCARD_NODE))
 
 
 def common_name(certificate: Mapping[str, Any] | None) -> str:

@@ -38,27 +38,27 @@ async def race(
     The other attempts are cancelled. If one of them produces a result anyway, it is passed to `discard`.
     """
     waiting = deque(attempts)
-    begun: list[asyncio.Task[T]] = []
+    started: list[asyncio.Task[T]] = []
     winner: asyncio.Task[T] | None = None
     try:
-        while waiting or not all(task.done() for task in begun):
+        while waiting or not all(task.done() for task in started):
             if waiting:
-                begun.append(asyncio.create_task(waiting.popleft()()))
-            under_way = [task for task in begun if not task.done()]
+                started.append(asyncio.create_task(waiting.popleft()()))
+            in_flight = [task for task in started if not task.done()]
             timeout_s = stagger_s if waiting else None
-            await asyncio.wait(under_way, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
-            winner = next((task for task in begun if task.done() and task.exception() is None), None)
+            await asyncio.wait(in_flight, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+            winner = next((task for task in started if task.done() and task.exception() is None), None)
             if winner is not None:
                 return winner.result()
-        raise AllFailed([error for task in begun if isinstance(error := task.exception(), Exception)])
+        raise AllFailed([error for task in started if isinstance(error := task.exception(), Exception)])
     finally:
         # Do not await here: a cancellation during the await would leak the winner's result.
-        for task in begun:
+        for task in started:
             if task is not winner:
                 task.cancel()
-                task.add_done_callback(lambda task: _clear_up(task, discard))
+                task.add_done_callback(lambda task: _discard_result(task, discard))
 
 
-def _clear_up(task: asyncio.Task[T], discard: Callable[[T], object]) -> None:
+def _discard_result(task: asyncio.Task[T], discard: Callable[[T], object]) -> None:
     if not task.cancelled() and task.exception() is None:
         discard(task.result())

@@ -19,21 +19,21 @@ log = logging.getLogger(__name__)
 BACKLOG = 1024
 HANDSHAKE = b"\x16"
 """The first byte of a TLS connection: the record type "handshake"."""
-PATIENCE_S = 5.0
+HANDSHAKE_TIMEOUT_S = 5.0
 """The timeout for a connection's first byte, and then for its TLS handshake."""
-MOST_UNDECIDED = 1024
+MAX_PENDING_CONNECTIONS = 1024
 """The maximum number of connections waiting for either step. Further connections stay in the accept backlog."""
-NO_ROOM_PAUSE_S = 0.1
+ACCEPT_RETRY_DELAY_S = 0.1
 """How long to pause after `accept` fails, typically because the process has run out of file descriptors."""
-UNASKED_LOOK_S = 10.0
+IDLE_RELOAD_INTERVAL_S = 10.0
 """How often certificates are checked without new connections, so that metrics and health reflect a renewal."""
-UNREAD_BYTES = 1 << 16
+DRAIN_BYTES = 1 << 16
 """How much to read from a rejected connection: closing with unread data would make the kernel drop the response."""
 
-MakeProtocol = Callable[[], asyncio.BaseProtocol]
+ProtocolFactory = Callable[[], asyncio.BaseProtocol]
 
 
-class Listening(Protocol):
+class Listener(Protocol):
     """The interface shared by `asyncio.Server` and `TlsListener`."""
 
     @property
@@ -48,14 +48,14 @@ class Listening(Protocol):
 
 
 async def listen(
-    make: MakeProtocol,
+    factory: ProtocolFactory,
     hosts: Sequence[str],
     port: int,
     *,
     certificates: Certificates | None = None,
-    clear: MakeProtocol | None = None,
+    plaintext: ProtocolFactory | None = None,
     refusal: Callable[[bytes], bytes] = lambda _: b"",
-) -> Listening:
+) -> Listener:
     """Accept connections, creating a protocol for each with `factory`. Raise OSError if the port is in use.
 
     With `certificates`, `factory` serves TLS connections and `plaintext` serves the others. Without `plaintext`, a
@@ -63,43 +63,43 @@ async def listen(
     """
     loop = asyncio.get_running_loop()
     if certificates is None:
-        return await loop.create_server(make, hosts, port, backlog=BACKLOG)
+        return await loop.create_server(factory, hosts, port, backlog=BACKLOG)
     found = [await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE) for host in hosts]
     sockets: list[socket.socket] = []
     try:
-        for family, *_, where in dict.fromkeys(info for infos in found for info in infos):
-            sockets.append(socket.create_server(where[:2], family=family, backlog=BACKLOG))
+        for family, *_, address in dict.fromkeys(info for infos in found for info in infos):
+            sockets.append(socket.create_server(address[:2], family=family, backlog=BACKLOG))
     except OSError:
         for each in sockets:
             each.close()
         raise
-    return EncryptedPort(sockets, make, certificates, clear=clear, refusal=refusal)
+    return TlsListener(sockets, factory, certificates, plaintext=plaintext, refusal=refusal)
 
 
-class EncryptedPort:
+class TlsListener:
     """The listening sockets, and the accepted connections that have no protocol yet."""
 
     def __init__(
         self,
         sockets: Sequence[socket.socket],
-        make: MakeProtocol,
+        factory: ProtocolFactory,
         certificates: Certificates,
         *,
-        clear: MakeProtocol | None,
+        plaintext: ProtocolFactory | None,
         refusal: Callable[[bytes], bytes],
     ) -> None:
         self.sockets = sockets
-        self._make = make
+        self._factory = factory
         self._certificates = certificates
-        self._clear = clear
+        self._plaintext = plaintext
         self._refusal = refusal
         self._loop = asyncio.get_running_loop()
-        self._room = asyncio.Semaphore(MOST_UNDECIDED)
+        self._pending_slots = asyncio.Semaphore(MAX_PENDING_CONNECTIONS)
         self._tasks: set[asyncio.Task[None]] = set()
         for each in sockets:
             each.setblocking(False)
-            self._begin(self._accept(each))
-        self._begin(self._keep_looking())
+            self._spawn(self._accept(each))
+        self._spawn(self._reload_periodically())
 
     def close(self) -> None:
         """Stop accepting, and drop the connections that have no protocol yet."""
@@ -110,41 +110,41 @@ class EncryptedPort:
         """Wait until the sockets are closed."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _begin(self, work: Coroutine[Any, Any, None]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> None:
         task = self._loop.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _keep_looking(self) -> None:
+    async def _reload_periodically(self) -> None:
         while True:
-            await asyncio.sleep(UNASKED_LOOK_S)
-            await self._certificates.look()
+            await asyncio.sleep(IDLE_RELOAD_INTERVAL_S)
+            await self._certificates.reload_if_changed()
 
     async def _accept(self, listening: socket.socket) -> None:
         with listening:
             while True:
-                await self._room.acquire()
+                await self._pending_slots.acquire()
                 try:
                     accepted, _ = await self._loop.sock_accept(listening)
                 except OSError as error:
-                    self._room.release()
+                    self._pending_slots.release()
                     log.warning("cannot accept a connection: %s", error)
-                    await asyncio.sleep(NO_ROOM_PAUSE_S)
+                    await asyncio.sleep(ACCEPT_RETRY_DELAY_S)
                 else:
-                    self._begin(self._welcome(accepted))
+                    self._spawn(self._attach_protocol(accepted))
 
-    async def _welcome(self, accepted: socket.socket) -> None:
+    async def _attach_protocol(self, accepted: socket.socket) -> None:
         """Detect TLS and attach the matching protocol, which then owns the socket."""
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT_S):
                 first = await self._first_byte(accepted)
             if first == HANDSHAKE:
-                await self._certificates.look()
+                await self._certificates.reload_if_changed()
                 await self._loop.connect_accepted_socket(
-                    self._make, accepted, ssl=self._certificates.server, ssl_handshake_timeout=PATIENCE_S
+                    self._factory, accepted, ssl=self._certificates.server, ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S
                 )
-            elif first and self._clear is not None:
-                await self._loop.connect_accepted_socket(self._clear, accepted)
+            elif first and self._plaintext is not None:
+                await self._loop.connect_accepted_socket(self._plaintext, accepted)
             else:
                 self._refuse(accepted, first)
         except (OSError, TimeoutError) as error:
@@ -154,7 +154,7 @@ class EncryptedPort:
             accepted.close()
             raise
         finally:
-            self._room.release()
+            self._pending_slots.release()
 
     async def _first_byte(self, accepted: socket.socket) -> bytes:
         """Return the first byte without consuming it, or empty bytes if the other side has closed the connection."""
@@ -168,5 +168,5 @@ class EncryptedPort:
 
     def _refuse(self, accepted: socket.socket, first: bytes) -> None:
         with accepted:
-            if first and (answer := self._refusal(accepted.recv(UNREAD_BYTES))):
-                accepted.send(answer)
+            if first and (response := self._refusal(accepted.recv(DRAIN_BYTES))):
+                accepted.send(response)

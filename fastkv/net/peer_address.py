@@ -7,21 +7,21 @@ from ipaddress import IPv6Address, ip_address
 from typing import Any
 
 
-def from_this_machine(about: Callable[[str], Any]) -> bool:
+def is_local_client(get_extra_info: Callable[[str], Any]) -> bool:
     """Return whether the client is on this machine. `get_extra_info` is the method of the connection's transport.
 
     A client whose source address equals the destination address is local, because the kernel drops external packets
     that claim to come from one of its own addresses.
     """
-    client, node = about("peername"), about("sockname")
+    client, node = get_extra_info("peername"), get_extra_info("sockname")
     if not client or not node:      # the connection is closed
         return False
     return bool(client[0] in ("127.0.0.1", "::1") or client[0] == node[0])
 
 
-def network_of(about: Callable[[str], Any]) -> str:
+def network_of(get_extra_info: Callable[[str], Any]) -> str:
     """Return the client's IPv4 address or its IPv6 /64 prefix, because one host can use every address in a /64."""
-    client = about("peername")
+    client = get_extra_info("peername")
     address = ip_address(client[0]) if client else ""
     if isinstance(address, IPv6Address):
         return str(address.ipv4_mapped or f"{IPv6Address(int(address) >> 64 << 64)}/64")

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 Lookup = Callable[[str], list[str]]
 
 
-def ask_system(host: str) -> list[str]:
+def system_lookup(host: str) -> list[str]:
     """Return a host's addresses in the order in which to try them. May block. Raise OSError if there are none."""
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
@@ -41,45 +41,45 @@ def _interleaved(addresses: list[str]) -> list[str]:
     return [address for pair in zip_longest(first, second) for address in pair if address is not None]
 
 
-class Names:
+class Resolver:
     """An asynchronous DNS resolver that falls back to each host's last result."""
 
-    def __init__(self, lookup: Lookup = ask_system) -> None:
+    def __init__(self, lookup: Lookup = system_lookup) -> None:
         self._lookup = lookup
-        self._under_way: dict[str, asyncio.Future[list[str]]] = {}
+        self._in_flight: dict[str, asyncio.Future[list[str]]] = {}
         self._last: dict[str, list[str]] = {}
 
     async def addresses(self, host: str, timeout_s: float) -> list[str]:
         """Return at least one address. Raise OSError if the lookup fails or times out with no earlier result."""
         with contextlib.suppress(ValueError):
             return [str(ipaddress.ip_address(host))]
-        under_way = self._under_way.get(host)
-        if under_way is None:
-            under_way = self._under_way[host] = self._begin(host)
+        future = self._in_flight.get(host)
+        if future is None:
+            future = self._in_flight[host] = self._start_lookup(host)
         # Not wait_for, which would cancel a lookup that other callers and the next attempt share.
-        await asyncio.wait((under_way,), timeout=timeout_s)
-        if under_way.done() and under_way.exception() is None:
-            return under_way.result()
-        reason = under_way.exception() if under_way.done() else f"no answer within {timeout_s:g} s"
+        await asyncio.wait((future,), timeout=timeout_s)
+        if future.done() and future.exception() is None:
+            return future.result()
+        reason = future.exception() if future.done() else f"no answer within {timeout_s:g} s"
         if host in self._last:
             log.debug("%s cannot be resolved (%s); trying what it was last", host, reason)
             return self._last[host]
         raise OSError(f"{host} cannot be resolved: {reason}")
 
-    def _begin(self, host: str) -> asyncio.Future[list[str]]:
+    def _start_lookup(self, host: str) -> asyncio.Future[list[str]]:
         loop = asyncio.get_running_loop()
-        answer: asyncio.Future[list[str]] = loop.create_future()
+        future: asyncio.Future[list[str]] = loop.create_future()
 
-        def ended(found: list[str], error: OSError | None) -> None:
-            self._under_way.pop(host, None)
+        def on_done(found: list[str], error: OSError | None) -> None:
+            self._in_flight.pop(host, None)
             if error is None:
                 self._last[host] = found
-                answer.set_result(found)
+                future.set_result(found)
             else:
-                answer.set_exception(error)
-                answer.exception()     # mark as retrieved, because there may be no waiter left
+                future.set_exception(error)
+                future.exception()     # mark as retrieved, because there may be no waiter left
 
-        def ask() -> None:
+        def run() -> None:
             found: list[str] = []
             error: OSError | None = None
             try:
@@ -87,7 +87,7 @@ class Names:
             except OSError as failure:
                 error = failure
             with contextlib.suppress(RuntimeError):     # the event loop is closed
-                loop.call_soon_threadsafe(ended, found, error)
+                loop.call_soon_threadsafe(on_done, found, error)
 
-        threading.Thread(target=ask, name=f"lookup of {host}", daemon=True).start()
-        return answer
+        threading.Thread(target=run, name=f"lookup of {host}", daemon=True).start()
+        return future

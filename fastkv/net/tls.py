@@ -9,18 +9,18 @@ from fastkv.net.certificates import Certificates, is_any_node, is_node
 
 
 @dataclass(frozen=True, slots=True)
-class Encryption:
+class NodeTls:
     """A node's certificates: `ports` for incoming client connections, and `nodes` for peer connections."""
 
     ports: Certificates
     nodes: Certificates
-    clear: bool
+    allow_plaintext: bool
     """Whether plaintext connections are also allowed."""
     cluster: str
 
     def is_node(self, connection: ssl.SSLObject | None, node_id: str) -> bool:
         """Return whether to trust the other side as `node_id`. `connection` is None for a plaintext connection."""
-        return self.clear if connection is None else is_node(connection, self.cluster, node_id)
+        return self.allow_plaintext if connection is None else is_node(connection, self.cluster, node_id)
 
     def is_any_node(self, connection: ssl.SSLObject | None) -> bool:
         """Return whether the other side has authenticated as a node of this cluster."""

@@ -109,7 +109,7 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     except StoreUnavailable as error:
         meta, problem = None, str(error)
     return {
-        "place": settings.place,
+        "place": settings.location,
         "schema": schema,
         "applied_index": meta.applied_index if meta else 0,
         "keys": meta.key_count if meta else 0,

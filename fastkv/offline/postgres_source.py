@@ -47,7 +47,7 @@ class PostgresSource:
 
 def describe_source(config: NodeConfig, schema: str) -> str:
     """Return how messages name the schema."""
-    return f"schema {schema} at {config.storage.postgres.place}"
+    return f"schema {schema} at {config.storage.postgres.location}"
 
 
 @contextmanager

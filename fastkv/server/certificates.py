@@ -7,10 +7,10 @@ import ssl
 from fastkv.config import OFF, NodeConfig
 from fastkv.errors import ConfigError
 from fastkv.net.certificates import CertificateFiles, Certificates
-from fastkv.net.tls import Encryption
+from fastkv.net.tls import NodeTls
 
 
-def load_tls(config: NodeConfig) -> Encryption | None:
+def load_tls(config: NodeConfig) -> NodeTls | None:
     """None where there is no TLS. ConfigError where a file cannot be used."""
     tls = config.tls
     if not tls.enabled:
@@ -19,7 +19,7 @@ def load_tls(config: NodeConfig) -> Encryption | None:
     cert, key = (tls.cert, tls.key) if tls.peers.cert == OFF else (tls.peers.cert, tls.peers.key)
     between = _files(cert, key, tls.ca if tls.peers.ca == OFF else tls.peers.ca)
     nodes = _read(between)
-    return Encryption(_read(own, nodes), nodes, clear=not tls.required, cluster=config.cluster.name)
+    return NodeTls(_read(own, nodes), nodes, allow_plaintext=not tls.required, cluster=config.cluster.name)
 
 
 def _files(*paths: str) -> CertificateFiles:

@@ -14,10 +14,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Generic, Protocol, TypeVar, cast
 
-from fastkv.net.certificates import NODES_NAME
+from fastkv.net.certificates import PEER_SERVER_NAME
 from fastkv.net.happy_eyeballs import AllFailed, race
-from fastkv.net.resolver import Names
-from fastkv.net.tls import Encryption
+from fastkv.net.resolver import Resolver
+from fastkv.net.tls import NodeTls
 
 TIMEOUT_S = 2.0
 """For the name server, for a handshake, and for the answer to a HELLO, each."""
@@ -39,8 +39,8 @@ L = TypeVar("L", bound=Link)
 class Dialer:
     """Opens links for one owner, encrypted where there is `encryption`."""
 
-    def __init__(self, names: Names | None = None, encryption: Encryption | None = None) -> None:
-        self._names = names or Names()
+    def __init__(self, names: Resolver | None = None, encryption: NodeTls | None = None) -> None:
+        self._names = names or Resolver()
         self._encryption = encryption
 
     async def connect(self, addresses: Sequence[str], factory: Callable[[str], L]) -> L:
@@ -67,7 +67,7 @@ class Dialer:
 class _Handshakes(Generic[L]):
     """The HELLOs of one attempt to reach a peer, one after another."""
 
-    def __init__(self, factory: Callable[[str], L], encryption: Encryption | None) -> None:
+    def __init__(self, factory: Callable[[str], L], encryption: NodeTls | None) -> None:
         self.refused: L | None = None
         """The link that was turned away last."""
         self._factory = factory
@@ -86,7 +86,7 @@ class _Handshakes(Generic[L]):
         try:
             link = await self._send_hello(partial(self._factory, address), connected)
         except ssl.SSLError as error:
-            if self._encryption is None or not self._encryption.clear:
+            if self._encryption is None or not self._encryption.allow_plaintext:
                 raise ConnectionError(f"{address}: no encrypted connection: {error.reason or error}") from None
             link = await self._send_hello(partial(self._factory, address), await _connect_socket(numeric, port), clear=True)
         finally:
@@ -99,9 +99,9 @@ class _Handshakes(Generic[L]):
         if self._encryption is None or clear:
             _, made = await loop.create_connection(protocol, sock=connected)
         else:
-            await self._encryption.nodes.look()
+            await self._encryption.nodes.reload_if_changed()
             _, made = await loop.create_connection(
-                protocol, sock=connected, ssl=self._encryption.nodes.client, server_hostname=NODES_NAME,
+                protocol, sock=connected, ssl=self._encryption.nodes.client, server_hostname=PEER_SERVER_NAME,
                 ssl_handshake_timeout=TIMEOUT_S,
             )  # fmt: skip
         link = cast(L, made)

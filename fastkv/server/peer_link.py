@@ -31,8 +31,8 @@ from typing import Final, cast
 
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
-from fastkv.net.resolver import Names
-from fastkv.net.tls import Encryption
+from fastkv.net.resolver import Resolver
+from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses
 from fastkv.raft.messages import URGENT
 from fastkv.server.dialer import Dialer
@@ -233,8 +233,8 @@ class PeerLinks:
         on_lost: Callable[[str], None],
         on_refused: Callable[[str, int, str], None],
         cluster_version: Callable[[], int] = lambda: OLDEST_PROTOCOL_VERSION,
-        names: Names | None = None,
-        encryption: Encryption | None = None,
+        names: Resolver | None = None,
+        encryption: NodeTls | None = None,
     ) -> None:
         self._newest = protocol_version
 

@@ -114,7 +114,7 @@ class Authenticator:
             _apply_role(caller, self.access.effective_role(name))
         return caller
 
-    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, from_here: bool = False) -> None:
+    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False) -> None:
         """Find out who asks, by their credentials or else by whom their certificate names."""
         if not self.enabled:
             on_result(UNRESTRICTED, "")
@@ -122,7 +122,7 @@ class Authenticator:
         if not self.access.users:
             # The users may be in a part of the log that is not received or not applied yet.
             guard = self._node.guard
-            allowed = (from_here or bool(certificate_name)) and not credentials and guard.has_replayed
+            allowed = (is_local or bool(certificate_name)) and not credentials and guard.has_replayed
             reason = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else USERS_NOT_LOADED
             on_result(self._bootstrap_caller if allowed else None, "" if allowed else reason)
             return

@@ -14,7 +14,7 @@ from fastkv._core.operations import KeyAccess
 from fastkv._core.state.store_lookup import WouldBlock
 from fastkv.config import NodeConfig
 from fastkv.errors import Compacted, CursorExpired, FutureRevision
-from fastkv.net.tls import Encryption
+from fastkv.net.tls import NodeTls
 from fastkv.node import Addresses, Node, NodeStatus, PeerStatus
 from fastkv.node.log_inspect import PAGE_BYTES, describe_entries, page_start_index
 from fastkv.node.watches import Watch, WatchCallback, WatchFilter
@@ -58,7 +58,7 @@ class NodeService:
         overview: Callable[[], dict[str, Any]],
         missing: Callable[[], Addresses],
         archive: LogArchive | None = None,
-        encryption: Encryption | None = None,
+        encryption: NodeTls | None = None,
         offer: Callable[[bytes], object] = lambda frame: None,
     ) -> None:
         self.config = config
@@ -86,9 +86,9 @@ class NodeService:
         """Whether clients have to say who they are, or to show a certificate."""
         return self.authenticator.enabled or self.config.tls.verify_clients
 
-    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, from_here: bool = False) -> None:
+    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False) -> None:
         """Find out who asks; see `service.Service.authenticate`."""
-        self.authenticator.authenticate(credentials, certificate_name, on_result, from_here=from_here)
+        self.authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 

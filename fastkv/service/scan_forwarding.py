@@ -14,10 +14,10 @@ from functools import partial
 from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import CursorExpired
-from fastkv.net.certificates import NODES_NAME
+from fastkv.net.certificates import PEER_SERVER_NAME
 from fastkv.net.happy_eyeballs import AllFailed, race
-from fastkv.net.resolver import Names
-from fastkv.net.tls import Encryption
+from fastkv.net.resolver import Resolver
+from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Deliver
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, decode_hello_reply, encode_hello_body
 
@@ -45,10 +45,10 @@ def split_cursor(cursor: bytes) -> tuple[str, bytes]:
 class ScanForwarder:
     """Fetches pages from other nodes of a cluster."""
 
-    def __init__(self, cluster: str, encryption: Encryption | None = None) -> None:
+    def __init__(self, cluster: str, encryption: NodeTls | None = None) -> None:
         self._cluster = cluster
         self._encryption = encryption
-        self._names = Names()
+        self._names = Resolver()
         self._tasks: set[asyncio.Task[None]] = set()
 
     def fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
@@ -101,13 +101,13 @@ class ScanForwarder:
     async def _open(self, numeric: str, port: int) -> Stream:
         """Connect, as the node that this is where connections are encrypted."""
         if self._encryption is not None:
-            await self._encryption.nodes.look()
+            await self._encryption.nodes.reload_if_changed()
             try:
                 return await asyncio.open_connection(
-                    numeric, port, ssl=self._encryption.nodes.client, server_hostname=NODES_NAME
+                    numeric, port, ssl=self._encryption.nodes.client, server_hostname=PEER_SERVER_NAME
                 )
             except ssl.SSLError:
-                if not self._encryption.clear:
+                if not self._encryption.allow_plaintext:
                     raise
         return await asyncio.open_connection(numeric, port)
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, NoReturn
 
 from fastkv.codec import MAX_DEPTH, MAX_KEY_BYTES, MAX_STEPS, CompareTarget, Opcode, Relation, prefix_end
-from fastkv.config.parsers import measured
+from fastkv.config.parsers import parse_quantity
 from fastkv.wire.client import ScanRequest, encode_append_argument
 from fastkv.wire.counter import HIGH, LOW, encode_number
 from fastkv.wire.transactions import (
@@ -167,7 +167,7 @@ class _Object:
         if "ttl" not in self.fields:
             return {}, None
         ttl = self.fields["ttl"]
-        if isinstance(ttl, str) and (seconds := measured(ttl.strip(), "s")) is not None:
+        if isinstance(ttl, str) and (seconds := parse_quantity(ttl.strip(), "s")) is not None:
             ttl = float(seconds)
         if type(ttl) not in (int, float):
             self.fail('ttl has to be a number of seconds or a duration, such as 0.5 or "30s"')

@@ -19,7 +19,7 @@ from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address
 from fastkv.client.backup import Download
 from fastkv.client.settings import Settings
-from fastkv.net.resolver import Names
+from fastkv.net.resolver import Resolver
 from tests.client.clock import Clock, fast_forwarding_loop
 from tests.client.fake_node import FakeNode, Request
 from tests.net.silence import silent
@@ -70,7 +70,7 @@ async def test_each_silent_address_is_named(clock: Clock, monkeypatch: pytest.Mo
     async def addresses(*_: object) -> list[str]:
         return ["127.0.0.2", "127.0.0.3"]
 
-    monkeypatch.setattr(Names, "addresses", addresses)
+    monkeypatch.setattr(Resolver, "addresses", addresses)
     both = r"127.0.0.2: did not answer within 0.3 s; 127.0.0.3: did not"
     with silent("127.0.0.2") as port, silent("127.0.0.3", port), pytest.raises(fastkv.Unavailable, match=both):
         await clock.run_out(connect(f"{NAME}:{port}", connect_timeout=0.3, timeout=2.0))

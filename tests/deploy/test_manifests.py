@@ -18,7 +18,7 @@ from packaging.utils import canonicalize_name
 from fastkv.cli.output import Exit
 from fastkv.config import NodeConfig, load_config
 from fastkv.config.settings import ServerSettings
-from fastkv.net.certificates import EVERY_NODE, node_uri
+from fastkv.net.certificates import WILDCARD_NODE, node_uri
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from fastkv.version import __version__
 from tests.deploy.composed import CERTS, ROOT, SERVICES
@@ -53,7 +53,7 @@ def test_each_is_encrypted_and_asks_who_its_clients_are(tmp_path: Path) -> None:
     assert len(files) == 4
     for file in files:
         config = load_config(file, {"RAFT_NODE_ID": "node-1"}, {})
-        assert (config.tls.is_whole, config.auth.enabled, config.security.insecure) == (True, True, False), file
+        assert (config.tls.enforced, config.auth.enabled, config.security.insecure) == (True, True, False), file
 
 
 # -- the image's packages ----------------------------------------------------------------------------------------------
@@ -155,7 +155,7 @@ def test_cert_manager_is_asked_for_what_the_pods_need() -> None:
     *_, asked = yaml.safe_load_all((ROOT / "kubernetes" / "cert-manager" / "certificates.yaml").read_text())
     spec, cluster = asked["spec"], yaml.safe_load(resource("ConfigMap")["data"]["cluster.yaml"])["cluster"]
     assert spec["secretName"] in [volume["secret"]["secretName"] for volume in POD["volumes"] if "secret" in volume]
-    assert spec["uris"] == [node_uri(cluster["name"], EVERY_NODE)]
+    assert spec["uris"] == [node_uri(cluster["name"], WILDCARD_NODE)]
     assert {"localhost", *(node["raft"].split(":")[0] for node in cluster["nodes"].values())} <= set(spec["dnsNames"])
     assert {"server auth", "client auth"} <= set(spec["usages"])
 

@@ -16,8 +16,8 @@ from fastkv._core.codes import FRAME_HEADER_BYTES, Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.loadgen import runner
 from fastkv.loadgen.tls import LoadTls
-from fastkv.net.ca import SHARED, Authority
-from fastkv.net.certificates import EVERY_NODE
+from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority
+from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually
@@ -33,8 +33,8 @@ HEALTH_CHECK = Path(__file__).parents[2] / "deploy" / "docker" / "healthcheck"
 @pytest.fixture
 def certs(tmp_path: Path) -> Path:
     """An authority, the certificate that all nodes share, and a client's."""
-    authority = Authority.create(tmp_path / "certs", "tests", days=1)
-    authority.node(f"test-{tmp_path.name}", EVERY_NODE, [], days=1)
+    authority = CertificateAuthority.create(tmp_path / "certs", "tests", days=1)
+    authority.node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
     authority.client("alice", days=1)
     return tmp_path / "certs"
 
@@ -118,7 +118,7 @@ def test_the_load_generator_speaks_it_too(closed: Cluster, certs: Path) -> None:
     assert (found["ok"], found["missing"]) == (20_000, 0)
     assert runner.run(closed.endpoints, runner.RedisWorkload({"get": 1}, keys=5000), count=100, tls=tls)["ok"] == 100
     (certs / "other").mkdir()
-    Authority.create(certs / "other", "another", days=1)
+    CertificateAuthority.create(certs / "other", "another", days=1)
     with pytest.raises(ssl.SSLError, match="check the CA bundle"):
         runner.fill(closed.endpoints, keys=1, tls=LoadTls(f"{certs}/other/ca.crt"))
 
@@ -127,7 +127,7 @@ def test_a_client_cannot_speak_as_a_node(closed: Cluster, certs: Path) -> None:
     node, cluster = closed.nodes["node-1"], f"test-{closed.directory.name}"
     assert hello_as_a_node(node, cluster, context(certs, "alice")) == Status.UNAUTHENTICATED
     # Nor does a node's certificate help whoever does not ask for a node: the authority may be the clients' there.
-    assert hello_as_a_node(node, cluster, context(certs, SHARED)) == Status.UNAUTHENTICATED
+    assert hello_as_a_node(node, cluster, context(certs, SHARED_CERT_NAME)) == Status.UNAUTHENTICATED
 
 
 def roll(cluster: Cluster, extra: str) -> None:

@@ -18,8 +18,8 @@ import fastkv
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.frames import encode_frame
 from fastkv.errors import PermissionDenied
-from fastkv.net.ca import Authority
-from fastkv.net.certificates import EVERY_NODE
+from fastkv.net.ca import CertificateAuthority
+from fastkv.net.certificates import WILDCARD_NODE
 from fastkv.service.authentication import hash_token
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
@@ -35,7 +35,7 @@ def started(directory_factory: pytest.TempPathFactory, version: int, users: str 
     directory = directory_factory.mktemp("followers")
     (directory / "admin").write_text(f"admin:{PASSWORD}\n")
     certs = directory / "certs"
-    Authority.create(certs, "tests", days=1).node(f"test-{directory.name}", EVERY_NODE, ["127.0.0.1"], days=1)
+    CertificateAuthority.create(certs, "tests", days=1).node(f"test-{directory.name}", WILDCARD_NODE, ["127.0.0.1"], days=1)
     extra = settings(certs, "") + f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n'
     with closing(Cluster(directory, 3, extra=extra)) as cluster:
         for node in cluster:

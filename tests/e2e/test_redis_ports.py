@@ -11,8 +11,8 @@ import hiredis
 import pytest
 
 from fastkv.chaos.ports import free_ports
-from fastkv.net.ca import Authority
-from fastkv.net.certificates import EVERY_NODE
+from fastkv.net.ca import CertificateAuthority
+from fastkv.net.certificates import WILDCARD_NODE
 from tests.e2e.cluster import Cluster, running_cluster
 
 pytestmark = [pytest.mark.e2e, pytest.mark.timeout(300)]
@@ -54,8 +54,8 @@ def test_a_port_of_their_own(tmp_path: Path) -> None:
 
 
 def test_the_encrypted_port_speaks_it_too(tmp_path: Path) -> None:
-    authority = Authority.create(tmp_path / "certs", "tests", days=1)
-    authority.node(f"test-{tmp_path.name}", EVERY_NODE, [], days=1)
+    authority = CertificateAuthority.create(tmp_path / "certs", "tests", days=1)
+    authority.node(f"test-{tmp_path.name}", WILDCARD_NODE, [], days=1)
     files = {name: tmp_path / "certs" / name for name in ("ca.crt", "nodes.crt", "nodes.key")}
     tls = f'tls: {{ca: "{files["ca.crt"]}", cert: "{files["nodes.crt"]}", key: "{files["nodes.key"]}"}}\n'
     context = ssl.create_default_context(cafile=files["ca.crt"])

@@ -33,8 +33,8 @@ from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv._core.operations import OPERATIONS
 from fastkv._core.state.apply import Table
 from fastkv._core.state.state_hash import load_system_state
-from fastkv.api.http.body_parser import json_of
-from fastkv.api.http.parser import Budget, RequestReader
+from fastkv.api.http.body_parser import parse_json
+from fastkv.api.http.parser import BodyBudget, RequestParser
 from fastkv.api.http.responses import HttpError
 from fastkv.api.http.scan import Range, decode_cursor
 from fastkv.api.http.txn_json import parse as parse_transaction
@@ -237,7 +237,7 @@ else  get stock:7
 
 def read_http(data: bytes) -> None:
     """The first byte says into parts of which length the others come."""
-    reader = RequestReader(body_limit_bytes=1000, budget=Budget(10_000))
+    reader = RequestParser(body_limit_bytes=1000, budget=BodyBudget(10_000))
     step = max(1, data[0]) if data else 1
     for at in range(1, len(data), step):
         reader.feed(data[at : at + step])
@@ -255,7 +255,7 @@ def change_rules(data: bytes) -> None:
     """Changes of users and roles, one on each line. What is taken has to be stored, and read again."""
     access = AuthDocument()
     for line in data.splitlines():
-        if isinstance(asked := json_of(line), dict):
+        if isinstance(asked := parse_json(line), dict):
             access = apply_change(access, asked)
             assert AuthDocument.decode(access.encode()) == access
 
@@ -333,7 +333,7 @@ DECODERS: dict[str, Decoder] = {
     "backup ask": Decoder(backup.decode_backup_request, [backup.encode_backup_request(backup.BackupRequest(0, 0, True))]),
     "http cursor": Decoder(decode_cursor, [Range(b"a", b"z", False, True, 1).encode_cursor(b"cursor").encode()]),
     "http json": Decoder(
-        lambda data: parse_transaction(json_of(data), VALUE_LIMIT).encode(),
+        lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),
         [TRANSACTION, TRANSACTION.decode().encode("utf-16")],
         (HttpError,),
     ),

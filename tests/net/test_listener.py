@@ -8,10 +8,10 @@ import ssl
 
 import pytest
 
-from fastkv.net.ca import Authority
+from fastkv.net.ca import CertificateAuthority
 from fastkv.net.certificates import (
-    EVERY_NODE,
-    NODES_NAME,
+    PEER_SERVER_NAME,
+    WILDCARD_NODE,
     CertificateFiles,
     Certificates,
     common_name,
@@ -36,7 +36,7 @@ class Echo(asyncio.Protocol):
 
 @pytest.fixture
 def authority(tmp_path):
-    return Authority.create(tmp_path, "an authority", days=2)
+    return CertificateAuthority.create(tmp_path, "an authority", days=2)
 
 
 def certificates(tmp_path, name="node-1"):
@@ -88,12 +88,12 @@ def test_a_connection_is_encrypted_and_knows_who_is_there(serve, tmp_path, autho
 
 
 def test_clear_text_is_taken_only_where_it_may_be(serve):
-    assert serve(lambda port: ask(port, b"hello"), clear=Echo) == b"hello"
+    assert serve(lambda port: ask(port, b"hello"), plaintext=Echo) == b"hello"
     assert serve(lambda port: ask(port, b"hello"), refusal=lambda said: b"no " + said) == b"no hello"
 
 
 def test_a_certificate_of_somebody_else_is_refused(serve, tmp_path, authority):
-    other = Authority.create(tmp_path / "other", "another authority", days=1)
+    other = CertificateAuthority.create(tmp_path / "other", "another authority", days=1)
     other.client("mallory", days=1)
     context = client_context(tmp_path)
     context.load_cert_chain(tmp_path / "other/mallory.crt", tmp_path / "other/mallory.key")
@@ -102,7 +102,7 @@ def test_a_certificate_of_somebody_else_is_refused(serve, tmp_path, authority):
 
 
 def test_a_new_certificate_is_shown_without_a_restart(serve, tmp_path, authority, monkeypatch):
-    monkeypatch.setattr("fastkv.net.certificates.LOOK_AGAIN_S", 0)
+    monkeypatch.setattr("fastkv.net.certificates.RELOAD_INTERVAL_S", 0)
 
     async def serial(port):
         _, writer = await asyncio.open_connection("127.0.0.1", port, ssl=client_context(tmp_path))
@@ -134,15 +134,15 @@ def test_a_certificate_that_has_ended_is_refused_with_that_reason(serve, tmp_pat
 
 
 def test_the_days_left_are_those_of_what_is_shown_though_nobody_connects(tmp_path, authority, monkeypatch):
-    monkeypatch.setattr("fastkv.net.certificates.LOOK_AGAIN_S", 0)
-    monkeypatch.setattr("fastkv.net.listener.UNASKED_LOOK_S", 0)
+    monkeypatch.setattr("fastkv.net.certificates.RELOAD_INTERVAL_S", 0)
+    monkeypatch.setattr("fastkv.net.listener.IDLE_RELOAD_INTERVAL_S", 0)
     authority.node("c", "node-1", [], days=1)
     shown, former_key = certificates(tmp_path), (tmp_path / "node-1.key").read_bytes()
 
     async def main():
         authority.node("c", "node-1", [], days=30)
         (tmp_path / "node-1.key").write_bytes(former_key)
-        await shown.look()
+        await shown.reload_if_changed()
         assert shown.days_left == 1, "the new certificate lacks its key"
         authority.node("c", "node-1", [], days=30)
         port = await listen(Echo, ["127.0.0.1"], 0, certificates=shown)
@@ -156,7 +156,7 @@ def test_the_days_left_are_those_of_what_is_shown_though_nobody_connects(tmp_pat
 def test_a_client_s_session_is_no_node_s_when_it_is_resumed(tmp_path, authority):
     """The clients' authority has signed what looks like a node's certificate; the nodes have another one."""
     authority.node("c", "node-1", [], days=1)
-    Authority.create(tmp_path / "nodes", "of nodes", days=1).node("c", "node-1", [], days=1)
+    CertificateAuthority.create(tmp_path / "nodes", "of nodes", days=1).node("c", "node-1", [], days=1)
     files = CertificateFiles(*(str(tmp_path / name) for name in ("node-1.crt", "node-1.key", "ca.crt")))
     port, context = Certificates(files, certificates(tmp_path / "nodes")), client_context(tmp_path, "node-1")
 
@@ -169,7 +169,7 @@ def test_a_client_s_session_is_no_node_s_when_it_is_resumed(tmp_path, authority)
                 side.read()
         return client, server
 
-    _, server = connected(NODES_NAME, connected("localhost")[0].session)
+    _, server = connected(PEER_SERVER_NAME, connected("localhost")[0].session)
     assert server.session_reused
     assert not is_node(server, "c", "node-1")
     assert not is_any_node(server, "c")
@@ -198,7 +198,7 @@ def test_a_certificate_names_one_node_of_one_cluster(authority, tmp_path, cluste
 
 
 def test_a_certificate_may_name_every_node(authority, tmp_path):
-    authority.node("a b/c", EVERY_NODE, [], days=1)
+    authority.node("a b/c", WILDCARD_NODE, [], days=1)
     described = ssl._ssl._test_decode_cert(tmp_path / "nodes.crt")
     assert names_node(described, "a b/c", "node-7")
     assert not names_node(described, "a b", "node-7")
@@ -209,4 +209,4 @@ def test_keys_are_private_and_an_authority_is_never_replaced(authority, tmp_path
     authority.client("alice", days=1)
     assert {os.stat(tmp_path / name).st_mode & 0o777 for name in ("ca.key", "alice.key")} == {0o600}
     with pytest.raises(FileExistsError):
-        Authority.create(tmp_path, "another", days=1)
+        CertificateAuthority.create(tmp_path, "another", days=1)

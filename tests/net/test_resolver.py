@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 import uvloop
 
-from fastkv.net.resolver import Names, ask_system
+from fastkv.net.resolver import Resolver, system_lookup
 from tests.server.test_peer_link import Events, Peer
 
 PATIENT_S = 60.0
@@ -43,18 +43,18 @@ class Server:
             self._answers.set()
 
 
-def ran(body: Callable[[Server, Names], asyncio.Future[None] | object]) -> Server:
+def ran(body: Callable[[Server, Resolver], asyncio.Future[None] | object]) -> Server:
     server = Server()
 
     async def main() -> None:
-        await body(server, Names(server.lookup))  # type: ignore[misc]
+        await body(server, Resolver(server.lookup))  # type: ignore[misc]
 
     uvloop.run(main())
     return server
 
 
 def test_a_numeric_address_asks_nobody() -> None:
-    async def body(_: Server, names: Names) -> None:
+    async def body(_: Server, names: Resolver) -> None:
         assert await names.addresses("127.0.0.1", AT_ONCE_S) == ["127.0.0.1"]
         assert await names.addresses("::1", AT_ONCE_S) == ["::1"]
 
@@ -62,7 +62,7 @@ def test_a_numeric_address_asks_nobody() -> None:
 
 
 def test_every_attempt_asks_anew() -> None:
-    async def body(server: Server, names: Names) -> None:
+    async def body(server: Server, names: Resolver) -> None:
         with pytest.raises(OSError, match=r"b cannot be resolved: no such name: b"):
             await names.addresses("b", PATIENT_S)
         server.table["b"] = ["10.0.0.1"]
@@ -74,7 +74,7 @@ def test_every_attempt_asks_anew() -> None:
 
 
 def test_a_name_that_is_gone_leads_where_it_led_last() -> None:
-    async def body(server: Server, names: Names) -> None:
+    async def body(server: Server, names: Resolver) -> None:
         server.table["b"] = ["10.0.0.1"]
         await names.addresses("b", PATIENT_S)
         del server.table["b"]
@@ -86,7 +86,7 @@ def test_a_name_that_is_gone_leads_where_it_led_last() -> None:
 
 
 def test_a_silent_name_server_is_asked_once_and_holds_up_nobody() -> None:
-    async def body(server: Server, names: Names) -> None:
+    async def body(server: Server, names: Resolver) -> None:
         server.table = {"b": ["10.0.0.1"], "c": ["10.0.0.2"]}
         with server.silent():
             for _ in range(5):
@@ -106,7 +106,7 @@ def test_the_loop_may_end_while_a_lookup_is_under_way() -> None:
 
     async def main() -> None:
         with pytest.raises(OSError, match="no answer"):
-            await Names(server.lookup).addresses("b", AT_ONCE_S)
+            await Resolver(server.lookup).addresses("b", AT_ONCE_S)
 
     with server.silent():
         uvloop.run(main())
@@ -117,10 +117,10 @@ def test_the_loop_may_end_while_a_lookup_is_under_way() -> None:
 
 
 def test_the_system_s_answers() -> None:
-    assert "127.0.0.1" in ask_system("localhost")
+    assert "127.0.0.1" in system_lookup("localhost")
     for name in ("a..b", "x" * 64 + ".test"):
         with pytest.raises(OSError, match="is no host name"):
-            ask_system(name)
+            system_lookup(name)
 
 
 def test_a_link_follows_a_name_to_another_address() -> None:
@@ -129,7 +129,7 @@ def test_a_link_follows_a_name_to_another_address() -> None:
         first, second = Peer(), Peer()
         port = await first.start()
         second.server = await asyncio.start_server(second.serve, "127.0.0.2", port)
-        links = events.links(port, host="kvstore-node-2", names=Names(server.lookup))
+        links = events.links(port, host="kvstore-node-2", names=Resolver(server.lookup))
         links.start()
         try:
             await asyncio.to_thread(until, lambda: len(server.asked) >= 2)     # not there yet, and asked again
@@ -153,7 +153,7 @@ def test_a_link_tries_each_address_of_a_name() -> None:
         server, events, peer = Server(), Events(), Peer()
         port = await peer.start()
         server.table["kvstore-node-2"] = ["127.0.0.3", "127.0.0.1"]
-        links = events.links(port, host="kvstore-node-2", names=Names(server.lookup))
+        links = events.links(port, host="kvstore-node-2", names=Resolver(server.lookup))
         links.start()
         try:
             assert await events.next() == "b linked"

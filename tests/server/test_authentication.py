@@ -141,7 +141,7 @@ def test_a_cluster_without_users_takes_the_first_from_its_own_machine() -> None:
     async def scenario() -> None:
         users = made(AuthDocument())
         assert (await ask(users))[0] is None
-        founder, _ = await ask(users, from_here=True)
+        founder, _ = await ask(users, is_local=True)
         assert founder is not None
         assert founder.has_permission("users")
         assert not founder.has_permission("members")

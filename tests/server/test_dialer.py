@@ -7,7 +7,7 @@ import socket
 import pytest
 
 from fastkv.net.happy_eyeballs import race
-from fastkv.net.resolver import Names
+from fastkv.net.resolver import Resolver
 from fastkv.server import dialer
 from fastkv.wire.client import HelloReply, encode_hello_reply
 from tests.net.silence import silent
@@ -43,7 +43,7 @@ def test_a_name_whose_first_address_is_silent_leads_to_the_second() -> None:
         port = await peer.start()
         server.table["b.test"] = ["127.0.0.2", "127.0.0.1"]
         with silent("127.0.0.2", port):
-            links = events.links(port, host="b.test", names=Names(server.lookup))
+            links = events.links(port, host="b.test", names=Resolver(server.lookup))
             links.start()
             assert await events.next() == "b linked"
             await links.close()

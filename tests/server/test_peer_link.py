@@ -13,7 +13,7 @@ import uvloop
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
-from fastkv.net.resolver import Names
+from fastkv.net.resolver import Resolver
 from fastkv.raft.messages import HEARTBEAT, TIMEOUT_NOW, Message
 from fastkv.server import peer_link
 from fastkv.server.peer_link import OFFERED_BYTES, PeerLink, PeerLinks
@@ -101,7 +101,7 @@ class Events:
         self.queue: asyncio.Queue[str] = asyncio.Queue()
         self.cluster_version = 1
 
-    def links(self, port: int, *, host: str = "127.0.0.1", names: Names | None = None) -> PeerLinks:
+    def links(self, port: int, *, host: str = "127.0.0.1", names: Resolver | None = None) -> PeerLinks:
         links = PeerLinks(
             "a",
             "test",

@@ -21,11 +21,11 @@ from fastkv.api.binary.backup_sender import BackupServer
 from fastkv.api.binary.handshake import negotiate_version
 from fastkv.api.binary.watches import BinaryWatches
 from fastkv.api.redis.server import TLS_REQUIRED_REPLY, RedisServer
-from fastkv.config import NodeConfig, interfaces
+from fastkv.config import NodeConfig, bind_addresses
 from fastkv.net.certificates import common_name
-from fastkv.net.listener import Listening, listen
-from fastkv.net.peer_address import from_this_machine, network_of
-from fastkv.net.tls import Encryption
+from fastkv.net.listener import Listener, listen
+from fastkv.net.peer_address import is_local_client, network_of
+from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.node_service import NodeService
 from fastkv.service.principal import UNRESTRICTED, Caller
@@ -86,7 +86,7 @@ class BinaryServer:
         on_peer: Callable[[str], None],
         on_fatal: Callable[[BaseException], None],
         tracing: BatchTracing | None = None,
-        encryption: Encryption | None = None,
+        encryption: NodeTls | None = None,
     ) -> None:
         self._config = config
         self._node = node
@@ -99,7 +99,7 @@ class BinaryServer:
         self._on_fatal = on_fatal
         self._tracing = tracing
         self._encryption = encryption
-        self._server: Listening | None = None
+        self._server: Listener | None = None
         self._hello_timers: dict[BinaryConnection, asyncio.TimerHandle] = {}
         self._closing = False
         self._disks: dict[BinaryConnection, int] = {}
@@ -110,8 +110,8 @@ class BinaryServer:
         """Listen. OSError where the port is taken."""
         encryption = self._encryption
         self._server = await listen(
-            self._create_connection, interfaces(host), port, certificates=encryption.ports if encryption else None,
-            clear=self._create_connection if encryption is not None and encryption.clear else None, refusal=_tls_required_error,
+            self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
+            plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None, refusal=_tls_required_error,
         )  # fmt: skip
 
     def drop_removed(self) -> None:
@@ -236,8 +236,8 @@ class BinaryServer:
                 else:
                     self._accept_hello(connection, request_id, hello, version, caller)
 
-            from_here = from_this_machine(connection.get_extra_info)
-            self._service.authenticate(hello.credentials.decode(errors="replace"), certificate_name, on_result, from_here=from_here)
+            is_local = is_local_client(connection.get_extra_info)
+            self._service.authenticate(hello.credentials.decode(errors="replace"), certificate_name, on_result, is_local=is_local)
 
     def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:

@@ -8,31 +8,31 @@ from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 from fastkv.service.principal import Caller
 
-RIGHTS = {b"/metrics": "status", b"/cluster/overview": "status", b"/cluster/log": "log"}
+REQUIRED_PERMISSIONS = {b"/metrics": "status", b"/cluster/overview": "status", b"/cluster/log": "log"}
 """The permission required for each path that does not access keys."""
-SIGN_IN = b'WWW-Authenticate: Basic realm="fastkv", charset="UTF-8"\r\n'
+AUTH_CHALLENGE = b'WWW-Authenticate: Basic realm="fastkv", charset="UTF-8"\r\n'
 """Makes a browser prompt for a user name and password."""
 
 
-def identify(context: Context, request: Request, handler: Callable[[Context, Request], None]) -> None:
+def authenticate(context: Context, request: Request, handler: Callable[[Context, Request], None]) -> None:
     """Authenticate and authorize a request, then call its handler. Respond with an error if either check fails."""
-    certified = request.caller.name
+    certificate_name = request.caller.name
 
-    def known(caller: Caller | None, why: str) -> None:
+    def on_result(caller: Caller | None, reason: str) -> None:
         try:
             if caller is None:
-                raise HttpError(401, "UNAUTHENTICATED", why, headers=SIGN_IN)
-            request.count_for(caller.rate_limiter)
-            if (needed := RIGHTS.get(request.path)) is not None and not caller.has_permission(needed):
+                raise HttpError(401, "UNAUTHENTICATED", reason, headers=AUTH_CHALLENGE)
+            request.apply_rate_limit(caller.rate_limiter)
+            if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):
                 raise HttpError(403, "PERMISSION_DENIED", f"{caller.name} has no role with the right {needed}")
             request.caller = caller
             handler(context, request)
         except HttpError as error:
             request.fail(error)
         except Exception:
-            request.broken()
+            request.fail_internal()
 
-    if context.service.config.tls.verify_clients and not certified:
+    if context.service.config.tls.verify_clients and not certificate_name:
         raise HttpError(401, "UNAUTHENTICATED", "this node serves only clients that have a certificate")
     credentials = request.headers.get(b"authorization", b"").decode("latin-1")
-    context.service.authenticate(credentials, certified, known, from_here=request.connection.from_here)
+    context.service.authenticate(credentials, certificate_name, on_result, is_local=request.connection.is_local)

@@ -15,7 +15,7 @@ from typing import Any
 
 import orjson
 
-from fastkv.api.http.params import invalid, shown
+from fastkv.api.http.params import excerpt, invalid
 from fastkv.api.http.request import Request
 from fastkv.api.http.responses import HttpError
 
@@ -38,7 +38,7 @@ def value_from_body(request: Request) -> str | bytes:
     media_type, charset = _media_type(headers[b"content-type"])
     if media_type in _JSON_TYPES:
         if charset and not _UNICODE.fullmatch(charset):
-            raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", f"JSON is UTF-8 here, not {shown(charset)}")
+            raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", f"JSON is UTF-8 here, not {excerpt(charset)}")
         return _value_from_json(body)
     if media_type == b"multipart/form-data":
         message = "a form is not taken apart here; send the file itself: `curl -T FILE URL`, or --data-binary @FILE"
@@ -46,12 +46,12 @@ def value_from_body(request: Request) -> str | bytes:
     return body
 
 
-def json_object(body: bytes, known: set[str]) -> Mapping[str, Any]:
+def parse_json_object(body: bytes, allowed: set[str]) -> Mapping[str, Any]:
     """Parse a body that must be a JSON object with no fields other than `allowed`."""
-    document = json_of(body)
+    document = parse_json(body)
     if not isinstance(document, dict):
         raise HttpError(400, "INVALID_JSON", "the body has to be a JSON object")
-    _refuse_others(document, known)
+    _reject_unknown_fields(document, allowed)
     return document
 
 
@@ -64,10 +64,10 @@ def _media_type(content_type: bytes) -> tuple[bytes, bytes]:
 
 
 def _value_from_json(body: bytes) -> str | bytes:
-    document = json_of(body)
+    document = parse_json(body)
     if not isinstance(document, dict):
         raise HttpError(400, "VALUE_REQUIRED", 'the body has to be an object with the member "value" or "value_base64"')
-    _refuse_others(document, {"value", "value_base64"})
+    _reject_unknown_fields(document, {"value", "value_base64"})
     if len(document) != 1:
         raise HttpError(400, "VALUE_REQUIRED", 'the body has to have one of the members "value" and "value_base64"')
     ((name, value),) = document.items()
@@ -81,10 +81,10 @@ def _value_from_json(body: bytes) -> str | bytes:
         invalid(f"value_base64 is not base64: {error}")
 
 
-def json_of(body: bytes) -> Any:
+def parse_json(body: bytes) -> Any:
     """Parse a JSON body. Also accept a byte-order mark and UTF-16, which some editors and shells produce."""
     try:
-        return _unambiguous(body)
+        return _loads_strict(body)
     except orjson.JSONDecodeError as error:
         reason = error
     try:
@@ -94,12 +94,12 @@ def json_of(body: bytes) -> Any:
         message = f"the body is not UTF-8: byte {error.start + 1} is {byte}; save it as UTF-8"
         raise HttpError(400, "INVALID_JSON", message) from None
     try:
-        return _unambiguous(text.encode())
+        return _loads_strict(text.encode())
     except orjson.JSONDecodeError:
         raise HttpError(400, "INVALID_JSON", f"the body is not JSON: {reason}") from None
 
 
-def _unambiguous(body: bytes) -> Any:
+def _loads_strict(body: bytes) -> Any:
     """Parse JSON and reject duplicate fields, because a proxy may use the first one while orjson uses the last.
 
     A dropped duplicate changes the number of strings, and counting strings is much faster than walking the document.
@@ -107,20 +107,20 @@ def _unambiguous(body: bytes) -> Any:
     document = orjson.loads(body)
     if b"," in body:
         try:
-            kept = orjson.dumps(document)
+            reencoded = orjson.dumps(document)
         except orjson.JSONEncodeError:
             raise HttpError(400, "INVALID_JSON", "the body is nested too deeply") from None
-        if _quotes(kept) != _quotes(body):
+        if _count_quotes(reencoded) != _count_quotes(body):
             raise HttpError(400, "INVALID_JSON", "an object in the body has the same member twice")
     return document
 
 
-def _quotes(text: bytes) -> int:
+def _count_quotes(text: bytes) -> int:
     """Count the quotation marks that begin or end a string in a JSON text."""
     return text.count(b'"') - text.replace(b"\\\\", b"").count(b'\\"')
 
 
-def _refuse_others(document: dict[str, Any], known: set[str]) -> None:
-    unknown = document.keys() - known
+def _reject_unknown_fields(document: dict[str, Any], allowed: set[str]) -> None:
+    unknown = document.keys() - allowed
     if unknown:
-        invalid(f"there is no member {shown(min(unknown).encode())!r} here, only {', '.join(sorted(known))}")
+        invalid(f"there is no member {excerpt(min(unknown).encode())!r} here, only {', '.join(sorted(allowed))}")

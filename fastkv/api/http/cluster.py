@@ -76,8 +76,8 @@ def overview(context: Context, request: Request) -> None:
 def nodes(context: Context, request: Request) -> None:
     """Handle `GET /cluster/nodes`: return only the nodes of `/cluster/status`."""
     Params(request.query, ())
-    known = context.service.cluster_status()
-    request.respond_json(200, {"cluster_size": known["cluster_size"], "nodes": known["nodes"]})
+    cluster = context.service.cluster_status()
+    request.respond_json(200, {"cluster_size": cluster["cluster_size"], "nodes": cluster["nodes"]})
 
 
 def leader(context: Context, request: Request) -> None:
@@ -93,23 +93,23 @@ def leader(context: Context, request: Request) -> None:
 def log(context: Context, request: Request) -> None:
     """Handle `GET /cluster/log`: return entries of this node's log, by default the newest."""
     params = Params(request.query, ("first", "limit"))
-    first = params.number("first", 0, low=0, high=MAX_REVISION)
-    limit = params.number("limit", LOG_ENTRIES, low=1, high=MAX_LOG_ENTRIES)
+    first = params.integer("first", 0, low=0, high=MAX_REVISION)
+    limit = params.integer("limit", LOG_ENTRIES, low=1, high=MAX_LOG_ENTRIES)
     request.respond_json(200, context.service.log(first, limit))
 
 
 def health(context: Context, request: Request) -> None:
     """Handle `GET /health`: return the health report, with status 503 if a check fails."""
     Params(request.query, ())
-    described = context.service.health()
-    _answer(request, described, described)
+    report = context.service.health()
+    _respond_health(request, report, report)
 
 
 def readyz(context: Context, request: Request) -> None:
     """Handle `GET /readyz`, the readiness probe: respond with 503 and the failed checks if the node cannot serve."""
     Params(request.query, ())
-    described = context.service.health()
-    _answer(request, described, {"status": described["status"], "checks": described["checks"]})
+    report = context.service.health()
+    _respond_health(request, report, {"status": report["status"], "checks": report["checks"]})
 
 
 def livez(context: Context, request: Request) -> None:
@@ -128,10 +128,10 @@ def metrics(context: Context, request: Request) -> None:
     request.respond(200, context.service.metrics(), content_type=METRICS)
 
 
-def _answer(request: Request, described: dict[str, Any], body: dict[str, Any]) -> None:
-    if described["status"] == "ok":
+def _respond_health(request: Request, report: dict[str, Any], body: dict[str, Any]) -> None:
+    if report["status"] == "ok":
         request.respond(200, json_body(body))
         return
-    failed = [name for name, passed in described["checks"].items() if not passed]
+    failed = [name for name, passed in report["checks"].items() if not passed]
     message = f"this node cannot serve: {', '.join(failed)} failed"
-    request.fail(HttpError(503, "UNAVAILABLE", message, members={**body, "failed": failed}, headers=RETRY_AFTER))
+    request.fail(HttpError(503, "UNAVAILABLE", message, fields={**body, "failed": failed}, headers=RETRY_AFTER))

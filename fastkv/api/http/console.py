@@ -39,7 +39,7 @@ HEADERS = (
 """Includes no-store so that, after an upgrade, a browser cannot run one version's script in another version's page."""
 
 
-class File(NamedTuple):
+class StaticFile(NamedTuple):
     """A static file: its content type and its content, uncompressed and gzipped."""
 
     content_type: bytes
@@ -47,16 +47,16 @@ class File(NamedTuple):
     gzipped: bytes
 
 
-def _read() -> dict[bytes, File]:
+def _load_files() -> dict[bytes, StaticFile]:
     files = {}
     for path in sorted(DIRECTORY.iterdir()):
         route = "/console" if path.name == PAGE else f"/console/{path.name}"
         content = path.read_bytes()
-        files[route.encode()] = File(TYPES[path.suffix], content, gzip.compress(content, mtime=0))
+        files[route.encode()] = StaticFile(TYPES[path.suffix], content, gzip.compress(content, mtime=0))
     return files
 
 
-FILES = _read()
+FILES = _load_files()
 """The static files by URL path."""
 
 
@@ -67,12 +67,12 @@ def page(context: Context, request: Request) -> None:
         raise HttpError(404, "NOT_FOUND", "this node has no console: console.enabled is false")
     content_type, content, gzipped = FILES[request.path]
     headers = HEADERS
-    if _takes_gzip(request.headers.get(b"accept-encoding", b"")):
+    if _accepts_gzip(request.headers.get(b"accept-encoding", b"")):
         content = gzipped
         headers += b"Content-Encoding: gzip\r\n"
     request.respond(200, content, content_type=content_type, headers=headers)
 
 
-def _takes_gzip(accepted: bytes) -> bool:
+def _accepts_gzip(accepted: bytes) -> bool:
     """Return whether `Accept-Encoding` lists gzip. A gzip entry with a q-value is ignored."""
     return b"gzip" in (coding.strip() for coding in accepted.lower().split(b","))

@@ -34,14 +34,14 @@ def delete_prefix(context: Context, request: Request) -> None:
     if version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
             invalid("Idempotency-Key cannot be kept to here: the cluster would delete one key after the other")
-        _Removal(context, request, prefix, {}).ask()
+        _PagedDelete(context, request, prefix, {}).request_page()
         return
 
     def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
         if status == Status.OK:
             request.respond_json(200, {"deleted": int.from_bytes(payload, "little"), "revision": revision})
         elif status == Status.TOO_MANY_KEYS and once is None:
-            _Removal(context, request, prefix, {"in_parts": True}).ask()
+            _PagedDelete(context, request, prefix, {"in_parts": True}).request_page()
         else:
             request.fail(write_error(request, status, revision, payload))
 
@@ -50,67 +50,67 @@ def delete_prefix(context: Context, request: Request) -> None:
     context.service.write(request.caller, Opcode.DELETE_RANGE, prefix, end, request.deliver, once=once)
 
 
-class _Removal:
+class _PagedDelete:
     """Deletes the keys with a prefix one by one. `extra_fields` are added to the response."""
 
-    def __init__(self, context: Context, request: Request, prefix: bytes, says: dict[str, object]) -> None:
+    def __init__(self, context: Context, request: Request, prefix: bytes, extra_fields: dict[str, object]) -> None:
         self._context = context
         self._request = request
-        self._says = says
+        self._extra_fields = extra_fields
         self._range = Range(
             prefix, prefix_end(prefix), reverse=False, keys_only=True, consistency=int(Consistency.LINEARIZABLE)
         )
         self._cursor = b""
-        self._under_way = 0
+        self._in_flight = 0
         self._deleted = 0
         self._revision = 0
-        self._may_be_done = False
+        self._outcome_unknown = False
         self._failure: HttpError | None = None
 
-    def ask(self) -> None:
+    def request_page(self) -> None:
         """Request the next page of keys."""
         self._request.finish = self._page_done
-        asked = self._range.request(self._cursor, PAGE_KEYS)
-        self._context.service.scan(self._request.caller, asked, self._request.deliver)
+        scan_request = self._range.request(self._cursor, PAGE_KEYS)
+        self._context.service.scan(self._request.caller, scan_request, self._request.deliver)
 
     def _page_done(self, request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
         if status != Status.OK:
             self._failure = error_from_status(status, payload)
-            self._answer()
+            self._respond()
             return
         page = decode_scan_page(payload)
         self._cursor = page.cursor
         self._revision = max(self._revision, page.revision)
-        self._under_way = len(page.items)
+        self._in_flight = len(page.items)
         if not page.items:
-            self._answer()
+            self._respond()
         for key, _ in page.items:
             self._context.service.write(self._request.caller, Opcode.DELETE, key, b"", self._key_done)
 
     def _key_done(self, status: int, flags: int, revision: int, payload: bytes) -> None:
-        self._under_way -= 1
+        self._in_flight -= 1
         if status == Status.OK:
             self._deleted += 1
             self._revision = max(self._revision, revision)
         elif status != Status.KEY_NOT_FOUND:
-            self._may_be_done = self._may_be_done or status == Status.OUTCOME_UNKNOWN
+            self._outcome_unknown = self._outcome_unknown or status == Status.OUTCOME_UNKNOWN
             self._failure = error_from_status(status, payload)
-        if self._under_way:
+        if self._in_flight:
             return
         try:
             if self._cursor and self._failure is None:
-                self.ask()
+                self.request_page()
             else:
-                self._answer()
+                self._respond()
         except Exception:
-            self._request.broken()
+            self._request.fail_internal()
 
-    def _answer(self) -> None:
-        done = {"deleted": self._deleted, "revision": self._revision, **self._says}
+    def _respond(self) -> None:
+        done = {"deleted": self._deleted, "revision": self._revision, **self._extra_fields}
         if self._failure is None:
             self._request.respond_json(200, done)
-        elif self._deleted or self._may_be_done:
+        elif self._deleted or self._outcome_unknown:
             message = f"{self._deleted} keys were deleted, and others may be: {self._failure.message}; try again"
-            self._request.fail(HttpError(504, "PARTLY_DONE", message, members=done))
+            self._request.fail(HttpError(504, "PARTLY_DONE", message, fields=done))
         else:
             self._request.fail(self._failure)

@@ -10,14 +10,14 @@ from fastkv.api.http.body_parser import value_from_body
 from fastkv.api.http.long_poll import wait_for_change
 from fastkv.api.http.params import (
     Params,
-    ending,
-    etag_listed,
+    etag_matches,
+    expiry_param,
     idempotency_key,
     invalid,
     key_from_path,
     write_condition,
 )
-from fastkv.api.http.records import ending_of, shown
+from fastkv.api.http.records import expiry_fields, record_json
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import (
     BYTES,
@@ -40,7 +40,7 @@ _PUT, _DELETE = int(Opcode.PUT), int(Opcode.DELETE)
 _GET_AND_SET, _GET_AND_DELETE = int(Opcode.GET_AND_SET), int(Opcode.GET_AND_DELETE)
 _PREFIX_BYTES = len(b"/kv/")
 
-NOTHING: Mapping[str, Any] = {}
+_NO_FIELDS: Mapping[str, Any] = {}
 READ_PARAMS = ("consistency", "revision", "after", "wait")
 DELETE_PARAMS = ("if_revision", "prev")
 PUT_PARAMS = (*DELETE_PARAMS, "ttl", "lease")
@@ -50,55 +50,55 @@ def put(context: Context, request: Request) -> None:
     """Handle `PUT /kv/{key}`: respond with 201 for a new key and 200 for an existing one."""
     request.key = key_from_path(request.path[_PREFIX_BYTES:])
     params = Params(request.query, PUT_PARAMS)
-    compare, lease = write_condition(params, request.headers), ending(params) if request.query else None
+    compare, lease = write_condition(params, request.headers), expiry_param(params) if request.query else None
     once = idempotency_key(request.headers)
     request.value = value_from_body(request)
     data = request.value.encode() if isinstance(request.value, str) else request.value
     if len(data) > context.limits.value_bytes:
         message = f"a value has at most {context.limits.value_bytes} bytes, this one has {len(data)}"
         raise HttpError(413, "VALUE_TOO_LARGE", message)
-    operation, request.finish = (_GET_AND_SET, _exchange_done) if params.truth("prev") else (_PUT, _put_done)
+    operation, request.finish = (_GET_AND_SET, _get_and_set_done) if params.boolean("prev") else (_PUT, _put_done)
     context.service.write(
         request.caller, operation, request.key, data, request.deliver, compare=compare, lease=lease, once=once
     )
 
 
-def _exchange_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+def _get_and_set_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
     if flags & _RESULT_DROPPED:
-        request.fail(_former_lost(request.key, revision))
+        request.fail(_prev_lost_error(request.key, revision))
     else:
-        _put_done(request, status, flags, revision, payload, {"prev": _former(request, status, payload)})
+        _put_done(request, status, flags, revision, payload, {"prev": _prev_json(request, status, payload)})
 
 
 def _put_done(
-    request: Request, status: int, flags: int, revision: int, payload: bytes, more: Mapping[str, Any] = NOTHING
+    request: Request, status: int, flags: int, revision: int, payload: bytes, extra: Mapping[str, Any] = _NO_FIELDS
 ) -> None:
     if status != _OK:
         request.fail(write_error(request, status, revision, payload))
         return
-    members: dict[str, Any] = {}
-    set_bytes(members, "key", request.key)
+    fields: dict[str, Any] = {}
+    set_bytes(fields, "key", request.key)
     if isinstance(request.value, str):
-        members["value"] = request.value
+        fields["value"] = request.value
     else:
-        set_bytes(members, "value", request.value)
-    members["message"] = "Key-value pair stored successfully"
-    members["revision"] = revision
-    members.update(more)
-    request.respond_json(201 if flags & _CREATED else 200, members, headers=etag(revision))
+        set_bytes(fields, "value", request.value)
+    fields["message"] = "Key-value pair stored successfully"
+    fields["revision"] = revision
+    fields.update(extra)
+    request.respond_json(201 if flags & _CREATED else 200, fields, headers=etag(revision))
 
 
-def _former(request: Request, status: int, record: bytes) -> dict[str, Any] | None:
+def _prev_json(request: Request, status: int, record: bytes) -> dict[str, Any] | None:
     """Return the record before the write, for `prev=true`, or None if the key did not exist."""
-    return shown(None, decode_record(record), request.connection.server) if status == _OK and record else None
+    return record_json(None, decode_record(record), request.connection.server) if status == _OK and record else None
 
 
-def _former_lost(key: bytes, revision: int) -> HttpError:
-    members: dict[str, Any] = {}
-    set_bytes(members, "key", key)
-    members["revision"] = revision
+def _prev_lost_error(key: bytes, revision: int) -> HttpError:
+    fields: dict[str, Any] = {}
+    set_bytes(fields, "key", key)
+    fields["revision"] = revision
     message = "the write was done before, and what was there then is not known any more"
-    return HttpError(410, "ANSWER_LOST", message, members=members)
+    return HttpError(410, "ANSWER_LOST", message, fields=fields)
 
 
 def delete(context: Context, request: Request) -> None:
@@ -107,19 +107,19 @@ def delete(context: Context, request: Request) -> None:
     params = Params(request.query, DELETE_PARAMS)
     compare = write_condition(params, request.headers)
     once = idempotency_key(request.headers)
-    operation, request.finish = (_GET_AND_DELETE, _taken) if params.truth("prev") else (_DELETE, _delete_done)
+    operation, request.finish = (_GET_AND_DELETE, _get_and_delete_done) if params.boolean("prev") else (_DELETE, _delete_done)
     context.service.write(request.caller, operation, request.key, b"", request.deliver, compare=compare, once=once)
 
 
-def _taken(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+def _get_and_delete_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
     if flags & _RESULT_DROPPED:
-        request.fail(_former_lost(request.key, revision))
+        request.fail(_prev_lost_error(request.key, revision))
     else:
-        _delete_done(request, status, flags, revision, payload, {"prev": _former(request, status, payload)})
+        _delete_done(request, status, flags, revision, payload, {"prev": _prev_json(request, status, payload)})
 
 
 def _delete_done(
-    request: Request, status: int, flags: int, revision: int, payload: bytes, more: Mapping[str, Any] = NOTHING
+    request: Request, status: int, flags: int, revision: int, payload: bytes, extra: Mapping[str, Any] = _NO_FIELDS
 ) -> None:
     if status == _KEY_NOT_FOUND:
         request.fail(key_not_found(request.key))
@@ -127,12 +127,12 @@ def _delete_done(
     if status != _OK:
         request.fail(write_error(request, status, revision, payload))
         return
-    members: dict[str, Any] = {}
-    set_bytes(members, "key", request.key)
-    members["message"] = "Key deleted successfully"
-    members["revision"] = revision
-    members.update(more)
-    request.respond_json(200, members)
+    fields: dict[str, Any] = {}
+    set_bytes(fields, "key", request.key)
+    fields["message"] = "Key deleted successfully"
+    fields["revision"] = revision
+    fields.update(extra)
+    request.respond_json(200, fields)
 
 
 def get(context: Context, request: Request) -> None:
@@ -143,12 +143,12 @@ def get(context: Context, request: Request) -> None:
         context.service.read(request.caller, request.key, 0, request.deliver)
         return
     params = Params(request.query, READ_PARAMS)
-    if params.given("after"):
+    if params.has("after"):
         wait_for_change(context, request, params, _get_done)
         return
-    if params.given("wait"):
+    if params.has("wait"):
         invalid("wait goes with after, the revision behind which to wait for a change")
-    consistency, revision = params.consistency(), params.past_revision()
+    consistency, revision = params.consistency(), params.read_revision()
     if revision is None:
         context.service.read(request.caller, request.key, consistency, request.deliver)
     else:
@@ -159,70 +159,70 @@ def _get_done(request: Request, status: int, flags: int, revision: int, payload:
     if status != _OK and status != _KEY_NOT_FOUND:
         request.fail(read_error(status, revision, payload))
         return
-    members: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     headers = NEGOTIATED
     if flags & _STALE:
         applied_index, age_ms = decode_stale_prefix(payload)
         payload = payload[STALE_PREFIX_BYTES:]
         headers += b"X-Fastkv-Applied-Index: %d\r\nX-Fastkv-Age-Ms: %d\r\n" % (applied_index, age_ms)
-        members = {"applied_index": applied_index, "age_ms": age_ms}
+        fields = {"applied_index": applied_index, "age_ms": age_ms}
     if status == _KEY_NOT_FOUND:
         if revision:
-            members["revision"] = revision      # a long poll saw no change up to this revision
-        request.fail(key_not_found(request.key, members, headers))
+            fields["revision"] = revision      # a long poll saw no change up to this revision
+        request.fail(key_not_found(request.key, fields, headers))
         return
     record = decode_record(payload)
     revision = record.mod_revision
-    if b"if-match" in request.headers and not etag_listed(request.headers[b"if-match"], revision):
+    if b"if-match" in request.headers and not etag_matches(request.headers[b"if-match"], revision):
         request.fail(precondition_failed(request.key, revision))
         return
-    if b"if-none-match" in request.headers and etag_listed(request.headers[b"if-none-match"], revision):
+    if b"if-none-match" in request.headers and etag_matches(request.headers[b"if-none-match"], revision):
         request.not_modified(revision)
         return
     headers += etag(revision)
     server = request.connection.server
-    if wants(request, BYTES):
-        for name, number in ending_of(record.lease, server).items() if record.lease else ():
+    if accepts(request, BYTES):
+        for name, number in expiry_fields(record.lease, server).items() if record.lease else ():
             headers += b"X-Fastkv-%b: %b\r\n" % (name.capitalize().encode(), str(number).encode())
         # nosniff: a browser must not render a stored value as a page of this origin.
         headers += b"X-Fastkv-Version: %d\r\nX-Content-Type-Options: nosniff\r\n" % record.version
         request.respond(200, record.value, content_type=BYTES, headers=headers)
         return
-    answer = shown(request.key, record, server)
-    if members:
-        answer.update(members)
-    request.respond(200, json_body(answer), headers=headers)
+    body = record_json(request.key, record, server)
+    if fields:
+        body.update(fields)
+    request.respond(200, json_body(body), headers=headers)
 
 
-def change(context: Context, request: Request) -> None:
+def post(context: Context, request: Request) -> None:
     """Handle `POST /kv/{key}`: increment a number with `?incr=N`, or append to the value with `?append=true`."""
     params = Params(request.query, ("append", "incr", "if_revision", "ttl", "lease"))
-    if params.given("incr") == params.truth("append"):
+    if params.has("incr") == params.boolean("append"):
         message = "POST adds to a number with ?incr=1, or the body to the value with ?append=true; PUT stores a value"
         raise HttpError(405, "METHOD_NOT_ALLOWED", message, headers=b"Allow: DELETE, GET, HEAD, POST, PUT\r\n")
-    if params.given("incr"):
-        _increase(context, request, params)
+    if params.has("incr"):
+        _increment(context, request, params)
     else:
         _append(context, request, params)
 
 
-def _increase(context: Context, request: Request, params: Params) -> None:
-    by = parse_counter(params.text("incr").strip())
-    if by is None:
+def _increment(context: Context, request: Request, params: Params) -> None:
+    delta = parse_counter(params.text("incr").strip())
+    if delta is None:
         invalid("incr is a whole number of 64 bits, such as 1 or -3")
-    request.finish = _increased
-    _write(context, request, params, Opcode.INCR, encode_number(by))
+    request.finish = _increment_done
+    _submit_update(context, request, params, Opcode.INCR, encode_number(delta))
 
 
 def _append(context: Context, request: Request, params: Params) -> None:
     value = value_from_body(request)
     request.op = "append"
-    request.finish = _appended
+    request.finish = _append_done
     data = value.encode() if isinstance(value, str) else value
-    _write(context, request, params, Opcode.APPEND_VALUE, encode_append_argument(data))
+    _submit_update(context, request, params, Opcode.APPEND_VALUE, encode_append_argument(data))
 
 
-def _write(context: Context, request: Request, params: Params, operation: int, argument: bytes) -> None:
+def _submit_update(context: Context, request: Request, params: Params, operation: int, argument: bytes) -> None:
     request.key = key_from_path(request.path.removeprefix(b"/kv/"))
     context.service.write(
         request.caller,
@@ -231,32 +231,32 @@ def _write(context: Context, request: Request, params: Params, operation: int, a
         argument,
         request.deliver,
         compare=write_condition(params, request.headers),
-        lease=ending(params),
+        lease=expiry_param(params),
         once=idempotency_key(request.headers),
     )
 
 
-def _increased(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    _answer(request, status, revision, payload, lambda number: {"value": str(number)})
+def _increment_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+    _respond_updated(request, status, revision, payload, lambda number: {"value": str(number)})
 
 
-def _appended(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
-    _answer(request, status, revision, payload, lambda number: {"value_bytes": number})
+def _append_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
+    _respond_updated(request, status, revision, payload, lambda number: {"value_bytes": number})
 
 
-def _answer(
-    request: Request, status: int, revision: int, payload: bytes, says: Callable[[int], dict[str, object]]
+def _respond_updated(
+    request: Request, status: int, revision: int, payload: bytes, make_fields: Callable[[int], dict[str, object]]
 ) -> None:
     if status != Status.OK:
         request.fail(write_error(request, status, revision, payload))
         return
-    answer: dict[str, object] = {}
-    set_bytes(answer, "key", request.key)
-    answer |= {**says(decode_number(payload)), "revision": revision}
-    request.respond_json(200, answer, headers=etag(revision))
+    body: dict[str, object] = {}
+    set_bytes(body, "key", request.key)
+    body |= {**make_fields(decode_number(payload)), "revision": revision}
+    request.respond_json(200, body, headers=etag(revision))
 
 
-def wants(request: Request, content_type: bytes) -> bool:
+def accepts(request: Request, content_type: bytes) -> bool:
     """Return whether `Accept` lists `content_type` and does not list JSON. `*/*` does not match."""
     accept = request.headers.get(b"accept", b"*/*")
     if accept == b"*/*":
@@ -265,24 +265,24 @@ def wants(request: Request, content_type: bytes) -> bool:
     return content_type in accept and b"application/json" not in accept
 
 
-def key_not_found(key: bytes, members: dict[str, Any] | None = None, headers: bytes = b"") -> HttpError:
+def key_not_found(key: bytes, fields: dict[str, Any] | None = None, headers: bytes = b"") -> HttpError:
     """Return the 404 error for a missing key."""
     named: dict[str, Any] = {}
     set_bytes(named, "key", key)
-    return HttpError(404, "KEY_NOT_FOUND", "Key not found", members={**named, **(members or {})}, headers=headers)
+    return HttpError(404, "KEY_NOT_FOUND", "Key not found", fields={**named, **(fields or {})}, headers=headers)
 
 
 def precondition_failed(key: bytes, revision: int) -> HttpError:
     """Return the 412 error for a key whose mod revision is `revision` (0 if the key does not exist)."""
-    members: dict[str, Any] = {}
-    set_bytes(members, "key", key)
-    members["revision"] = revision
-    is_now = f"is at revision {revision}" if revision else "does not exist"
+    fields: dict[str, Any] = {}
+    set_bytes(fields, "key", key)
+    fields["revision"] = revision
+    state = f"is at revision {revision}" if revision else "does not exist"
     return HttpError(
         412,
         "PRECONDITION_FAILED",
-        f"the key {is_now}; nothing was changed",
-        members=members,
+        f"the key {state}; nothing was changed",
+        fields=fields,
         headers=etag(revision) if revision else b"",
     )
 
@@ -291,11 +291,11 @@ def write_error(request: Request, status: int, revision: int, payload: bytes) ->
     """Return the error for a write that failed or whose outcome is unknown."""
     if status == _PRECONDITION_FAILED:
         return precondition_failed(request.key, revision)
-    members: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     if request.key:
-        set_bytes(members, "key", request.key)
+        set_bytes(fields, "key", request.key)
     if status == _INVALID_REQUEST and b"idempotency-key" in request.headers:
         # This node encoded the command itself, so a reused idempotency key is the only possible cause.
         message = "that Idempotency-Key came with another write before; nothing was changed"
-        return HttpError(422, "IDEMPOTENCY_KEY_REUSED", message, members=members)
-    return error_from_status(status, payload, members)
+        return HttpError(422, "IDEMPOTENCY_KEY_REUSED", message, fields=fields)
+    return error_from_status(status, payload, fields)

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from fastkv._core.codes import LeaseOp, Opcode, Status
-from fastkv.api.http.body_parser import json_of
+from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
-from fastkv.api.http.params import MAX_LEASE, Params, idempotency_key, invalid, shown
-from fastkv.api.http.params import ttl_ms as checked_ttl_ms
+from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid
+from fastkv.api.http.params import ttl_to_ms as ttl_to_ms
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import error_from_status, json_body, set_bytes
 from fastkv.service.chunked import map_in_chunks
@@ -21,38 +21,38 @@ PREFIX = b"/lease/"
 
 def grant(context: Context, request: Request) -> None:
     """Handle `POST /lease`: grant a lease with the TTL in the body."""
-    body = json_of(request.body)
+    body = parse_json(request.body)
     if not isinstance(body, dict) or body.keys() != {"ttl"} or type(body["ttl"]) not in (int, float):
         invalid('the body has to be an object with only a ttl, a number of seconds, such as {"ttl": 30}')
-    ttl_ms = checked_ttl_ms(body["ttl"])
+    ttl_ms = ttl_to_ms(body["ttl"])
 
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(201, {"lease": int.from_bytes(payload, "little"), "ttl": ttl_ms / 1000})
 
-    _ask(context, request, encode_lease_argument(LeaseOp.GRANT, ttl_ms=ttl_ms), done)
+    _submit(context, request, encode_lease_argument(LeaseOp.GRANT, ttl_ms=ttl_ms), done)
 
 
 def keep_alive(context: Context, request: Request) -> None:
     """Handle `PUT /lease/{id}`: reset the lease's TTL."""
-    lease_id = _lease(request)
+    lease_id = _lease_id(request)
 
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(200, {"lease": lease_id, "ttl": int.from_bytes(payload, "little") / 1000})
 
-    _ask(context, request, encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id), done)
+    _submit(context, request, encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id), done)
 
 
 def revoke(context: Context, request: Request) -> None:
     """Handle `DELETE /lease/{id}`: revoke the lease and delete its keys."""
-    lease_id = _lease(request)
+    lease_id = _lease_id(request)
 
     def done(revision: int, payload: bytes) -> None:
         request.respond_json(200, {"lease": lease_id, "revoked": True, "revision": revision})
 
-    _ask(context, request, encode_lease_argument(LeaseOp.REVOKE, lease_id), done)
+    _submit(context, request, encode_lease_argument(LeaseOp.REVOKE, lease_id), done)
 
 
-def _ask(context: Context, request: Request, term: bytes, done: Callable[[int, bytes], None]) -> None:
+def _submit(context: Context, request: Request, argument: bytes, done: Callable[[int, bytes], None]) -> None:
     Params(request.query, ())
     request.op = "lease"
 
@@ -64,22 +64,22 @@ def _ask(context: Context, request: Request, term: bytes, done: Callable[[int, b
 
     request.finish = finish
     once = idempotency_key(request.headers)
-    context.service.write(request.caller, Opcode.LEASE, b"", term, request.deliver, once=once)
+    context.service.write(request.caller, Opcode.LEASE, b"", argument, request.deliver, once=once)
 
 
 def leases(context: Context, request: Request) -> None:
     """Handle `GET /lease`: list all leases."""
 
     def done(payload: bytes) -> None:
-        def written(numbers: Sequence[int]) -> bytes:
-            return json_body([_described(one) for one in decode_leases_at(payload, numbers)]).strip(b"[]\n")
+        def encode_chunk(numbers: Sequence[int]) -> bytes:
+            return json_body([_lease_json(info) for info in decode_leases_at(payload, numbers)]).strip(b"[]\n")
 
-        def answer(made: list[bytes]) -> None:
-            request.respond(200, b'{"leases":[%b]}\n' % b",".join(made))
+        def respond(chunks: list[bytes]) -> None:
+            request.respond(200, b'{"leases":[%b]}\n' % b",".join(chunks))
 
-        map_in_chunks(range(lease_count_of(payload)), written, answer)
+        map_in_chunks(range(lease_count_of(payload)), encode_chunk, respond)
 
-    _look(context, request, 0, done)
+    _query(context, request, 0, done)
 
 
 def lease(context: Context, request: Request) -> None:
@@ -88,14 +88,14 @@ def lease(context: Context, request: Request) -> None:
     def done(payload: bytes) -> None:
         found = decode_leases(payload)
         keys: list[dict[str, Any]] = [{} for _ in found.keys]
-        for members, key in zip(keys, found.keys, strict=True):
-            set_bytes(members, "key", key)
-        request.respond_json(200, {**_described(found.leases[0]), "keys": keys})
+        for fields, key in zip(keys, found.keys, strict=True):
+            set_bytes(fields, "key", key)
+        request.respond_json(200, {**_lease_json(found.leases[0]), "keys": keys})
 
-    _look(context, request, _lease(request), done)
+    _query(context, request, _lease_id(request), done)
 
 
-def _look(context: Context, request: Request, lease_id: int, done: Callable[[bytes], None]) -> None:
+def _query(context: Context, request: Request, lease_id: int, done: Callable[[bytes], None]) -> None:
     Params(request.query, ())
     request.op = "leases"
 
@@ -109,14 +109,14 @@ def _look(context: Context, request: Request, lease_id: int, done: Callable[[byt
     context.service.leases(request.caller, lease_id, request.deliver)
 
 
-def _described(one: Lease) -> dict[str, Any]:
+def _lease_json(info: Lease) -> dict[str, Any]:
     """Return the JSON fields of a lease, with the remaining and the granted TTL in seconds."""
-    times = {"ttl": one.left_ms / 1000, "granted_ttl": one.ttl_ms / 1000}
-    return {"lease": one.lease_id, **times, "key_count": one.key_count}
+    times = {"ttl": info.left_ms / 1000, "granted_ttl": info.ttl_ms / 1000}
+    return {"lease": info.lease_id, **times, "key_count": info.key_count}
 
 
-def _lease(request: Request) -> int:
+def _lease_id(request: Request) -> int:
     text = request.path.removeprefix(PREFIX)
     if not text.isdigit() or len(text) > 19 or not 1 <= int(text) <= MAX_LEASE:
-        invalid(f"a lease's id is a number from 1 to {MAX_LEASE}, not {shown(text)!r}")
+        invalid(f"a lease's id is a number from 1 to {MAX_LEASE}, not {excerpt(text)!r}")
     return int(text)

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from fastkv._core.codes import Consistency, Status
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
-from fastkv.api.http.request import Context, Finish, Request
+from fastkv.api.http.request import Context, Request, ResultHandler
 from fastkv.api.http.responses import read_error
 from fastkv.node.watches import WatchFilter
 from fastkv.service.interface import Deliver
@@ -18,21 +18,21 @@ WAIT_S = 30.0
 MAX_WAIT_S = 600
 
 
-def wait_for_change(context: Context, request: Request, params: Params, answer: Finish) -> None:
+def wait_for_change(context: Context, request: Request, params: Params, respond: ResultHandler) -> None:
     """Wait for a change as specified by `after` and `wait`, then respond with the key's current state."""
     for name in ("consistency", "revision"):
-        if params.given(name):
+        if params.has(name):
             invalid(f"{name} does not go with after: the answer is what there is once the wait is over")
-    after = params.number("after", 0, low=0, high=MAX_REVISION)
-    wait_s = params.seconds("wait") if params.given("wait") else WAIT_S
+    after = params.integer("after", 0, low=0, high=MAX_REVISION)
+    wait_s = params.seconds("wait") if params.has("wait") else WAIT_S
     if wait_s > MAX_WAIT_S:
         invalid(f"wait is at most {MAX_WAIT_S} seconds")
     request.op = "wait"
-    request.lasting = waiting = Waiting(context, request, after, wait_s, answer)
-    waiting.begin()
+    request.long_lived = poll = LongPoll(context, request, after, wait_s, respond)
+    poll.start()
 
 
-class Waiting:
+class LongPoll:
     """One long-poll request.
 
     It first starts a watch at the current revision and then reads the key. It therefore needs no history for a key that
@@ -40,52 +40,52 @@ class Waiting:
     the key existed at `after`.
     """
 
-    def __init__(self, context: Context, request: Request, after: int, wait_s: float, answer: Finish) -> None:
+    def __init__(self, context: Context, request: Request, after: int, wait_s: float, respond: ResultHandler) -> None:
         self._service = context.service
         self._request = request
         self._after = after
         self._wait_s = wait_s
-        self._answer = answer
-        self._heard = 0
+        self._respond = respond
+        self._unchanged_until = 0
         """The key has not changed between `after` and this revision."""
-        self._looked = False
-        self._over = False
-        self._end: Callable[[], None] = lambda: None
+        self._read_started = False
+        self._done = False
+        self._cancel_watch: Callable[[], None] = lambda: None
         self._timer: asyncio.TimerHandle | None = None
 
-    def begin(self) -> None:
+    def start(self) -> None:
         """Start waiting."""
         self._watch(None)
 
     def _watch(self, after: int | None) -> None:
         request = self._request
-        end = self._service.watch(request.caller, WatchFilter(request.key), after, self._tell, lambda: 0)
-        if self._over:
-            end()
+        cancel_watch = self._service.watch(request.caller, WatchFilter(request.key), after, self._on_notification, lambda: 0)
+        if self._done:
+            cancel_watch()
         else:
-            self._end = end
+            self._cancel_watch = cancel_watch
 
-    def _tell(self, status: int, revision: int, events: bytes) -> None:
+    def _on_notification(self, status: int, revision: int, events: bytes) -> None:
         try:
-            if not self._over:
-                self._told(status, revision, events)
+            if not self._done:
+                self._handle_notification(status, revision, events)
         except Exception:
-            self._request.broken()
+            self._request.fail_internal()
 
-    def _told(self, status: int, revision: int, events: bytes) -> None:
+    def _handle_notification(self, status: int, revision: int, events: bytes) -> None:
         if status == Status.OK and revision < self._after:
             self._stop()
             self._request.fail(read_error(Status.FUTURE_REVISION, revision, b""))
         elif status == Status.OK:
-            self._heard = revision
+            self._unchanged_until = revision
             if events:
-                self.hurry()
-            elif not self._looked:
-                self._looked = True
-                self._timer = asyncio.get_running_loop().call_later(self._wait_s, self.hurry)
-                self._read(self._look)
+                self.finish_now()
+            elif not self._read_started:
+                self._read_started = True
+                self._timer = asyncio.get_running_loop().call_later(self._wait_s, self.finish_now)
+                self._read(self._on_first_read)
         elif status in (Status.COMPACTED, Status.WATCH_ENDED):
-            self.hurry()        # the key may have changed
+            self.finish_now()        # the key may have changed
         else:
             self._stop()
             self._request.fail(read_error(status, revision, b""))
@@ -95,17 +95,17 @@ class Waiting:
             try:
                 done(status, flags, revision, payload)
             except Exception:
-                self._request.broken()
+                self._request.fail_internal()
 
         self._service.read(self._request.caller, self._request.key, Consistency.LINEARIZABLE, deliver)
 
-    def _look(self, status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _on_first_read(self, status: int, flags: int, revision: int, payload: bytes) -> None:
         """Handle the read that follows the start of the watch."""
-        if self._over:
+        if self._done:
             return
         if status == Status.KEY_NOT_FOUND:
             if self._after:     # the history shows whether the key existed at that revision
-                self._end()
+                self._cancel_watch()
                 self._watch(self._after)
         elif status != Status.OK or decode_record(payload).mod_revision > self._after:
             self._finish(status, flags, revision, payload)
@@ -113,21 +113,21 @@ class Waiting:
     def _finish(self, status: int, flags: int, revision: int, payload: bytes) -> None:
         self._stop()
         if not self._request.finished:
-            self._request.finish = self._answer
-            self._request.deliver(status, flags, self._heard, payload)
+            self._request.finish = self._respond
+            self._request.deliver(status, flags, self._unchanged_until, payload)
 
-    def hurry(self) -> None:
+    def finish_now(self) -> None:
         """Stop waiting and respond with the key's current state."""
-        if not self._over:
+        if not self._done:
             self._stop()
             self._read(self._finish)
 
-    def leave(self) -> None:
+    def cancel(self) -> None:
         """Stop waiting because the client has disconnected."""
         self._stop()
 
     def _stop(self) -> None:
-        self._over = True
-        self._end()
+        self._done = True
+        self._cancel_watch()
         if self._timer is not None:
             self._timer.cancel()

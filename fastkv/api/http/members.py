@@ -5,75 +5,75 @@ from __future__ import annotations
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.http.body_parser import json_object
-from fastkv.api.http.params import Params, invalid, percent_decode, shown
+from fastkv.api.http.body_parser import parse_json_object
+from fastkv.api.http.params import Params, excerpt, invalid, percent_decode
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError, error_from_status
 
 PREFIX = b"/cluster/members/"
 PROMOTE = b"/promote"
-CHANGES = {
+ACCESS_FIELDS = {
     "set", "remove", "name", "roles", "password", "read", "write", "rights", "user", "sha256", "ends_ms", "note"
 }  # fmt: skip
 
 
 def members(context: Context, request: Request) -> None:
     """Handle `GET /cluster/members`: list all members and their roles."""
-    _ask(context, request, {"do": "members"})
+    _submit(context, request, {"do": "members"})
 
 
 def add(context: Context, request: Request) -> None:
     """Handle `POST /cluster/members`: add a member, initially as a learner."""
-    _ask(context, request, {"do": "add", **json_object(request.body, {"id", "raft", "http", "vote", "replaces"})})
+    _submit(context, request, {"do": "add", **parse_json_object(request.body, {"id", "raft", "http", "vote", "replaces"})})
 
 
 def remove(context: Context, request: Request) -> None:
     """Handle `DELETE /cluster/members/{id}`."""
-    _ask(context, request, {"do": "remove", "id": _member(request)})
+    _submit(context, request, {"do": "remove", "id": _member_id(request)})
 
 
 def update(context: Context, request: Request) -> None:
     """Handle `PUT /cluster/members/{id}`: update a member's address."""
-    _ask(context, request, {"do": "update", "id": _member(request), **json_object(request.body, {"raft", "http"})})
+    _submit(context, request, {"do": "update", "id": _member_id(request), **parse_json_object(request.body, {"raft", "http"})})
 
 
 def promote(context: Context, request: Request) -> None:
     """Handle `POST /cluster/members/{id}/promote`: promote a learner to voter."""
-    _ask(context, request, {"do": "promote", "id": _member(request, PROMOTE)})
+    _submit(context, request, {"do": "promote", "id": _member_id(request, PROMOTE)})
 
 
 def transfer(context: Context, request: Request) -> None:
     """Handle `POST /cluster/leader`: transfer leadership to `to`, or to the best candidate."""
-    _ask(context, request, {"do": "transfer", **(json_object(request.body, {"to"}) if request.body else {})})
+    _submit(context, request, {"do": "transfer", **(parse_json_object(request.body, {"to"}) if request.body else {})})
 
 
 def access(context: Context, request: Request) -> None:
     """Handle `GET /cluster/access`: list users, roles and tokens, without their secrets."""
-    _ask(context, request, {"do": "access"})
+    _submit(context, request, {"do": "access"})
 
 
 def change_access(context: Context, request: Request) -> None:
     """Handle `POST /cluster/access`: set or remove a user, a role or a token."""
-    _ask(context, request, {"do": "rules", **json_object(request.body, CHANGES)})
+    _submit(context, request, {"do": "rules", **parse_json_object(request.body, ACCESS_FIELDS)})
 
 
-def _ask(context: Context, request: Request, asked: dict[str, Any]) -> None:
+def _submit(context: Context, request: Request, command: dict[str, Any]) -> None:
     Params(request.query, ())
 
-    def deliver(status: int, answer: dict[str, Any]) -> None:
+    def deliver(status: int, result: dict[str, Any]) -> None:
         if status == Status.OK:
-            request.respond_json(200, answer)
+            request.respond_json(200, result)
         else:
-            request.fail(error_from_status(status, str(answer.get("error", "")).encode()))
+            request.fail(error_from_status(status, str(result.get("error", "")).encode()))
 
-    context.service.admin(request.caller, asked, deliver)
+    context.service.admin(request.caller, command, deliver)
 
 
-def _member(request: Request, behind: bytes = b"") -> str:
+def _member_id(request: Request, suffix: bytes = b"") -> str:
     try:
-        node_id = percent_decode(request.path[len(PREFIX) : len(request.path) - len(behind)]).decode()
+        node_id = percent_decode(request.path[len(PREFIX) : len(request.path) - len(suffix)]).decode()
     except ValueError:
-        invalid(f"{shown(request.path)} names no member")
+        invalid(f"{excerpt(request.path)} names no member")
     if not node_id or "/" in node_id:
         raise HttpError(404, "NOT_FOUND", "there is no such route; GET / lists them")
     return node_id

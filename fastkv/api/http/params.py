@@ -30,7 +30,7 @@ _CONSISTENCY = {
     b"lease": int(Consistency.LEASE_READ),
     b"stale": int(Consistency.STALE_READ),
 }
-_TRUTH = {
+_BOOLEANS = {
     **dict.fromkeys((b"1", b"true", b"yes", b"on"), True),
     **dict.fromkeys((b"0", b"false", b"no", b"off"), False),
 }
@@ -46,7 +46,7 @@ def invalid(message: str) -> NoReturn:
     raise HttpError(400, "INVALID_PARAMETER", message)
 
 
-def shown(data: bytes, limit: int = 64) -> str:
+def excerpt(data: bytes, limit: int = 64) -> str:
     """Return arbitrary request bytes as text for an error message, truncated to `limit` characters."""
     text = data.decode(errors="backslashreplace")
     return text if len(text) <= limit else f"{text[:limit]}…"
@@ -61,7 +61,7 @@ def percent_decode(data: bytes) -> bytes:
     for piece in rest:
         byte = _BYTE_OF.get(piece[:2])
         if byte is None:
-            raise ValueError(f"%{shown(piece[:2])} is not a percent-encoded byte")
+            raise ValueError(f"%{excerpt(piece[:2])} is not a percent-encoded byte")
         pieces += (byte, piece[2:])
     return b"".join(pieces)
 
@@ -98,12 +98,12 @@ class Params:
             except ValueError as error:
                 invalid(f"the query is not percent-encoded UTF-8: {error}")
             if name not in allowed:
-                invalid(f"there is no parameter {shown(name.encode())!r} here, only {_listed(allowed)}")
+                invalid(f"there is no parameter {excerpt(name.encode())!r} here, only {_format_names(allowed)}")
             if name in self._values:
                 invalid(f"{name} is given twice")
             self._values[name] = value if equals else None
 
-    def given(self, name: str) -> bool:
+    def has(self, name: str) -> bool:
         """Return whether the parameter is present, with a non-empty value or as a bare name."""
         return self._values.get(name, b"") != b""
 
@@ -114,67 +114,67 @@ class Params:
             invalid(f"{name} needs a value: {name}=…")
         return value
 
-    def number(self, name: str, default: int, *, low: int, high: int) -> int:
+    def integer(self, name: str, default: int, *, low: int, high: int) -> int:
         """Parse a decimal integer from `low` to `high`."""
         text = self.text(name).strip()
         if not text:
             return default
         if not _DIGITS.fullmatch(text) or not low <= int(text) <= high:
-            invalid(f"{name} is a number from {low} to {high}, not {shown(text)!r}")
+            invalid(f"{name} is a number from {low} to {high}, not {excerpt(text)!r}")
         return int(text)
 
     def seconds(self, name: str) -> float:
         """Parse a duration in seconds, which may be fractional."""
         text = self.text(name).strip()
         if not _SECONDS.fullmatch(text):
-            invalid(f"{name} is a number of seconds, such as 30 or 0.5, not {shown(text)!r}")
+            invalid(f"{name} is a number of seconds, such as 30 or 0.5, not {excerpt(text)!r}")
         return float(text)
 
-    def truth(self, name: str) -> bool:
+    def boolean(self, name: str) -> bool:
         """Parse `true`/`false`, `1`/`0`, `yes`/`no` or `on`/`off`, ignoring case. A bare name is true."""
         value = self._values.get(name, b"")
         if value is None:
             return True
         if not value:
             return False
-        truth = _TRUTH.get(value.strip().lower())
-        if truth is None:
-            invalid(f"{name} is true or false, not {shown(value)!r}")
-        return truth
+        parsed = _BOOLEANS.get(value.strip().lower())
+        if parsed is None:
+            invalid(f"{name} is true or false, not {excerpt(value)!r}")
+        return parsed
 
     def consistency(self) -> int:
         """Parse `consistency=linearizable|lease|stale`. The default is linearizable."""
         text = self.text("consistency").strip().lower()
         if text not in _CONSISTENCY:
-            invalid(f"consistency is linearizable, lease or stale, not {shown(text)!r}")
+            invalid(f"consistency is linearizable, lease or stale, not {excerpt(text)!r}")
         return _CONSISTENCY[text]
 
-    def past_revision(self) -> int | None:
+    def read_revision(self) -> int | None:
         """Return the `revision=` of a historical read, or None for a read of the current state."""
-        if not self.given("revision"):
+        if not self.has("revision"):
             return None
         if self.consistency() != Consistency.LINEARIZABLE:
             invalid("consistency is for reads of the present: what was at a revision is the same on every node")
-        return self.number("revision", 0, low=0, high=MAX_REVISION)
+        return self.integer("revision", 0, low=0, high=MAX_REVISION)
 
 
-def ending(params: Params) -> int | None:
+def expiry_param(params: Params) -> int | None:
     """Return the lease field of a write, from `ttl=` or `lease=`, or None if neither is present."""
-    if not params.given("ttl"):
-        return params.number("lease", 0, low=1, high=MAX_LEASE) if params.given("lease") else None
-    if params.given("lease"):
+    if not params.has("ttl"):
+        return params.integer("lease", 0, low=1, high=MAX_LEASE) if params.has("lease") else None
+    if params.has("lease"):
         invalid("a key has a ttl of its own or a lease, not both")
-    return TTL_FLAG | ttl_ms(params.seconds("ttl"))
+    return TTL_FLAG | ttl_to_ms(params.seconds("ttl"))
 
 
-def ttl_ms(seconds: float) -> int:
+def ttl_to_ms(seconds: float) -> int:
     """Validate a TTL and round it to milliseconds, with a minimum of 1."""
     if not 0 < seconds <= MAX_TTL_S:
         raise HttpError(400, "INVALID_TTL", f"a ttl is above 0 and at most {MAX_TTL_S} seconds, a hundred years")
     return max(1, round(seconds * 1000))
 
 
-def _listed(names: tuple[str, ...]) -> str:
+def _format_names(names: tuple[str, ...]) -> str:
     return ", ".join(names) or "none at all"
 
 
@@ -185,8 +185,8 @@ def write_condition(params: Params, headers: Mapping[bytes, bytes]) -> int | Non
     ignoring one would make an unconditional write look safe.
     """
     conditions = []
-    if params.given("if_revision"):
-        conditions.append(params.number("if_revision", 0, low=0, high=MAX_REVISION))
+    if params.has("if_revision"):
+        conditions.append(params.integer("if_revision", 0, low=0, high=MAX_REVISION))
     if b"if-match" in headers:
         conditions.append(_if_match(headers[b"if-match"]))
     if b"if-none-match" in headers:
@@ -220,7 +220,7 @@ def idempotency_key(headers: Mapping[bytes, bytes]) -> tuple[int, int] | None:
     return int.from_bytes(digest[:8], "little") | IS_IDEMPOTENCY_KEY, int.from_bytes(digest[8:], "little")
 
 
-def etag_listed(value: bytes, revision: int) -> bool:
+def etag_matches(value: bytes, revision: int) -> bool:
     """Return whether the `If-Match` or `If-None-Match` value of a read matches the revision (RFC 9110, 13.1)."""
     value = value.strip()
     return value == b"*" or b"%d" % revision in _ETAGS.findall(value)

@@ -55,7 +55,7 @@ _KNOWN_HEADERS: Final = frozenset(
 """The headers that this server uses. All others are discarded."""
 
 
-class Asked:
+class RequestParsed:
     """A complete request or, if it was rejected, the part that was received."""
 
     __slots__ = ("body", "failure", "headers", "http_1_0", "keep_alive", "method", "path", "query")
@@ -75,17 +75,17 @@ class Asked:
         """The error response, if the request was rejected before reaching a handler."""
 
 
-class Sign(Enum):
+class ParserSignal(Enum):
     """An event about a request that is not complete yet."""
 
-    CONTINUE_DUE = "the client waits for a 100 Continue before it sends the body"
-    UNFINISHED = "a request has begun, and more of it is to come"
+    EXPECT_CONTINUE = "the client waits for a 100 Continue before it sends the body"
+    INCOMPLETE = "a request has begun, and more of it is to come"
 
 
-Event = Asked | Sign
+Event = RequestParsed | ParserSignal
 
 
-class Budget:
+class BodyBudget:
     """The limit on buffered bytes of incomplete request bodies, shared by all connections."""
 
     __slots__ = ("limit_bytes", "used_bytes")
@@ -95,24 +95,24 @@ class Budget:
         self.used_bytes = 0
 
 
-class RequestReader:
+class RequestParser:
     """The request parser of one connection. `feed` takes bytes and returns the resulting events in order.
 
     A rejected request is also an event, with `failure` set. After a rejected request, or one without keep-alive, the
     parser is *stopped* and ignores all further bytes.
     """
 
-    def __init__(self, *, body_limit_bytes: int, budget: Budget) -> None:
-        self.deaf = False
+    def __init__(self, *, body_limit_bytes: int, budget: BodyBudget) -> None:
+        self.stopped = False
         self.refused = False
         """Whether the parser stopped on an error, so the client may still be sending."""
         self._events: list[Event] = []
         self._parser = HttpRequestParser(self)
         self._body_limit_bytes = body_limit_bytes
         self._budget = budget
-        self._request: Asked | None = None
+        self._request: RequestParsed | None = None
         self._head_bytes = 0
-        self._silent_bytes = 0
+        self._unparsed_bytes = 0
         self._body: list[bytes] = []
         self._body_bytes = 0
         self._upgrade_body_bytes = 0
@@ -134,16 +134,16 @@ class RequestReader:
         events = self._events
         self._events = []
         if self._request is not None and self._request is not before:
-            events.append(Sign.UNFINISHED)
+            events.append(ParserSignal.INCOMPLETE)
         return events
 
     def _feed(self, data: bytes) -> None:
-        while data and not self.deaf:
+        while data and not self.stopped:
             if self._upgrade_body_bytes:
                 data = self._feed_upgrade_body(data)
                 continue
             part, used = (data, len(data)) if data.isascii() else self._first_part(data)
-            self._silent_bytes += used
+            self._unparsed_bytes += used
             try:
                 self._parser.feed_data(part)
             except HttpParserUpgrade as upgrade:
@@ -159,9 +159,9 @@ class RequestReader:
                     400, "MALFORMED_REQUEST", "the request's path has a character that must be percent-encoded"
                 )
             except HttpParserError as error:
-                if not self.deaf:
+                if not self.stopped:
                     self._refuse(400, "MALFORMED_REQUEST", f"not HTTP/1.1: {error}")
-            if self._silent_bytes > HEAD_LIMIT_BYTES and not self.deaf:
+            if self._unparsed_bytes > HEAD_LIMIT_BYTES and not self.stopped:
                 self._refuse_head()
             data = data[used:]
 
@@ -188,9 +188,9 @@ class RequestReader:
             end = found.end() if found else len(data)
         return data[:end], end
 
-    def refuse(self, status: int, code: str, message: str, *, headers: bytes = b"") -> Asked:
+    def refuse(self, status: int, code: str, message: str, *, headers: bytes = b"") -> RequestParsed:
         """Stop parsing and return the current request, marked as failed with this error."""
-        request = self._request or Asked(b"")
+        request = self._request or RequestParsed(b"")
         request.failure = HttpError(status, code, message, headers=headers)
         request.keep_alive = False
         self.refused = True
@@ -199,7 +199,7 @@ class RequestReader:
 
     def stop(self) -> None:
         """Ignore further input and release the budget held by a partially received request."""
-        self.deaf = True
+        self.stopped = True
         self._request = None
         self._take_body()
 
@@ -212,11 +212,11 @@ class RequestReader:
     # -- httptools callbacks -------------------------------------------------------------------------------------------
 
     def on_url(self, url: bytes) -> None:
-        self._silent_bytes = 0
-        if self.deaf:
+        self._unparsed_bytes = 0
+        if self.stopped:
             return
         if self._request is None:
-            self._request = Asked(url)
+            self._request = RequestParsed(url)
             self._head_bytes = len(url)
         else:
             self._request.path += url
@@ -225,7 +225,7 @@ class RequestReader:
             self._refuse_head()
 
     def on_header(self, name: bytes, value: bytes) -> None:
-        self._silent_bytes = 0
+        self._unparsed_bytes = 0
         request = self._request
         if request is None:
             return
@@ -240,7 +240,7 @@ class RequestReader:
             headers[name] = b"%b, %b" % (headers[name], value) if name in headers else value
 
     def on_headers_complete(self) -> None:
-        self._silent_bytes = 0
+        self._unparsed_bytes = 0
         request = self._request
         if request is None:
             return
@@ -259,7 +259,7 @@ class RequestReader:
         if len(headers) > 1 or request.http_1_0:
             self._check_body_headers(request)
 
-    def _check_body_headers(self, request: Asked) -> None:
+    def _check_body_headers(self, request: RequestParsed) -> None:
         headers = request.headers
         coding = headers.get(b"transfer-encoding")
         if coding is not None and (coding.strip().lower() != b"chunked" or request.http_1_0):
@@ -279,10 +279,10 @@ class RequestReader:
             if expect.strip().lower() != b"100-continue":
                 self._refuse(417, "EXPECTATION_FAILED", "the only expectation supported is 100-continue")
             elif not request.http_1_0:
-                self._events.append(Sign.CONTINUE_DUE)
+                self._events.append(ParserSignal.EXPECT_CONTINUE)
 
     def on_body(self, data: bytes) -> None:
-        self._silent_bytes = 0
+        self._unparsed_bytes = 0
         if self._request is None:
             return
         self._body.append(data)
@@ -307,7 +307,7 @@ class RequestReader:
         if b"#" in target:
             request.failure = HttpError(400, "MALFORMED_REQUEST", "a '#' in a path has to be written as %23")
         if not request.keep_alive:
-            self.deaf = True
+            self.stopped = True
         self._events.append(request)
 
     # -- helpers -------------------------------------------------------------------------------------------------------

@@ -17,19 +17,19 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Final, Protocol, cast
 
-from fastkv.api.http.parser import Asked, Budget, Event, RequestReader, Sign
-from fastkv.api.http.request import Request, Surroundings
+from fastkv.api.http.parser import BodyBudget, Event, ParserSignal, RequestParsed, RequestParser
+from fastkv.api.http.request import Request, ServerContext
 from fastkv.api.http.responses import CONTINUE
 from fastkv.config import Limits
 from fastkv.net.certificates import common_name
-from fastkv.net.peer_address import from_this_machine, network_of
+from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.principal import UNRESTRICTED, Caller
 
 MAX_DISPATCHED: Final = 32
 """The maximum number of pipelined requests of one connection that the node processes concurrently."""
 MAX_QUEUED: Final = 64
 """The server stops reading from a connection that has more queued requests than this."""
-TURN_S = 0.001
+DISPATCH_SLICE_S = 0.001
 """How long one connection may dispatch requests before it yields to the event loop."""
 OUTPUT_HIGH_BYTES: Final = 256 * 1024
 """With more unsent bytes than this, a connection dispatches no requests and pauses its stream."""
@@ -46,21 +46,21 @@ class State(Enum):
     LINGERING = "has said why it closes, waiting for the client to hang up"
 
 
-class Server(Surroundings, Protocol):
+class Server(ServerContext, Protocol):
     """The server as a connection sees it: it admits connections and dispatches their requests."""
 
     limits: Limits
-    body_budget: Budget
+    body_budget: BodyBudget
     now: float
     """The event-loop time of the last tick, in seconds."""
 
     def admit(self, connection: HttpProtocol) -> bool:
         """Register a new connection. Return False if the connection limit is reached."""
 
-    def forget(self, connection: HttpProtocol) -> None:
+    def unregister(self, connection: HttpProtocol) -> None:
         """Unregister a closed connection."""
 
-    def full_answer(self) -> bytes:
+    def overloaded_response(self) -> bytes:
         """Return the response for a connection that exceeds the connection limit."""
 
     def handle(self, request: Request) -> None:
@@ -80,18 +80,18 @@ class HttpProtocol(asyncio.Protocol):
         """The identity in the client certificate."""
         self.network = ""
         """The client's address or subnet; see `net.peer_address`."""
-        self.from_here = False
+        self.is_local = False
         """Whether the client is on this machine."""
         self._transport: asyncio.Transport | None = None
-        self._reader = RequestReader(body_limit_bytes=server.limits.http_body_bytes, budget=server.body_budget)
+        self._parser = RequestParser(body_limit_bytes=server.limits.http_body_bytes, budget=server.body_budget)
         self._queue: deque[Request] = deque()
         self._dispatched = 0
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._corked = False
-        self._turn_due = False
-        self._close_due = False
-        self._continue_due = False
+        self._pump_scheduled = False
+        self._close_pending = False
+        self._continue_pending = False
         """Whether the client is waiting for a `100 Continue`."""
         self._lingering = False
         self._write_paused = False
@@ -104,31 +104,31 @@ class HttpProtocol(asyncio.Protocol):
         if certificate := transport.get_extra_info("peercert"):
             self.caller = Caller(common_name(certificate))
         self.network = network_of(transport.get_extra_info)
-        self.from_here = from_this_machine(transport.get_extra_info)
+        self.is_local = is_local_client(transport.get_extra_info)
         self._transport.set_write_buffer_limits(high=OUTPUT_HIGH_BYTES, low=OUTPUT_LOW_BYTES)
         if not self.server.admit(self):
             self._stop_reading()
-            self._transport.write(self.server.full_answer())
+            self._transport.write(self.server.overloaded_response())
             self._transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self._stop_reading()
         self._drop_requests()
-        self.server.forget(self)
+        self.server.unregister(self)
 
     def data_received(self, data: bytes) -> None:
-        if self._reader.deaf:
+        if self._parser.stopped:
             return
-        for event in self._reader.feed(data):
-            self._heard(event)
-        self._turn()
+        for event in self._parser.feed(data):
+            self._on_event(event)
+        self._pump()
 
     def eof_received(self) -> bool:
         """Handle the client's half-close. Return True to keep the connection open for pending responses."""
         self._stop_reading()
-        self._close_due = True
-        self._hurry()
+        self._close_pending = True
+        self._finish_long_lived()
         return bool(self._queue or self._output)
 
     def pause_writing(self) -> None:
@@ -138,7 +138,7 @@ class HttpProtocol(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._write_paused = False
         self.since = self.server.now
-        self._turn()
+        self._pump()
 
     # -- called by the server ------------------------------------------------------------------------------------------
 
@@ -151,10 +151,10 @@ class HttpProtocol(asyncio.Protocol):
             return State.STALLED
         if self._queue:
             return State.WORKING
-        return State.RECEIVING if self._reader.receiving else State.IDLE
+        return State.RECEIVING if self._parser.receiving else State.IDLE
 
     @property
-    def unsent(self) -> int:
+    def unsent_bytes(self) -> int:
         """The number of response bytes that have not been sent yet."""
         return self._output_bytes + (self._transport.get_write_buffer_size() if self._transport else 0)
 
@@ -168,8 +168,8 @@ class HttpProtocol(asyncio.Protocol):
         if self._transport is None or self._transport.is_closing():
             self.abort()
         elif self.state is State.RECEIVING:
-            self._heard(self._reader.refuse(408, "REQUEST_TIMEOUT", "the request did not arrive in time"))
-            self._turn()
+            self._on_event(self._parser.refuse(408, "REQUEST_TIMEOUT", "the request did not arrive in time"))
+            self._pump()
         elif self.state is State.IDLE:
             self.shutdown()
         else:
@@ -178,17 +178,17 @@ class HttpProtocol(asyncio.Protocol):
     def shutdown(self) -> None:
         """Respond to all complete requests, then close."""
         self._stop_reading()
-        self._close_due = True
+        self._close_pending = True
         if self._queue:
             self._queue[-1].keep_alive = False
-        self._hurry()
-        self._turn()
+        self._finish_long_lived()
+        self._pump()
 
-    def _hurry(self) -> None:
+    def _finish_long_lived(self) -> None:
         """Finish watches and long polls, because the connection is about to close."""
         for request in list(self._queue):
-            if request.lasting is not None:
-                request.lasting.hurry()
+            if request.long_lived is not None:
+                request.long_lived.finish_now()
 
     def abort(self) -> None:
         """Close immediately, discarding unsent output and pending requests."""
@@ -207,65 +207,65 @@ class HttpProtocol(asyncio.Protocol):
 
     # -- parser events -------------------------------------------------------------------------------------------------
 
-    def _heard(self, event: Event) -> None:
-        if isinstance(event, Asked):
-            self._continue_due = False
+    def _on_event(self, event: Event) -> None:
+        if isinstance(event, RequestParsed):
+            self._continue_pending = False
             self._queue.append(Request(self, event))
-        elif event is Sign.CONTINUE_DUE:
-            self._continue_due = True
+        elif event is ParserSignal.EXPECT_CONTINUE:
+            self._continue_pending = True
         else:
             self.since = self.server.now
 
     def _stop_reading(self) -> None:
-        self._reader.stop()
-        self._continue_due = False
+        self._parser.stop()
+        self._continue_pending = False
 
     # -- called by requests --------------------------------------------------------------------------------------------
 
-    def answered(self, request: Request) -> None:
+    def on_output(self, request: Request) -> None:
         """Handle a request that has new output or has finished."""
         queue = self._queue
         if not queue or queue[0] is not request:
             return  # an earlier response is pending, or the connection is closed
-        self._collect()
-        if self._corked or self._turn_due:
+        self._collect_output()
+        if self._corked or self._pump_scheduled:
             return
         if self._dispatched:
             # More responses will probably be ready in this event-loop iteration, so send them together.
-            self._turn_later()
+            self._schedule_pump()
         else:
-            self._turn()
+            self._pump()
 
     # -- dispatching and writing ---------------------------------------------------------------------------------------
 
-    def _turn_later(self) -> None:
-        if not self._turn_due:
-            self._turn_due = True
-            asyncio.get_running_loop().call_soon(self._late_turn)
+    def _schedule_pump(self) -> None:
+        if not self._pump_scheduled:
+            self._pump_scheduled = True
+            asyncio.get_running_loop().call_soon(self._scheduled_pump)
 
-    def _late_turn(self) -> None:
-        self._turn_due = False
-        self._turn()
+    def _scheduled_pump(self) -> None:
+        self._pump_scheduled = False
+        self._pump()
 
-    def _turn(self) -> None:
+    def _pump(self) -> None:
         """Dispatch requests, write pending output, and then continue a stream or close the connection."""
         transport = self._transport
         if transport is None or self._corked:
             return
         if self._dispatched < len(self._queue):
-            self._hand_out(transport)
-        if self._continue_due and not self._queue:
-            self._continue_due = False
+            self._dispatch(transport)
+        if self._continue_pending and not self._queue:
+            self._continue_pending = False
             self._output.append(CONTINUE)
         if self._output:
             self._write(transport)
         if self._queue:
             self._continue_stream(self._queue[0])
-        elif self._close_due and not self._lingering:
-            self._hang_up(transport)
-        self._balance(transport)
+        elif self._close_pending and not self._lingering:
+            self._close(transport)
+        self._update_reading(transport)
 
-    def _hand_out(self, transport: asyncio.Transport) -> None:
+    def _dispatch(self, transport: asyncio.Transport) -> None:
         queue = self._queue
         self._corked = True
         began = 0.0
@@ -273,15 +273,15 @@ class HttpProtocol(asyncio.Protocol):
             now = time.perf_counter()
             if not began:
                 began = now
-            elif now - began > TURN_S:
-                self._turn_later()
+            elif now - began > DISPATCH_SLICE_S:
+                self._schedule_pump()
                 break
             request = queue[self._dispatched]
             self._dispatched += 1
             request.started = now
             self.server.handle(request)
-            if self._close_due and request.lasting is not None:
-                request.lasting.hurry()
+            if self._close_pending and request.long_lived is not None:
+                request.long_lived.finish_now()
             if self._output_bytes > OUTPUT_HIGH_BYTES:
                 self._write(transport)  # let the transport see synchronous responses, so that backpressure applies
         self._corked = False
@@ -292,7 +292,7 @@ class HttpProtocol(asyncio.Protocol):
         self._output_bytes = 0
         transport.write(output[0] if len(output) == 1 else b"".join(output))
 
-    def _collect(self) -> None:
+    def _collect_output(self) -> None:
         """Collect output from the head of the queue, up to and including the first unfinished request."""
         queue = self._queue
         while queue:
@@ -307,7 +307,7 @@ class HttpProtocol(asyncio.Protocol):
             self._dispatched -= 1
             if not request.keep_alive:
                 # Nothing may follow this response, not even the responses to later requests.
-                self._close_due = True
+                self._close_pending = True
                 self._stop_reading()
                 self._drop_requests()
         self.since = self.server.now
@@ -325,11 +325,11 @@ class HttpProtocol(asyncio.Protocol):
         try:
             produce()
         except Exception:
-            request.broken()
+            request.fail_internal()
 
-    def _balance(self, transport: asyncio.Transport) -> None:
+    def _update_reading(self, transport: asyncio.Transport) -> None:
         """Pause or resume reading from the socket to apply backpressure."""
-        pause = (self._write_paused or len(self._queue) > MAX_QUEUED) and not self._reader.deaf
+        pause = (self._write_paused or len(self._queue) > MAX_QUEUED) and not self._parser.stopped
         if pause is not self._read_paused and not transport.is_closing():
             self._read_paused = pause
             if pause:
@@ -337,14 +337,14 @@ class HttpProtocol(asyncio.Protocol):
             else:
                 transport.resume_reading()
 
-    def _hang_up(self, transport: asyncio.Transport) -> None:
+    def _close(self, transport: asyncio.Transport) -> None:
         """Close the connection.
 
         If the client may still be sending, close only the write side and discard incoming bytes for a while (lingering
         close). Closing a socket with unread bytes makes the kernel reset the connection, and the client would lose the
         error response.
         """
-        if self._reader.refused and transport.can_write_eof():
+        if self._parser.refused and transport.can_write_eof():
             self._lingering = True
             self.since = self.server.now
             transport.write_eof()

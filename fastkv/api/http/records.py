@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from typing import Any
 
-from fastkv.api.http.request import Surroundings
+from fastkv.api.http.request import ServerContext
 from fastkv.api.http.responses import set_bytes
 from fastkv.wire.client import Record
 from fastkv.wire.transactions import TTL_FLAG
 
 
-def shown(key: bytes | None, record: Record, server: Surroundings, *, with_value: bool = True) -> dict[str, Any]:
+def record_json(key: bytes | None, record: Record, server: ServerContext, *, with_value: bool = True) -> dict[str, Any]:
     """Return the JSON fields of a key and its record. The key is omitted if it is None."""
-    members: dict[str, Any] = {}
+    fields: dict[str, Any] = {}
     if key is not None:
-        set_bytes(members, "key", key)
+        set_bytes(fields, "key", key)
     if with_value:
-        set_bytes(members, "value", record.value)
-    members["revision"] = record.mod_revision
-    members["version"] = record.version
+        set_bytes(fields, "value", record.value)
+    fields["revision"] = record.mod_revision
+    fields["version"] = record.version
     if record.lease:
-        members.update(ending_of(record.lease, server))
-    return members
+        fields.update(expiry_fields(record.lease, server))
+    return fields
 
 
-def ending_of(lease: int, server: Surroundings) -> dict[str, float | int]:
+def expiry_fields(lease: int, server: ServerContext) -> dict[str, float | int]:
     """Return `ttl`, the remaining seconds, for a key with its own TTL, or `lease` for a key attached to a lease."""
     if lease & TTL_FLAG:
         return {"ttl": max(0, (lease ^ TTL_FLAG) - server.cluster_ms) / 1000}

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE, RateLimiter
-from fastkv.api.http.parser import Asked
+from fastkv.api.http.parser import RequestParsed
 from fastkv.api.http.responses import (
     EVENTS,
     JSON,
@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 CLIENT_GONE = "CLIENT_GONE"
 """The metrics code for a stream whose client disconnected early."""
 
-Finish = Callable[["Request", int, int, int, bytes], None]
+ResultHandler = Callable[["Request", int, int, int, bytes], None]
 """A handler's callback for the node's result: `finish(request, status, flags, revision, payload)`."""
 
 
@@ -45,7 +45,7 @@ class Context(NamedTuple):
     limits: Limits
 
 
-class Spans(Protocol):
+class RequestTracer(Protocol):
     """Creates a trace span for each request."""
 
     def begin(self, request: Request) -> None:
@@ -55,34 +55,34 @@ class Spans(Protocol):
         """End the span when the response is complete."""
 
 
-class Surroundings(Protocol):
+class ServerContext(Protocol):
     """State shared by all requests of one server."""
 
     date_line: bytes
     """The complete Date header line."""
     requests: RequestMetrics
-    tracing: Spans | None
+    tracing: RequestTracer | None
 
     @property
     def cluster_ms(self) -> int:
         """The cluster time, which determines when keys expire."""
 
 
-class Lasting(Protocol):
+class LongLivedResponse(Protocol):
     """A response that waits for events: a watch or a long poll."""
 
-    def hurry(self) -> None:
+    def finish_now(self) -> None:
         """Finish the response, because the client has half-closed the connection or the server is shutting down."""
 
-    def leave(self) -> None:
+    def cancel(self) -> None:
         """Stop waiting without responding, because the client has disconnected."""
 
 
-class Connection(Protocol):
+class HttpConnection(Protocol):
     """The connection of a request."""
 
     @property
-    def unsent(self) -> int:
+    def unsent_bytes(self) -> int:
         """The number of response bytes that have not been sent yet."""
 
     @property
@@ -94,7 +94,7 @@ class Connection(Protocol):
         """The client's address or subnet; see `net.peer_address`."""
 
     @property
-    def from_here(self) -> bool:
+    def is_local(self) -> bool:
         """Whether the client is on this machine."""
 
     @property
@@ -102,10 +102,10 @@ class Connection(Protocol):
         """Whether only health probes are served on this connection."""
 
     @property
-    def server(self) -> Surroundings:
+    def server(self) -> ServerContext:
         """The server that the connection belongs to."""
 
-    def answered(self, request: Request) -> None:
+    def on_output(self, request: Request) -> None:
         """Handle a request that has new output or has finished."""
 
     def abort(self) -> None:
@@ -143,44 +143,44 @@ class Request:
         "value",
     )
 
-    def __init__(self, connection: Connection, asked: Asked) -> None:
+    def __init__(self, connection: HttpConnection, parsed: RequestParsed) -> None:
         self.connection = connection
         self.caller = connection.caller
-        self.allowances: tuple[RateLimiter, ...] = ()
+        self.rate_limiters: tuple[RateLimiter, ...] = ()
         """The rate limiters that count this request as in flight."""
         # These fields are documented in `RequestParsed`.
-        self.method = asked.method
-        self.path = asked.path
-        self.query = asked.query
-        self.headers = asked.headers
-        self.body = asked.body
-        self.keep_alive = asked.keep_alive
-        self.http_1_0 = asked.http_1_0
-        self.failure = asked.failure
+        self.method = parsed.method
+        self.path = parsed.path
+        self.query = parsed.query
+        self.headers = parsed.headers
+        self.body = parsed.body
+        self.keep_alive = parsed.keep_alive
+        self.http_1_0 = parsed.http_1_0
+        self.failure = parsed.failure
         self.op = "other"
         """The operation label in the metrics."""
         self.started = 0.0
         self.key = b""
         self.value: str | bytes = b""
-        self.finish: Finish | None = None
+        self.finish: ResultHandler | None = None
         self.output = b""
         """Response bytes that are waiting for earlier responses to be sent."""
         self.finished = False
-        self.lasting: Lasting | None = None
+        self.long_lived: LongLivedResponse | None = None
         self.streaming = False
         self.produce: Callable[[], None] | None = None
         """Produces the next part of a stream; called when the connection is ready for it."""
 
-    def count_for(self, allowance: RateLimiter | None) -> None:
+    def apply_rate_limit(self, limiter: RateLimiter | None) -> None:
         """Count the request against a user's or an address's rate limit. Raise HttpError if the limit is exceeded."""
-        if allowance is None:
+        if limiter is None:
             return
-        within = allowance.acquire()
+        allowed = limiter.acquire()
         if self.op == "watch":      # watches have their own limit
-            allowance.release()
+            limiter.release()
         else:
-            self.allowances += (allowance,)
-        if not within:
+            self.rate_limiters += (limiter,)
+        if not allowed:
             raise HttpError(429, "OVERLOADED", RATE_LIMITED_MESSAGE.decode(), headers=RETRY_AFTER)
 
     # -- results from the node -----------------------------------------------------------------------------------------
@@ -195,9 +195,9 @@ class Request:
         try:
             finish(self, status, flags, revision, payload)
         except Exception:
-            self.broken()
+            self.fail_internal()
 
-    def broken(self) -> None:
+    def fail_internal(self) -> None:
         """Log the current exception and fail the request. Call this from an `except` block.
 
         A read gets a 500 response. For a write, the connection is aborted instead: the write may have been applied, and
@@ -209,16 +209,16 @@ class Request:
             self.fail(HttpError(500, "INTERNAL_ERROR", "a fault of this server; its log says more"))
         else:
             if not self.finished:
-                self._conclude("INTERNAL_ERROR")
+                self._complete("INTERNAL_ERROR")
             self.connection.abort()
 
     def abandon(self) -> None:
         """Handle a closed connection. A stream ends now; other requests are counted when their result arrives."""
-        if self.finished or not (self.streaming or self.lasting):
+        if self.finished or not (self.streaming or self.long_lived):
             return
-        if self.lasting is not None:
-            self.lasting.leave()
-        self._conclude(CLIENT_GONE)
+        if self.long_lived is not None:
+            self.long_lived.cancel()
+        self._complete(CLIENT_GONE)
 
     # -- responses -----------------------------------------------------------------------------------------------------
 
@@ -264,14 +264,14 @@ class Request:
     def _end(self, data: bytes, code: str) -> None:
         assert not self.finished, "a request was answered twice"
         self.output += data
-        self._conclude(code)
-        self.connection.answered(self)
+        self._complete(code)
+        self.connection.on_output(self)
 
-    def _conclude(self, code: str) -> None:
+    def _complete(self, code: str) -> None:
         """Mark the request as finished, release its rate limits, record its metrics and end its span."""
         self.finished = True
-        for allowance in self.allowances:
-            allowance.release()
+        for limiter in self.rate_limiters:
+            limiter.release()
         server = self.connection.server
         server.requests.observe(self.op, code, time.perf_counter() - self.started)
         if server.tracing is not None:
@@ -280,9 +280,9 @@ class Request:
     # -- streams -----------------------------------------------------------------------------------------------------
 
     @property
-    def unsent(self) -> int:
+    def unsent_bytes(self) -> int:
         """The number of bytes of this response and earlier ones that have not been sent yet."""
-        return len(self.output) + self.connection.unsent
+        return len(self.output) + self.connection.unsent_bytes
 
     def start_stream(self, content_type: bytes, headers: bytes = b"") -> None:
         """Start a response of unknown length. Follow with `send`, and finally `end_stream` or `abort_stream`."""
@@ -303,13 +303,13 @@ class Request:
         """Send the next part of the stream. `then` is called when the connection is ready for more."""
         self.output += self._framed(data)
         self.produce = then
-        self.connection.answered(self)
+        self.connection.on_output(self)
 
     def end_stream(self, data: bytes = b"") -> None:
         """Send the last part of the stream, which may be empty."""
         self._end(self._framed(data) + (b"" if self.http_1_0 else LAST_CHUNK), "OK")
 
-    def break_stream(self, error: HttpError) -> None:
+    def abort_stream(self, error: HttpError) -> None:
         """Send the error as the last line and omit the final chunk, so that the client sees a truncated body."""
         self.keep_alive = False
         self._end(self._framed(error.body()), error.code)

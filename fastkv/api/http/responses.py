@@ -73,7 +73,7 @@ _HTTP_STATUS = {
 }
 """The HTTP status for each error code of `fastkv.errors`."""
 
-_NAME_A_REVISION = frozenset({Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})
+_STATUSES_WITH_REVISION = frozenset({Status.COMPACTED, Status.FUTURE_REVISION, Status.WATCH_ENDED})
 _RETRY_LATER = frozenset({"NO_LEADER", "OVERLOADED", "TIMEOUT"})
 
 
@@ -89,23 +89,23 @@ class HttpError(Exception):
         code: str,
         message: str,
         *,
-        members: dict[str, Any] | None = None,
+        fields: dict[str, Any] | None = None,
         headers: bytes = b"",
     ) -> None:
         super().__init__(message)
         self.status = status
         self.code = code
         self.message = message
-        self.members = members or {}
+        self.fields = fields or {}
         self.headers = headers
 
-    def described(self) -> dict[str, Any]:
+    def to_dict(self) -> dict[str, Any]:
         """Return the JSON fields of the error."""
-        return {"error": self.message, "code": self.code, **self.members}
+        return {"error": self.message, "code": self.code, **self.fields}
 
     def body(self) -> bytes:
         """Return the error encoded as JSON."""
-        return json_body(self.described())
+        return json_body(self.to_dict())
 
 
 def head(
@@ -157,12 +157,12 @@ def json_body(value: object) -> bytes:
     return orjson.dumps(value, option=orjson.OPT_APPEND_NEWLINE)
 
 
-def set_bytes(members: dict[str, Any], name: str, data: bytes) -> None:
+def set_bytes(fields: dict[str, Any], name: str, data: bytes) -> None:
     """Set the field `name` to `data` as text or, if `data` is not valid UTF-8, set `<name>_base64`."""
     try:
-        members[name] = data.decode()
+        fields[name] = data.decode()
     except UnicodeDecodeError:
-        members[f"{name}_base64"] = b64encode(data).decode()
+        fields[f"{name}_base64"] = b64encode(data).decode()
 
 
 def is_event_source(headers: dict[bytes, bytes]) -> bool:
@@ -172,10 +172,10 @@ def is_event_source(headers: dict[bytes, bytes]) -> bool:
 
 def read_error(status: int, revision: int, payload: bytes) -> HttpError:
     """Return the error for a failed read or watch. History errors report the available limit in `revision`."""
-    return error_from_status(status, payload, {"revision": revision} if status in _NAME_A_REVISION else None)
+    return error_from_status(status, payload, {"revision": revision} if status in _STATUSES_WITH_REVISION else None)
 
 
-def error_from_status(status: int, payload: bytes, members: dict[str, Any] | None = None) -> HttpError:
+def error_from_status(status: int, payload: bytes, fields: dict[str, Any] | None = None) -> HttpError:
     """Return the error for a failure `Status`. `payload` is the node's message, and may be empty.
 
     The codes come from `fastkv.errors`, so that the HTTP API, the binary protocol and the client library agree.
@@ -185,6 +185,6 @@ def error_from_status(status: int, payload: bytes, members: dict[str, Any] | Non
         _HTTP_STATUS.get(error.code, 500),
         error.code,
         str(error),
-        members=members,
+        fields=fields,
         headers=RETRY_AFTER if error.code in _RETRY_LATER else b"",
     )

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from fastkv.api.http import cluster, console, delete_range, kv, leases, members, scan, txn, watch
-from fastkv.api.http.auth import identify
+from fastkv.api.http.auth import authenticate
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import HttpError
 
@@ -29,7 +29,7 @@ def _route(**handlers: tuple[str, Handler]) -> Route:
 
 
 KEY_PREFIX: Final = b"/kv/"
-KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", kv.change))
+KEY = _route(GET=("get", kv.get), PUT=("put", kv.put), DELETE=("delete", kv.delete), POST=("incr", kv.post))
 LEASE = _route(
     GET=("lease_show", leases.lease),
     PUT=("lease_keep_alive", leases.keep_alive),
@@ -68,10 +68,10 @@ def _find(path: bytes) -> Route | None:
         return LEASE
     if not path.startswith(members.PREFIX):
         return ROUTES.get(path)
-    of_member = path.removeprefix(members.PREFIX)
-    if of_member.endswith(members.PROMOTE):
+    member_path = path.removeprefix(members.PREFIX)
+    if member_path.endswith(members.PROMOTE):
         return PROMOTION
-    return MEMBER if of_member and b"/" not in of_member else None
+    return MEMBER if member_path and b"/" not in member_path else None
 
 
 def handle(context: Context, request: Request) -> None:
@@ -89,22 +89,22 @@ def handle(context: Context, request: Request) -> None:
             raise HttpError(405, "METHOD_NOT_ALLOWED", "this route does not take that method", headers=route.allow)
         request.op, handler = method
         if request.method not in _SAFE and b"origin" in request.headers:
-            _refuse_other_sites(request)
+            _reject_cross_origin(request)
         if request.path in PROBES:
             handler(context, request)
             return
-        request.count_for(context.service.addresses.of(request.connection.network))
+        request.apply_rate_limit(context.service.addresses.of(request.connection.network))
         if context.service.auth_required:
-            identify(context, request, handler)
+            authenticate(context, request, handler)
         else:
             handler(context, request)
     except HttpError as error:
         request.fail(error)
     except Exception:
-        request.broken()
+        request.fail_internal()
 
 
-def _refuse_other_sites(request: Request) -> None:
+def _reject_cross_origin(request: Request) -> None:
     """Reject a cross-origin write from a browser (CSRF protection).
 
     A cross-origin PUT or DELETE needs a CORS preflight, which this server never grants. A form-like POST needs none,

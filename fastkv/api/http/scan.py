@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from fastkv._core.codes import Status
-from fastkv.api.http.kv import wants
+from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import Params, invalid
-from fastkv.api.http.records import shown
+from fastkv.api.http.records import record_json
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import NDJSON, NEGOTIATED, HttpError, json_body, read_error
 from fastkv.wire.client import ScanPage, ScanRequest, decode_scan_page, encode_scan_request
@@ -75,51 +75,51 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
     end_at, cursor_at = _CURSOR.size + start_bytes, _CURSOR.size + start_bytes + end_bytes
     if version != _CURSOR_VERSION or consistency > 2 or flags > 3 or cursor_at >= len(data):
         raise ValueError("not of this format")
-    known = Range(
+    original = Range(
         start=data[_CURSOR.size : end_at],
         end=data[end_at:cursor_at],
         reverse=bool(flags & _REVERSE),
         keys_only=bool(flags & _KEYS_ONLY),
         consistency=consistency,
     )
-    if known.encode_cursor(data[cursor_at:]).encode() != text:
+    if original.encode_cursor(data[cursor_at:]).encode() != text:
         raise ValueError("not written as this server writes it")
-    return known, data[cursor_at:]
+    return original, data[cursor_at:]
 
 
-def asked_range(params: Params) -> tuple[Range, bytes]:
+def parse_range(params: Params) -> tuple[Range, bytes]:
     """Return the requested range and the node's cursor, which is empty for the first page."""
     prefix, start, end = params.text("prefix"), params.text("start"), params.text("end")
-    first, behind = range_within(prefix, start, end)
-    asked = Range(
+    first, end_key = range_within(prefix, start, end)
+    requested = Range(
         start=first,
-        end=behind,
-        reverse=params.truth("reverse"),
-        keys_only=params.truth("keys_only"),
+        end=end_key,
+        reverse=params.boolean("reverse"),
+        keys_only=params.boolean("keys_only"),
         consistency=params.consistency(),
     )
-    if not params.given("cursor"):
-        return asked, b""
+    if not params.has("cursor"):
+        return requested, b""
     try:
-        known, cursor = decode_cursor(params.text("cursor"))
+        original, cursor = decode_cursor(params.text("cursor"))
     except ValueError:
         invalid("the cursor is not one that a listing gave out")
-    bounded = any(params.given(name) for name in ("prefix", "start", "end"))
-    if bounded and (asked.start, asked.end) != (known.start, known.end):
+    bounded = any(params.has(name) for name in ("prefix", "start", "end"))
+    if bounded and (requested.start, requested.end) != (original.start, original.end):
         invalid("prefix, start and end have to be those of the cursor's first page, or left out")
     for name in ("reverse", "keys_only", "consistency"):
-        if params.given(name) and getattr(asked, name) != getattr(known, name):
+        if params.has(name) and getattr(requested, name) != getattr(original, name):
             invalid(f"{name} has to be that of the cursor's first page, or left out")
-    return known, cursor
+    return original, cursor
 
 
 def list_keys(context: Context, request: Request) -> None:
     """Handle `GET /kv`: respond with one page as JSON, or stream all items as NDJSON."""
     params = Params(request.query, LIST_PARAMS)
-    asked, cursor = asked_range(params)
-    limit, past = params.number("limit", 0, low=1, high=MAX_LIMIT), params.past_revision()
-    if wants(request, NDJSON) and request.method == b"GET":
-        _Stream(context, request, asked, cursor, limit, past).ask()
+    requested, cursor = parse_range(params)
+    limit, at_revision = params.integer("limit", 0, low=1, high=MAX_LIMIT), params.read_revision()
+    if accepts(request, NDJSON) and request.method == b"GET":
+        _Stream(context, request, requested, cursor, limit, at_revision).request_page()
         return
 
     def page_done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
@@ -127,27 +127,27 @@ def list_keys(context: Context, request: Request) -> None:
             request.fail(read_error(status, revision, payload))
             return
         page = decode_scan_page(payload)
-        if past not in (None, page.revision):
-            request.fail(of_another_revision(page.revision))
+        if at_revision not in (None, page.revision):
+            request.fail(_revision_mismatch(page.revision))
             return
-        items = _items(page, request, keys_only=asked.keys_only)
-        following = asked.encode_cursor(page.cursor) if page.cursor else None
-        answer = {"items": items, "count": len(items), "cursor": following, "revision": page.revision}
-        request.respond_json(200, answer, headers=NEGOTIATED)
+        items = _items(page, request, keys_only=requested.keys_only)
+        next_cursor = requested.encode_cursor(page.cursor) if page.cursor else None
+        body = {"items": items, "count": len(items), "cursor": next_cursor, "revision": page.revision}
+        request.respond_json(200, body, headers=NEGOTIATED)
 
     request.finish = page_done
-    most = context.limits.scan_page_items
-    context.service.scan(request.caller, asked.request(cursor, min(limit or most, most), past), request.deliver)
+    max_items = context.limits.scan_page_items
+    context.service.scan(request.caller, requested.request(cursor, min(limit or max_items, max_items), at_revision), request.deliver)
 
 
-def of_another_revision(revision: int) -> HttpError:
+def _revision_mismatch(revision: int) -> HttpError:
     """Return the error for a `revision` parameter that differs from the cursor's revision."""
     return HttpError(400, "INVALID_PARAMETER", f"revision has to be that of the cursor, {revision}, or left out")
 
 
 def _items(page: ScanPage, request: Request, *, keys_only: bool) -> list[dict[str, Any]]:
     server = request.connection.server
-    return [shown(key, record, server, with_value=not keys_only) for key, record in page.items]
+    return [record_json(key, record, server, with_value=not keys_only) for key, record in page.items]
 
 
 class _Stream:
@@ -158,46 +158,46 @@ class _Stream:
     """
 
     def __init__(
-        self, context: Context, request: Request, asked: Range, cursor: bytes, limit: int, past: int | None
+        self, context: Context, request: Request, requested: Range, cursor: bytes, limit: int, at_revision: int | None
     ) -> None:
         self._context = context
         self._request = request
-        self._asked = asked
+        self._range = requested
         self._cursor = cursor
-        self._past = past
-        self._left = limit or None
+        self._at_revision = at_revision
+        self._remaining = limit or None
         """The number of items that may still be sent; None for no limit."""
         self._started = False
 
-    def ask(self) -> None:
+    def request_page(self) -> None:
         """Request the next page."""
-        most = min(STREAM_PAGE_ITEMS, self._context.limits.scan_page_items)
-        limit = most if self._left is None else min(most, self._left)
+        max_items = min(STREAM_PAGE_ITEMS, self._context.limits.scan_page_items)
+        limit = max_items if self._remaining is None else min(max_items, self._remaining)
         self._request.finish = self._page_done
-        asked = self._asked.request(self._cursor, limit, self._past)
-        self._context.service.scan(self._request.caller, asked, self._request.deliver)
+        scan_request = self._range.request(self._cursor, limit, self._at_revision)
+        self._context.service.scan(self._request.caller, scan_request, self._request.deliver)
 
     def _page_done(self, request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
         if status != Status.OK:
             error = read_error(status, revision, payload)
             if self._started:
-                request.break_stream(error)
+                request.abort_stream(error)
             else:
                 request.fail(error)
             return
         page = decode_scan_page(payload)
-        if self._past not in (None, page.revision):
-            request.fail(of_another_revision(page.revision))
+        if self._at_revision not in (None, page.revision):
+            request.fail(_revision_mismatch(page.revision))
             return
-        items = _items(page, request, keys_only=self._asked.keys_only)
+        items = _items(page, request, keys_only=self._range.keys_only)
         lines = b"".join(map(json_body, items))
         self._cursor = page.cursor
-        if self._left is not None:
-            self._left -= len(items)
+        if self._remaining is not None:
+            self._remaining -= len(items)
         if not self._started:
             self._started = True
             request.start_stream(NDJSON)
-        if self._cursor and self._left != 0:
-            request.send(lines, then=self.ask)
+        if self._cursor and self._remaining != 0:
+            request.send(lines, then=self.request_page)
         else:
             request.end_stream(lines)

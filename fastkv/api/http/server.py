@@ -6,14 +6,14 @@ import asyncio
 import logging
 from email.utils import formatdate
 
-from fastkv.api.http.parser import Budget
+from fastkv.api.http.parser import BodyBudget
 from fastkv.api.http.protocol import HttpProtocol, State
-from fastkv.api.http.request import Context, Request, Spans
+from fastkv.api.http.request import Context, Request, RequestTracer
 from fastkv.api.http.responses import JSON, RETRY_AFTER, HttpError, head
 from fastkv.api.http.routes import handle
-from fastkv.config import Limits, interfaces
-from fastkv.net.listener import Listening, listen
-from fastkv.net.tls import Encryption
+from fastkv.config import Limits, bind_addresses
+from fastkv.net.listener import Listener, listen
+from fastkv.net.tls import NodeTls
 from fastkv.service.interface import Service
 from fastkv.service.request_metrics import RequestMetrics
 
@@ -42,15 +42,15 @@ class HttpServer:
         limits: Limits,
         *,
         requests: RequestMetrics | None = None,
-        tracing: Spans | None = None,
+        tracing: RequestTracer | None = None,
         time_limits_s: dict[State, float] | None = None,
-        encryption: Encryption | None = None,
+        encryption: NodeTls | None = None,
     ) -> None:
         self.limits = limits
         self.requests = requests or RequestMetrics()
         self.tracing = tracing
         self.connections: set[HttpProtocol] = set()
-        self.body_budget = Budget(BODIES_LIMIT_BYTES)
+        self.body_budget = BodyBudget(BODIES_LIMIT_BYTES)
         self.now = 0.0
         """The event-loop time of the last tick, in seconds: precise enough for timeouts, and free to read."""
         self.date_line = _date_line()
@@ -58,7 +58,7 @@ class HttpServer:
         self._context = Context(service, limits)
         self._time_limits_s = {**TIME_LIMITS_S, **(time_limits_s or {})}
         self._encryption = encryption
-        self._server: Listening | None = None
+        self._server: Listener | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._empty = asyncio.Event()
 
@@ -68,9 +68,9 @@ class HttpServer:
         self.now = loop.time()
         encryption = self._encryption
         self._server = await listen(
-            lambda: HttpProtocol(self), interfaces(host), port,
+            lambda: HttpProtocol(self), bind_addresses(host), port,
             certificates=encryption.ports if encryption else None,
-            clear=lambda: HttpProtocol(self, probes_only=encryption is not None and not encryption.clear),
+            plaintext=lambda: HttpProtocol(self, probes_only=encryption is not None and not encryption.allow_plaintext),
         )  # fmt: skip
         self._timer = loop.call_later(TICK_S, self._tick)
 
@@ -89,18 +89,18 @@ class HttpServer:
         for connection in list(self.connections):
             connection.shutdown()
         try:
-            await asyncio.wait_for(self._all_gone(), grace_s)
+            await asyncio.wait_for(self._wait_until_empty(), grace_s)
         except TimeoutError:
             log.warning("closing %d HTTP connections that are not done", len(self.connections))
             for connection in list(self.connections):
                 connection.abort()
-            await self._all_gone()
+            await self._wait_until_empty()
         if self._timer is not None:
             self._timer.cancel()
         await self._server.wait_closed()
         self._server = None
 
-    async def _all_gone(self) -> None:
+    async def _wait_until_empty(self) -> None:
         while self.connections:
             self._empty.clear()
             await self._empty.wait()
@@ -119,13 +119,13 @@ class HttpServer:
         self.connections.add(connection)
         return True
 
-    def forget(self, connection: HttpProtocol) -> None:
+    def unregister(self, connection: HttpProtocol) -> None:
         """Unregister a closed connection."""
         self.connections.discard(connection)
         if not self.connections:
             self._empty.set()
 
-    def full_answer(self) -> bytes:
+    def overloaded_response(self) -> bytes:
         """Return the response for a connection that exceeds the connection limit."""
         error = HttpError(429, "OVERLOADED", "limits.connections HTTP connections are open; try again, or another node")
         body = error.body()
@@ -143,11 +143,11 @@ class HttpServer:
         loop = asyncio.get_running_loop()
         self.now = loop.time()
         self.date_line = _date_line()
-        for connection in self._overdue():
+        for connection in self._timed_out():
             connection.expire()
         self._timer = loop.call_later(TICK_S, self._tick)
 
-    def _overdue(self) -> list[HttpProtocol]:
+    def _timed_out(self) -> list[HttpProtocol]:
         limits, shortest = self._time_limits_s, self.now - min(self._time_limits_s.values())
         return [
             connection

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from fastkv._core.codes import FrameFlag, Opcode, Status
-from fastkv.api.http.body_parser import json_of
+from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
 from fastkv.api.http.params import Params, idempotency_key, invalid
 from fastkv.api.http.request import Context, Request
@@ -18,7 +18,7 @@ def transact(context: Context, request: Request) -> None:
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:
             invalid(f"{name.decode()} is for one key; what a transaction requires stands in its `if`")
-    document = parse(json_of(request.body), context.limits.value_bytes)
+    document = parse(parse_json(request.body), context.limits.value_bytes)
 
     def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
         if status == Status.WRITTEN_TWICE:
@@ -28,7 +28,7 @@ def transact(context: Context, request: Request) -> None:
             request.fail(write_error(request, status, revision, payload))
         elif flags & FrameFlag.RESULT_DROPPED:
             message = "the transaction was done before, and what it answered then is not known any more"
-            request.fail(HttpError(410, "ANSWER_LOST", message, members={"revision": revision}))
+            request.fail(HttpError(410, "ANSWER_LOST", message, fields={"revision": revision}))
         else:
             request.respond_json(200, results(document, decode_outcome(payload), revision, request.connection.server))
 

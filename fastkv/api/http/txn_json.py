@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from fastkv._core.codes import Status
 from fastkv._core.log.command import prefix_end
-from fastkv.api.http.records import shown
-from fastkv.api.http.request import Surroundings
+from fastkv.api.http.records import record_json
+from fastkv.api.http.request import ServerContext
 from fastkv.api.http.responses import HttpError, set_bytes
 from fastkv.wire.client import decode_record, decode_scan_page
 from fastkv.wire.counter import decode_number
@@ -37,22 +37,22 @@ def parse(document: object, value_limit_bytes: int) -> Document:
         raise HttpError(413 if error.code.endswith("TOO_LARGE") else 400, error.code, str(error)) from None
 
 
-def results(document: Document, outcome: Outcome, revision: int, server: Surroundings) -> dict[str, Any]:
+def results(document: Document, outcome: Outcome, revision: int, server: ServerContext) -> dict[str, Any]:
     """Return the response to a transaction."""
     executed = zip(document.then if outcome.succeeded else document.otherwise, outcome.results, strict=True)
     each = [_result(operation, result, revision, server) for operation, result in executed]
     return {"succeeded": outcome.succeeded, "revision": revision, "results": each}
 
 
-def _result(operation: Operation, result: StepResult, revision: int, server: Surroundings) -> dict[str, Any]:
+def _result(operation: Operation, result: StepResult, revision: int, server: ServerContext) -> dict[str, Any]:
     verb, fields = operation.verb, operation.fields
     if verb == "txn":
         return results(fields["within"], decode_outcome(result.answer), revision, server)
     if verb == "scan":
         items = decode_scan_page(result.answer).items
-        return {"items": [shown(key, record, server, with_value=not fields["keys_only"]) for key, record in items]}
+        return {"items": [record_json(key, record, server, with_value=not fields["keys_only"]) for key, record in items]}
     if verb == "get" and result.status == Status.OK:
-        return shown(fields["key"], decode_record(result.answer), server)
+        return record_json(fields["key"], decode_record(result.answer), server)
     answer: dict[str, Any] = {}
     name = "prefix" if "prefix" in fields else "key"
     set_bytes(answer, name, fields[name])
@@ -70,7 +70,7 @@ def _result(operation: Operation, result: StepResult, revision: int, server: Sur
         case _:
             answer.update(value_bytes=decode_number(result.answer), revision=revision)
     if fields.get("prev"):
-        answer["prev"] = shown(None, decode_record(result.answer), server) if result.answer else None
+        answer["prev"] = record_json(None, decode_record(result.answer), server) if result.answer else None
     return answer
 
 
@@ -81,7 +81,7 @@ def written_twice(document: Document) -> str:
         for other in islice(writes, number + 1, None):
             if one.start != other.start and (one.end is None or (one.end and other.start >= one.end)):
                 break
-            if not _exclude(one.path, other.path):
+            if not _mutually_exclusive(one.path, other.path):
                 return " and ".join(sorted((one.place, other.place)))
     return ""
 
@@ -98,7 +98,7 @@ def _writes(document: Document, outside: Path) -> Iterator[Write]:
                 yield Write(fields["key"], None, path, place)
 
 
-def _exclude(one: Path, other: Path) -> bool:
+def _mutually_exclusive(one: Path, other: Path) -> bool:
     """Return whether two steps are in opposite branches of one transaction, so that at most one executes."""
-    parted = next(((a, b) for a, b in zip(one, other, strict=False) if a != b), None)
-    return parted is not None and parted[0][0] == parted[1][0]
+    first_difference = next(((a, b) for a, b in zip(one, other, strict=False) if a != b), None)
+    return first_difference is not None and first_difference[0][0] == first_difference[1][0]

@@ -12,11 +12,11 @@ from typing import Any
 
 from fastkv._core.codes import Status
 from fastkv._core.state.history import Cause
-from fastkv.api.http.kv import wants
+from fastkv.api.http.kv import accepts
 from fastkv.api.http.params import MAX_REVISION, Params, invalid
-from fastkv.api.http.params import shown as excerpt
-from fastkv.api.http.records import shown
-from fastkv.api.http.request import Context, Request, Surroundings
+from fastkv.api.http.params import excerpt as excerpt
+from fastkv.api.http.records import record_json
+from fastkv.api.http.request import Context, Request, ServerContext
 from fastkv.api.http.responses import (
     EVENTS,
     NDJSON,
@@ -40,183 +40,183 @@ _KINDS = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"
 def watch(context: Context, request: Request) -> None:
     """Handle `GET /watch`."""
     params = Params(request.query, WATCH_PARAMS)
-    if params.given("key") and any(params.given(name) for name in ("prefix", "start", "end")):
+    if params.has("key") and any(params.has(name) for name in ("prefix", "start", "end")):
         invalid("a watch has a key or a prefix, not both")
     key = params.text("key")
-    with_prev = params.truth("prev") | params.truth("former")     # aliases; `|` validates both
+    with_prev = params.boolean("prev") | params.boolean("former")     # aliases; `|` validates both
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
-    wanted = WatchFilter(key, None, with_prev) if key else WatchFilter(start, end, with_prev)
-    after = _begin(params, request)
-    forms = EVENT_SOURCE if is_event_source(request.headers) else LINES if wants(request, NDJSON) else STREAM
-    form = forms[params.truth("keys_only")]
+    watch_filter = WatchFilter(key, None, with_prev) if key else WatchFilter(start, end, with_prev)
+    after = _start_revision(params, request)
+    formats = EVENT_SOURCE_FORMATS if is_event_source(request.headers) else NDJSON_FORMATS if accepts(request, NDJSON) else SSE_FORMATS
+    event_format = formats[params.boolean("keys_only")]
     if request.method == b"HEAD":
-        request.respond(200, b"", content_type=form.content_type)
+        request.respond(200, b"", content_type=event_format.content_type)
         return
-    request.lasting = told = Telling(request, form, with_prev)
-    told.end = context.service.watch(request.caller, wanted, after, told.tell, lambda: request.unsent)
+    request.long_lived = stream = WatchStream(request, event_format, with_prev)
+    stream.end = context.service.watch(request.caller, watch_filter, after, stream.notify, lambda: request.unsent_bytes)
 
 
-def _begin(params: Params, request: Request) -> int | None:
+def _start_revision(params: Params, request: Request) -> int | None:
     """Return the revision after which the watch starts, or None to start at the current revision."""
-    heard = request.headers.get(b"last-event-id", b"").strip()
-    if heard:
-        if not heard.isdigit() or int(heard) > MAX_REVISION:
-            invalid(f"Last-Event-ID is the id of an event that a watch has told, not {excerpt(heard)!r}")
-        return int(heard)
-    if not params.given("from"):
+    last_event_id = request.headers.get(b"last-event-id", b"").strip()
+    if last_event_id:
+        if not last_event_id.isdigit() or int(last_event_id) > MAX_REVISION:
+            invalid(f"Last-Event-ID is the id of an event that a watch has told, not {excerpt(last_event_id)!r}")
+        return int(last_event_id)
+    if not params.has("from"):
         return None
-    return max(0, params.number("from", 0, low=0, high=MAX_REVISION) - 1)
+    return max(0, params.integer("from", 0, low=0, high=MAX_REVISION) - 1)
 
 
-class Telling:
+class WatchStream:
     """Streams the events of one watch to its client."""
 
-    def __init__(self, request: Request, form: Form, with_prev: bool) -> None:
+    def __init__(self, request: Request, event_format: EventFormat, with_prev: bool) -> None:
         self._request = request
-        self._form = form
-        self._with_former = with_prev
-        self._heard = 0
+        self._format = event_format
+        self._with_prev = with_prev
+        self._sent_revision = 0
         self.end: Callable[[], None] = lambda: None
         """Cancels the watch on the node."""
 
-    def tell(self, status: int, revision: int, events: bytes) -> None:
+    def notify(self, status: int, revision: int, events: bytes) -> None:
         """Handle a notification from the node; this is the watch callback."""
         try:
             if not self._request.finished:
-                self._tell(status, revision, events)
+                self._send(status, revision, events)
         except Exception:
-            self._request.broken()
+            self._request.fail_internal()
             self.end()
 
-    def _tell(self, status: int, revision: int, events: bytes) -> None:
-        request, form = self._request, self._form
+    def _send(self, status: int, revision: int, events: bytes) -> None:
+        request, event_format = self._request, self._format
         if status != Status.OK:
-            self._break_off(status, revision)
+            self._end_with_error(status, revision)
             return
-        self._heard = revision
+        self._sent_revision = revision
         if not request.streaming:
-            request.start_stream(form.content_type, UNBUFFERED)
-            request.send(form.begin + form.mark(revision))
+            request.start_stream(event_format.content_type, UNBUFFERED)
+            request.send(event_format.preamble + event_format.progress(revision))
         elif events:
-            request.send(form.changes(events, self._with_former, request.connection.server))
+            request.send(event_format.changes(events, self._with_prev, request.connection.server))
         else:
-            request.send(form.mark(revision))
+            request.send(event_format.progress(revision))
 
-    def _break_off(self, status: int, revision: int) -> None:
+    def _end_with_error(self, status: int, revision: int) -> None:
         error = read_error(status, revision, b"")
         if status in (Status.WATCH_ENDED, Status.COMPACTED):
-            error.members["from"] = revision + 1
+            error.fields["from"] = revision + 1
         if self._request.streaming:
             # After compaction, send no `id`: a browser would resume there and silently skip the lost changes.
-            self._request.end_stream(self._form.end(error, revision if status == Status.WATCH_ENDED else None))
+            self._request.end_stream(self._format.end(error, revision if status == Status.WATCH_ENDED else None))
         else:
             self._request.fail(error)
 
-    def hurry(self) -> None:
+    def finish_now(self) -> None:
         """End the stream because the connection is closing, and report the revision from which to resume."""
         self.end()
         if self._request.finished:
             return
         if self._request.streaming:
-            self._break_off(Status.WATCH_ENDED, self._heard)
+            self._end_with_error(Status.WATCH_ENDED, self._sent_revision)
         else:
             self._request.fail(read_error(Status.SHUTTING_DOWN, 0, b""))
 
-    def leave(self) -> None:
+    def cancel(self) -> None:
         """Cancel the watch because the client has disconnected."""
         self.end()
 
 
-class Form:
+class EventFormat:
     """Encodes watch events. Watches with the same filter receive the same bytes, so the last result is cached."""
 
     content_type = b""
-    begin = b""
+    preamble = b""
 
     def __init__(self, *, keys_only: bool = False) -> None:
         self._keys_only = keys_only
-        self._latest: tuple[bytes, Surroundings | None, bytes] = b"", None, b""
+        self._latest: tuple[bytes, ServerContext | None, bytes] = b"", None, b""
 
-    def changes(self, events: bytes, with_prev: bool, server: Surroundings) -> bytes:
+    def changes(self, events: bytes, with_prev: bool, server: ServerContext) -> bytes:
         """Encode all changes of one or more revisions."""
-        latest, its_server, text = self._latest
-        if latest is not events or its_server is not server:
-            text = self._written(list(decode_events(events)), with_prev, server)
+        latest, latest_server, text = self._latest
+        if latest is not events or latest_server is not server:
+            text = self._encode(list(decode_events(events)), with_prev, server)
             self._latest = events, server, text
         return text
 
-    def _written(self, events: list[Event], with_prev: bool, server: Surroundings) -> bytes:
+    def _encode(self, events: list[Event], with_prev: bool, server: ServerContext) -> bytes:
         parts = []
         for number, event in enumerate(events, start=1):
             last = number == len(events) or events[number].revision != event.revision
-            parts.append(self.change(self._members(event, with_prev, last, server), event.revision if last else None))
+            parts.append(self.change(self._fields(event, with_prev, last, server), event.revision if last else None))
         return b"".join(parts)
 
-    def _members(self, event: Event, with_prev: bool, last: bool, server: Surroundings) -> dict[str, Any]:
+    def _fields(self, event: Event, with_prev: bool, last: bool, server: ServerContext) -> dict[str, Any]:
         """Return the JSON fields of a change. `more` is set if further changes of the same revision follow."""
         with_value = not self._keys_only
-        members: dict[str, Any] = {"kind": _KINDS[event.cause]}
+        fields: dict[str, Any] = {"kind": _KINDS[event.cause]}
         if event.record is not None:
-            members.update(shown(event.key, event.record, server, with_value=with_value))
+            fields.update(record_json(event.key, event.record, server, with_value=with_value))
         else:
-            set_bytes(members, "key", event.key)
-            members["revision"] = event.revision
+            set_bytes(fields, "key", event.key)
+            fields["revision"] = event.revision
         if with_prev:
             former = event.prev
-            members["prev"] = None if former is None else shown(None, former, server, with_value=with_value)
-        return members if last else {**members, "more": True}
+            fields["prev"] = None if former is None else record_json(None, former, server, with_value=with_value)
+        return fields if last else {**fields, "more": True}
 
-    def change(self, members: dict[str, Any], heard: int | None) -> bytes:
+    def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:
         """Encode one change. `event_id` is its revision if it is the last change of that revision, otherwise None."""
         raise NotImplementedError
 
-    def mark(self, revision: int) -> bytes:
+    def progress(self, revision: int) -> bytes:
         """Encode a progress notification: all changes up to `revision` have been sent."""
         raise NotImplementedError
 
-    def end(self, error: HttpError, heard: int | None) -> bytes:
+    def end(self, error: HttpError, event_id: int | None) -> bytes:
         """Encode the error that ends the watch."""
         raise NotImplementedError
 
 
-class Lines(Form):
+class NdjsonFormat(EventFormat):
     """One JSON document per line."""
 
     content_type = NDJSON
 
-    def change(self, members: dict[str, Any], heard: int | None) -> bytes:
-        return json_body(members)
+    def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:
+        return json_body(fields)
 
-    def mark(self, revision: int) -> bytes:
+    def progress(self, revision: int) -> bytes:
         return json_body({"revision": revision})
 
-    def end(self, error: HttpError, heard: int | None) -> bytes:
+    def end(self, error: HttpError, event_id: int | None) -> bytes:
         return error.body()
 
 
-class Stream(Form):
+class SseFormat(EventFormat):
     """Server-sent events, as defined by the HTML standard."""
 
     content_type = EVENTS
-    begin = RECONNECT
+    preamble = RECONNECT
 
-    def change(self, members: dict[str, Any], heard: int | None) -> bytes:
-        return b"%bdata: %b\n" % (b"" if heard is None else b"id: %d\n" % heard, json_body(members))
+    def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:
+        return b"%bdata: %b\n" % (b"" if event_id is None else b"id: %d\n" % event_id, json_body(fields))
 
-    def mark(self, revision: int) -> bytes:
+    def progress(self, revision: int) -> bytes:
         return b"id: %d\n\n" % revision
 
-    def end(self, error: HttpError, heard: int | None) -> bytes:
-        return b"event: end\n" + self.change(error.described(), heard)
+    def end(self, error: HttpError, event_id: int | None) -> bytes:
+        return b"event: end\n" + self.change(error.to_dict(), event_id)
 
 
-class EventSourceStream(Stream):
+class EventSourceFormat(SseFormat):
     """Server-sent events with data in every block: Firefox and npm's `eventsource` ignore an `id` without data."""
 
-    def mark(self, revision: int) -> bytes:
+    def progress(self, revision: int) -> bytes:
         return b"event: progress\n" + self.change({"revision": revision}, revision)
 
 
-EVENT_SOURCE = EventSourceStream(), EventSourceStream(keys_only=True)
-LINES, STREAM = (Lines(), Lines(keys_only=True)), (Stream(), Stream(keys_only=True))
+EVENT_SOURCE_FORMATS = EventSourceFormat(), EventSourceFormat(keys_only=True)
+NDJSON_FORMATS, SSE_FORMATS = (NdjsonFormat(), NdjsonFormat(keys_only=True)), (SseFormat(), SseFormat(keys_only=True))
 """Each pair is indexed by `keys_only`."""

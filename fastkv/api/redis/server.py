@@ -14,9 +14,9 @@ from fastkv.api.redis.dispatch import COMMANDS, SCRIPTS, dispatch
 from fastkv.api.redis.errors import COMMAND_TIMEOUT_TICKS, TIMEOUT_TICKS, error_for_status, over_limit
 from fastkv.api.redis.replies import CommandError, encode
 from fastkv.api.redis.session import ClientRegistry, Session
-from fastkv.config import NodeConfig, interfaces
-from fastkv.net.listener import Listening, listen
-from fastkv.net.tls import Encryption
+from fastkv.config import NodeConfig, bind_addresses
+from fastkv.net.listener import Listener, listen
+from fastkv.net.tls import NodeTls
 from fastkv.node import Node
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, Caller
@@ -52,7 +52,7 @@ class RedisServer:
         service: Service,
         *,
         others: Callable[[], int],
-        encryption: Encryption | None = None,
+        encryption: NodeTls | None = None,
     ) -> None:
         self._config = config
         self._node = node
@@ -61,7 +61,7 @@ class RedisServer:
         self._clients.internal_channels[scripts.CHANNEL] = SCRIPTS.add
         self._others = others
         self._encryption = encryption
-        self._listening: Listening | None = None
+        self._listening: Listener | None = None
         self._closing = False
         self._ticking = False
         self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
@@ -74,8 +74,8 @@ class RedisServer:
         """Listen on a port of its own. OSError where it is taken."""
         encryption = self._encryption
         self._listening = await listen(
-            self._create_connection, interfaces(host), port, certificates=encryption.ports if encryption else None,
-            clear=self._create_connection if encryption is not None and encryption.clear else None, refusal=lambda _: TLS_REQUIRED_REPLY,
+            self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
+            plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None, refusal=lambda _: TLS_REQUIRED_REPLY,
         )  # fmt: skip
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:

@@ -20,7 +20,7 @@ from fastkv.api.redis.service_call import call_service
 from fastkv.api.redis.txn_buffer import TxnBuffer
 from fastkv.api.redis.write_coalescing import WriteCoalescer
 from fastkv.net.certificates import common_name
-from fastkv.net.peer_address import from_this_machine, network_of
+from fastkv.net.peer_address import is_local_client, network_of
 from fastkv.service.authentication import AuthCallback
 from fastkv.service.interface import Service
 from fastkv.service.principal import ANONYMOUS, UNRESTRICTED, Caller
@@ -278,7 +278,7 @@ class Session:
     def identify(self, credentials: str, on_result: AuthCallback) -> None:
         """Tell `on_result` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
         certified = common_name(self.certificate) if self.certificate else ""
-        self.service.authenticate(credentials, certified, on_result, from_here=from_this_machine(self.connection.get_extra_info))
+        self.service.authenticate(credentials, certified, on_result, is_local=is_local_client(self.connection.get_extra_info))
 
     async def authenticate(self, credentials: str = "") -> str:
         """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""

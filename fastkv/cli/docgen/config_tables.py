@@ -37,7 +37,7 @@ def rewritten(page: str) -> str:
 def _row(section: str, key: str, rule: Rule) -> str:
     default = _shown(getattr(NodeConfig().section(section), key), rule.unit)
     allowed = f"{rule.minimum} to {rule.maximum}" if rule.kind is int else rule.allowed
-    return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.meaning} |"
+    return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.description} |"
 
 
 def _shown(value: object, unit: str) -> str:

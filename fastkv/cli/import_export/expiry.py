@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from functools import lru_cache
 
 from fastkv.cli.import_export.records import Entry, UnreadableError
-from fastkv.config.parsers import measured
+from fastkv.config.parsers import parse_quantity
 
 WRITTEN = ("ttl", "expires_at", "lease")
 """The fields of an export, in the order of its columns."""
@@ -54,7 +54,7 @@ def apply(entry: Entry, others: Mapping[str, object]) -> Entry:
 
 def _seconds(name: str, text: str) -> float:
     unit = TTL_UNITS[name]
-    number = measured(text, unit)
+    number = parse_quantity(text, unit)
     if number is None:
         raise UnreadableError(f"invalid {name} {text[:40]!r}: expected a number or a time such as 30s or 5min")
     return float(number) / (1000 if unit == "ms" else 1)

@@ -16,9 +16,9 @@ from typing import Any
 import yaml
 
 from fastkv.cli.local_cluster.postgres import in_postgres
-from fastkv.config import NodeConfig, config_path, given_data_dir, load_config, load_file
+from fastkv.config import NodeConfig, config_path, data_dir_override, load_config, load_file
 from fastkv.config.fields import rules
-from fastkv.config.settings import HTTP_PORT_BELOW_RAFT
+from fastkv.config.settings import HTTP_PORT_OFFSET
 from fastkv.config.yaml_source import read_document
 from fastkv.errors import ConfigError, FastKVError
 
@@ -99,7 +99,7 @@ def make_plan(
 
     source = config_path(config, environ)
     content = _content(source)
-    directory = (given_data_dir(data_dir, environ) or Path(content["cluster"]["data_dir"])).absolute()
+    directory = (data_dir_override(data_dir, environ) or Path(content["cluster"]["data_dir"])).absolute()
     known = content["cluster"].get("nodes", {})
     changed = base_http_port is not None or base_raft_port is not None or (nodes is not None and nodes != len(known))
     if changed:
@@ -116,7 +116,7 @@ def make_plan(
     flags = {"data_dir": directory}
     names = list(content["cluster"]["nodes"])
     loaded = {name: load_config(path, node_environment(environ), {**flags, "node_id": name}) for name in names}
-    if any(node.auth.enabled or node.tls.is_whole for node in loaded.values()):
+    if any(node.auth.enabled or node.tls.enforced for node in loaded.values()):
         raise CannotStartError(
             "`fastkv cluster up` asks its nodes for a leader in clear text and without a name, and these would not "
             "answer: start each with `fastkv serve --config FILE --node-id NAME`"
@@ -150,7 +150,7 @@ def _values(section: Any, texts: Mapping[str, Any]) -> dict[str, Any]:
 
 def _addresses(count: int, base_raft_port: int, base_http_port: int | None) -> dict[str, dict[str, str]]:
     if base_http_port is None:
-        base_http_port = base_raft_port - HTTP_PORT_BELOW_RAFT
+        base_http_port = base_raft_port - HTTP_PORT_OFFSET
     for option, base in (("--base-raft-port", base_raft_port), ("--base-http-port", base_http_port)):
         if not 1 <= base <= 65536 - count:
             raise ConfigError(f"{option}: {count} nodes from port {base} on do not fit into 1 to 65535")
@@ -218,7 +218,7 @@ def clean_postgres(plan: Plan) -> list[str]:
     from fastkv.offline.postgres import discard  # only `up` needs these imports
 
     return [
-        f"the rows of schema {node.storage.postgres.schema_of(name)} at {node.storage.postgres.place}"
+        f"the rows of schema {node.storage.postgres.schema_of(name)} at {node.storage.postgres.location}"
         for name, node in plan.nodes.items()
         if discard(node)
     ]

@@ -55,7 +55,7 @@ def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
     except (psycopg.ProgrammingError, UnicodeError):
         pass        # these errors quote their input, so the one below must not even be chained to them
     raise StoreUnavailable(
-        f"PostgreSQL at {settings.place}: invalid connection parameters: check that the password is UTF-8 text "
+        f"PostgreSQL at {settings.location}: invalid connection parameters: check that the password is UTF-8 text "
         "without a NUL character, and check the PG* environment variables"
     )
 
@@ -94,4 +94,4 @@ def translate_errors(settings: PostgresSettings) -> Iterator[None]:
         text = str(error).strip().partition("\n")[0] or type(error).__name__
         if isinstance(error, psycopg.Error) and error.diag.message_hint:
             text += f" ({error.diag.message_hint})"     # only the hint mentions a full disk
-        raise StoreUnavailable(f"PostgreSQL at {settings.place}: {text}") from error
+        raise StoreUnavailable(f"PostgreSQL at {settings.location}: {text}") from error

@@ -100,7 +100,7 @@ class PostgresMirror:
             stored = self._own_meta(tables) if tables else None
             if tables is None or stored is None or tables.is_intact(stored):
                 return stored, ""
-        return stored, f"the tables of schema {self._schema} at {self._settings.place} are not as the node wrote them"
+        return stored, f"the tables of schema {self._schema} at {self._settings.location} are not as the node wrote them"
 
     def discard(self) -> bool:
         """Delete all rows if this data directory wrote them, and return whether it did."""
@@ -152,9 +152,9 @@ class PostgresMirror:
         """Make sure that nobody else writes into the schema while this connection is open."""
         encoding = connection.info.parameter_status("server_encoding")
         if encoding != "UTF8":
-            raise StoreUnavailable(f"the database {self._settings.place} has the encoding {encoding}: make one with UTF8")
+            raise StoreUnavailable(f"the database {self._settings.location} has the encoding {encoding}: make one with UTF8")
         if connection.execute("SELECT pg_try_advisory_lock(%s)", (advisory_lock_key(self._schema),)).fetchone() != (True,):
-            raise StoreUnavailable(f"schema {self._schema} at {self._settings.place} is in use by another node")
+            raise StoreUnavailable(f"schema {self._schema} at {self._settings.location} is in use by another node")
         with transaction(connection, self._schema):
             migrate(connection, self._schema)
 
@@ -187,12 +187,12 @@ class PostgresMirror:
 
     def _other_node(self, about: AboutRow) -> StoreUnavailable:
         return StoreUnavailable(
-            f"schema {self._schema} at {self._settings.place} has the data of {about.node_id} of cluster "
+            f"schema {self._schema} at {self._settings.location} has the data of {about.node_id} of cluster "
             f"{about.cluster!r}: set another storage.postgres.schema, or drop it"
         )
 
     def _conflict(self, about: AboutRow | None) -> str:
-        return describe_conflict(about, self._schema, self._settings.place)
+        return describe_conflict(about, self._schema, self._settings.location)
 
     def _log_rewrite(self, about: AboutRow | None, tables: Tables, before: StoreMeta, meta: StoreMeta) -> None:
         if tables.has_rows():

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.body_parser import json_of
+from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.responses import HttpError
 from tests.api.http.harness import Face
 
@@ -99,7 +99,7 @@ def test_json_that_others_may_read_differently_is_refused(face: Face, body: byte
 def test_no_escape_is_taken_for_a_member_or_hides_one(members: list[tuple[str, str]]) -> None:
     body = b"{%b}" % ",".join(f"{json.dumps(name)}:{json.dumps(text)}" for name, text in members).encode()
     if len(dict(members)) == len(members):
-        assert json_of(body) == dict(members)
+        assert parse_json(body) == dict(members)
     else:
         with pytest.raises(HttpError):
-            json_of(body)
+            parse_json(body)

@@ -78,7 +78,7 @@ def test_a_long_pipeline_is_worked_off_in_parts(make_face: MakeFace) -> None:
 
 
 def test_a_long_pipeline_lets_others_go_first(make_face: MakeFace, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(protocol, "TURN_S", 0)
+    monkeypatch.setattr(protocol, "DISPATCH_SLICE_S", 0)
     face = make_face()
     with face.connect() as one, face.connect() as other:
         face.until(lambda: len(face.server.connections) == 2)

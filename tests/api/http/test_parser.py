@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fastkv.api.http.parser import HEAD_LIMIT_BYTES, Asked, Budget, Event, RequestReader, Sign
+from fastkv.api.http.parser import HEAD_LIMIT_BYTES, BodyBudget, Event, ParserSignal, RequestParsed, RequestParser
 
 BODY_LIMIT_BYTES = 1000
 
@@ -18,8 +18,8 @@ class Read:
     """A reader, and what it has made of some parts."""
 
     def __init__(self, *parts: bytes) -> None:
-        self.budget = Budget(100_000)
-        self.reader = RequestReader(body_limit_bytes=BODY_LIMIT_BYTES, budget=self.budget)
+        self.budget = BodyBudget(100_000)
+        self.reader = RequestParser(body_limit_bytes=BODY_LIMIT_BYTES, budget=self.budget)
         self.events: list[Event] = []
         for part in parts:
             self.feed(part)
@@ -28,8 +28,8 @@ class Read:
         self.events += self.reader.feed(data)
 
     @property
-    def requests(self) -> list[Asked]:
-        return [event for event in self.events if isinstance(event, Asked)]
+    def requests(self) -> list[RequestParsed]:
+        return [event for event in self.events if isinstance(event, RequestParsed)]
 
     @property
     def seen(self) -> list[Any]:
@@ -67,7 +67,7 @@ def test_a_pipeline() -> None:
     assert b"accept" not in read.requests[2].headers, "a trailer is no header"
     assert [one.http_1_0 for one in read.requests] == [False] * 5 + [True]
     assert [one.keep_alive for one in read.requests] == [True] * 5 + [False]
-    assert read.reader.deaf
+    assert read.reader.stopped
     assert not read.reader.refused
     assert read.budget.used_bytes == 0
 
@@ -187,7 +187,7 @@ def test_refused(data: bytes, status: int, code: str, step: int) -> None:
     assert not refused.keep_alive or code == "MALFORMED_REQUEST"
     assert read.budget.used_bytes == 0
     read.feed(good)
-    assert len(read.requests) == (2 if read.reader.deaf else 3)
+    assert len(read.requests) == (2 if read.reader.stopped else 3)
 
 
 PIECES = [PIPELINE, b"GET / HTTP/1.1\r\n", b"Host: x\r\n", b"Transfer-Encoding: chunked\r\n", b"\r\n", b"0\r\n"]
@@ -197,7 +197,7 @@ PIECES = [PIPELINE, b"GET / HTTP/1.1\r\n", b"Host: x\r\n", b"Transfer-Encoding: 
 def test_no_bytes_break_it(parts: list[bytes]) -> None:
     read = Read(*parts)
     assert all(one.failure is None for one in read.requests[:-1])
-    assert read.reader.deaf or not read.reader.refused
+    assert read.reader.stopped or not read.reader.refused
     read.reader.stop()
     assert read.budget.used_bytes == 0
 
@@ -210,9 +210,9 @@ def test_connect_is_an_ordinary_request_and_the_last() -> None:
 
 def test_what_is_known_before_a_request_is_whole() -> None:
     read = Read(b"PUT /kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\nExpect: 100-")
-    assert read.events == [Sign.UNFINISHED]
+    assert read.events == [ParserSignal.INCOMPLETE]
     read.feed(b"continue\r\n\r\n")
-    assert read.events == [Sign.UNFINISHED, Sign.CONTINUE_DUE]
+    assert read.events == [ParserSignal.INCOMPLETE, ParserSignal.EXPECT_CONTINUE]
     read.feed(b"v")
     assert read.reader.receiving
     assert len(read.events) == 2
@@ -224,7 +224,7 @@ def test_what_is_known_before_a_request_is_whole() -> None:
 
 def test_nobody_waits_for_a_continue_in_http_1_0() -> None:
     read = Read(b"PUT /kv/a HTTP/1.0\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n")
-    assert read.events == [Sign.UNFINISHED]
+    assert read.events == [ParserSignal.INCOMPLETE]
 
 
 @pytest.mark.parametrize(
