@@ -29,7 +29,7 @@ cdef class WriteBuffer:
             capacity *= 2
         grown = <uint8_t*>realloc(self.data, capacity)
         if grown == NULL:
-            raise MemoryError(f"no memory for a buffer of {capacity} bytes")
+            raise MemoryError(f"out of memory allocating a buffer of {capacity} bytes")
         self.data = grown
         self.capacity = capacity
         return 0

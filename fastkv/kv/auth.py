@@ -161,9 +161,9 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     """What a change makes of it. ValueError where that makes no sense, AuthChangeRefusedError where it cannot be."""
     kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
     if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
-        raise ValueError('"set" or "remove" is user, role or token')
+        raise ValueError('exactly one of "set" and "remove" is required, and must be "user", "role" or "token"')
     if not NAME.fullmatch(name):
-        raise ValueError(f'"name" is {NAME_ALLOWED}')
+        raise ValueError(f'"name" must be {NAME_ALLOWED}')
     entries: dict[str, Any] = dict(getattr(document, f"{kind}s"))
     if "remove" in request:
         if name not in entries:
@@ -171,7 +171,7 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
                 raise AuthChangeRefusedError(
                     f"invalid token name: pass the part before the dot, {name.partition('.')[0]}"
                 )
-            raise AuthChangeRefusedError(f"there is no {kind} {name}")
+            raise AuthChangeRefusedError(f"{kind} {name} not found")
         del entries[name]
     else:
         entries[name] = {"user": _build_user, "role": _build_role, "token": _build_token}[kind](document, name, request)
@@ -179,7 +179,7 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
     if kind == "user" and "remove" in request:
         after = replace(after, tokens={key: token for key, token in after.tokens.items() if token.user != name})
     if document.users and not any(ADMIN in user.roles for user in after.users.values()):
-        raise AuthChangeRefusedError(f"nobody would be left who may change users: one has to have the role {ADMIN}")
+        raise AuthChangeRefusedError(f"at least one user must keep the {ADMIN} role")
     for user_name, user in after.users.items():
         if (kind == "user" and user_name == name) or (kind == "role" and name in user.roles):
             _check_ranges(user_name, after.effective_role(user_name))
@@ -191,7 +191,7 @@ def _check_ranges(user_name: str, role: Role) -> None:
     try:
         Grants().replace(role.reads, role.writes)
     except ValueError as error:
-        raise AuthChangeRefusedError(f"the roles of {user_name} would name too much: {error}") from None
+        raise AuthChangeRefusedError(f"the roles of user {user_name} exceed the key range limits: {error}") from None
 
 
 def _build_user(document: AuthDocument, name: str, request: Mapping[str, Any]) -> User:
@@ -199,16 +199,16 @@ def _build_user(document: AuthDocument, name: str, request: Mapping[str, Any]) -
     roles = _list_field(request, "roles") if "roles" in request else before.roles
     unknown = [role for role in roles if role != ADMIN and role not in document.roles]
     if unknown:
-        raise AuthChangeRefusedError(f"there is no role {', '.join(map(str, unknown))}")
+        raise AuthChangeRefusedError(f"role {', '.join(map(str, unknown))} not found")
     return User(_string_field(request, "password") or before.password, tuple(dict.fromkeys(roles)))
 
 
 def _build_role(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Role:
     if name == ADMIN:
-        raise ValueError(f"the role {ADMIN} may do everything, and stays so")
+        raise ValueError(f"the built-in {ADMIN} role cannot be changed")
     rights = frozenset(_list_field(request, "rights"))
     if not rights <= set(RIGHTS):
-        raise ValueError(f'"rights" are some of {", ".join(RIGHTS)}')
+        raise ValueError(f'"rights" may only contain {", ".join(RIGHTS)}')
     reads, writes = (tuple(parse_key_range(text) for text in _list_field(request, key)) for key in ("read", "write"))
     return Role(reads, writes, rights)
 
@@ -216,23 +216,23 @@ def _build_role(document: AuthDocument, name: str, request: Mapping[str, Any]) -
 def _build_token(document: AuthDocument, name: str, request: Mapping[str, Any]) -> Token:
     user, sha256, ends_ms = _string_field(request, "user"), _string_field(request, "sha256"), request.get("ends_ms", 0)
     if user not in document.users:
-        raise AuthChangeRefusedError(f"there is no user {user}")
+        raise AuthChangeRefusedError(f"user {user} not found")
     if name in document.tokens:
-        raise AuthChangeRefusedError(f"there is a token {name} already")
+        raise AuthChangeRefusedError(f"token {name} already exists")
     if not re.fullmatch("[0-9a-f]{64}", sha256) or type(ends_ms) is not int:
-        raise ValueError('a token has the SHA-256 of its secret, as "sha256", and an end in milliseconds')
+        raise ValueError('invalid token: "sha256" must be the hex SHA-256 of its secret, and "ends_ms" an integer')
     return Token(user, sha256, ends_ms, _string_field(request, "note"))
 
 
 def _list_field(request: Mapping[str, Any], name: str) -> tuple[str, ...]:
     texts = request.get(name, [])
     if not isinstance(texts, list) or not all(isinstance(text, str) for text in texts):
-        raise ValueError(f'"{name}" is a list of texts')
+        raise ValueError(f'"{name}" must be a list of strings')
     return tuple(texts)
 
 
 def _string_field(request: Mapping[str, Any], name: str) -> str:
     text = request.get(name, "")
     if not isinstance(text, str):
-        raise ValueError(f'"{name}" is a text')
+        raise ValueError(f'"{name}" must be a string')
     return text

@@ -45,7 +45,7 @@ class Cursor(NamedTuple):
     def decode(cls, cursor: bytes) -> Cursor:
         """Read a client's cursor. CursorExpired if the bytes are none."""
         if len(cursor) <= _CURSOR.size:
-            raise CursorExpired("that is no cursor of this cluster; start the listing again without it")
+            raise CursorExpired("invalid scan cursor for this cluster; restart the scan without it")
         view_id, revision, scan_id = _CURSOR.unpack_from(cursor)
         return cls(view_id, revision, scan_id, cursor[_CURSOR.size :])
 
@@ -136,10 +136,10 @@ class ScanViews:
     def get(self, cursor: Cursor) -> TableView:
         """The view of a cursor, which stays open for another `ttl_ticks`. CursorExpired if it is closed."""
         if cursor.view_id not in self._views:
-            raise CursorExpired("the listing's snapshot is no longer kept on this node; start the listing again")
+            raise CursorExpired("scan cursor expired: its view is no longer kept on this node; restart the scan")
         entry = self._use(cursor.view_id)
         if cursor.revision > entry.view.revision:
-            raise CursorExpired("that is no cursor of this cluster; start the listing again without it")
+            raise CursorExpired("invalid scan cursor for this cluster; restart the scan without it")
         entry.read = True
         return entry.view
 

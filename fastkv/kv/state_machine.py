@@ -167,7 +167,7 @@ class StateMachine:
         the entries do not follow what has been applied, or cannot be read: the node has to stop.
         """
         if first != self.applied_index + 1:
-            raise AssertionError(f"entry {first} is applied after entry {self.applied_index}")
+            raise AssertionError(f"cannot apply entry {first} after entry {self.applied_index}")
         batch = segment.batch
         start = first - segment.first_index
         blocking = self.ticket > 0
@@ -308,7 +308,7 @@ class StateMachine:
             return str(self.checkpoint_error)
         overdue = self.over_limit or self._writing_ticks > SLOW_RETRIES * self._retry_ticks
         if self._has_mirror and self._writing and overdue:
-            return "a checkpoint is overdue: PostgreSQL is slow, or does not answer"
+            return "a checkpoint is overdue: PostgreSQL is slow or not responding"
         return ""
 
     @property
@@ -422,7 +422,7 @@ class StateMachine:
         has made sure that the log restarts behind the snapshot, and waits while this machine is `checkpointing`.
         """
         if self._writing:
-            raise AssertionError("a checkpoint is being written into the store that is about to go")
+            raise AssertionError("cannot install a snapshot while a checkpoint is being written")
         self.scan_views.close()
         meta = self._store.install()
         self.table.restart(meta.revision, meta.key_count, meta.state_hash, self._store.system_records())

@@ -39,7 +39,7 @@ def split_cursor(cursor: bytes) -> tuple[str, bytes]:
     try:
         return cursor[1:name_end].decode(), cursor[name_end:]
     except UnicodeDecodeError:
-        raise CursorExpired("that is no cursor of this cluster; start the listing again without it") from None
+        raise CursorExpired("invalid scan cursor for this cluster; restart the scan without it") from None
 
 
 class ScanForwarder:

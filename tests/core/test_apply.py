@@ -213,7 +213,7 @@ def test_a_damaged_entry_stops_the_node(kind: int, body: bytes) -> None:
 
 @pytest.mark.parametrize(("start", "stop"), [(-1, 1), (0, 3), (2, 1), (3, 3)])
 def test_entries_that_a_batch_does_not_have(start: int, stop: int) -> None:
-    with pytest.raises(IndexError, match=f"no entries {start} to {stop} in a batch of 2"):
+    with pytest.raises(IndexError, match=f"entries {start} to {stop} are out of range for a batch of 2"):
         Table({}.get).apply(batch_of([put(b"a"), put(b"b")]), start, stop, 1)
 
 
@@ -290,7 +290,7 @@ def test_one_checkpoint_at_a_time() -> None:
     with pytest.raises(AssertionError, match="no checkpoint"):
         table.flushed()
     table.rotate()
-    with pytest.raises(AssertionError, match="one checkpoint"):
+    with pytest.raises(AssertionError, match="checkpoint is already in progress"):
         table.rotate()
 
 

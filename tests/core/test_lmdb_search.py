@@ -78,7 +78,7 @@ def test_a_damaged_page_ends_the_search(opened: Opened) -> None:
     assert opened.search(b"000500") == b"v" * 100
     for page in range(2, os.fstat(opened.fd).st_size // 4096):
         os.pwrite(opened.fd, b"\xff" * 16, page * 4096)
-    with pytest.raises(AssertionError, match="is damaged"):
+    with pytest.raises(AssertionError, match="is corrupt"):
         opened.search(b"000500")
 
 

@@ -145,7 +145,7 @@ def test_a_page_that_is_used_twice(tmp_path: Path) -> None:
 def test_a_depth_that_no_tree_has(tmp_path: Path, depth: int) -> None:
     with walked(written(tmp_path, 1)) as (walk, _):
         assert walk.walk(2, depth) == (0, 0, 0, 0, 0)
-        assert walk.corruptions() == [(2, "is at another depth than the tree has")]
+        assert walk.corruptions() == [(2, "is the root of a tree with an invalid depth")]
 
 
 def test_more_damages_than_are_kept_are_counted(tmp_path: Path) -> None:
@@ -157,5 +157,5 @@ def test_more_damages_than_are_kept_are_counted(tmp_path: Path) -> None:
 
 
 def test_a_window_has_whole_pages() -> None:
-    with pytest.raises(ValueError, match="no whole number of pages"):
+    with pytest.raises(ValueError, match="not a multiple of the page size"):
         PageWalk(0, PAGE, 1, window_bytes=PAGE + 1)

@@ -160,7 +160,7 @@ def test_items_outlive_the_name_of_their_table() -> None:
 @pytest.mark.parametrize(("key", "content"), [(b"", bytes(32)), (b"k", bytes(31)), (b"k", b"")])
 def test_nonsense_is_refused(key: bytes, content: bytes) -> None:
     table = Memtable()
-    with pytest.raises(ValueError, match="a key has at least one byte, and a record at least its header"):
+    with pytest.raises(ValueError, match="the key must not be empty, and the record must include its header"):
         table.write(key, content, 1)
     assert len(table) == 0
     assert table.read(b"") == (False, None)

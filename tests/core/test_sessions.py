@@ -351,5 +351,5 @@ def test_a_record_that_cannot_be_is_refused(name: bytes, record: bytes) -> None:
 
 @pytest.mark.parametrize(("name", "record"), [(b"\x80" + bytes(6), bytes(40)), (b"\x80" + bytes(7), bytes(39))])
 def test_a_key_that_cannot_be_is_refused(name: bytes, record: bytes) -> None:
-    with pytest.raises(ValueError, match="no idempotency key"):
+    with pytest.raises(ValueError, match="invalid idempotency key"):
         IdempotencyKeys().load([(name, record)])

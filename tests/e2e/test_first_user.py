@@ -50,7 +50,8 @@ def test_the_log_says_how_to_make_the_first_user_and_how_to_sign_in(tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    ("content", "said"), [("admin\n", "has to be NAME:PASSWORD"), ("no good:secret\n", 'cannot be made: "name" is')]
+    ("content", "said"),
+    [("admin\n", "has to be NAME:PASSWORD"), ("no good:secret\n", 'cannot be made: "name" must be')],
 )
 def test_a_file_that_names_no_user_is_reported_once(tmp_path: Path, content: str, said: str) -> None:
     (tmp_path / "first").write_text(content)

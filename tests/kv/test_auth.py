@@ -68,17 +68,17 @@ def test_tokens_go_with_their_user() -> None:
 @pytest.mark.parametrize(
     ("asked", "says"),
     [
-        ({"set": "user", "name": "root", "roles": []}, "nobody would be left"),
-        ({"remove": "user", "name": "root"}, "nobody would be left"),
-        ({"remove": "user", "name": "bob"}, "there is no user bob"),
-        ({"set": "user", "name": "bob", "roles": ["app"]}, "there is no role app"),
-        ({"set": "user", "name": "b b"}, '"name" is 1 to 64 letters'),
-        ({"set": "role", "name": ADMIN}, "may do everything"),
-        ({"set": "role", "name": "app", "rights": ["everything"]}, '"rights" are some of'),
-        ({"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}, "there is no user bob"),
+        ({"set": "user", "name": "root", "roles": []}, "at least one user must keep the admin role"),
+        ({"remove": "user", "name": "root"}, "at least one user must keep the admin role"),
+        ({"remove": "user", "name": "bob"}, "user bob not found"),
+        ({"set": "user", "name": "bob", "roles": ["app"]}, "role app not found"),
+        ({"set": "user", "name": "b b"}, '"name" must be 1 to 64 letters'),
+        ({"set": "role", "name": ADMIN}, "admin role cannot be changed"),
+        ({"set": "role", "name": "app", "rights": ["everything"]}, '"rights" may only contain'),
+        ({"set": "token", "name": "t1", "user": "bob", "sha256": "0" * 64}, "user bob not found"),
         ({"set": "token", "name": "t1", "user": "root", "sha256": "secret"}, "SHA-256"),
-        ({"set": "everything", "name": "x"}, '"set" or "remove" is'),
-        ({"name": "x"}, '"set" or "remove" is'),
+        ({"set": "everything", "name": "x"}, 'exactly one of "set" and "remove" is required'),
+        ({"name": "x"}, 'exactly one of "set" and "remove" is required'),
     ],
 )
 def test_what_makes_no_sense_is_refused(asked: dict[str, object], says: str) -> None:
@@ -110,5 +110,5 @@ def test_nobody_gets_more_ranges_than_the_door_has_room_for() -> None:
         {"set": "role", "name": "many", "write": keys},
         {"set": "user", "name": "bob", "roles": ["many", "one"]},
     ):
-        with pytest.raises(AuthChangeRefusedError, match="roles of bob would name too much: at most 64"):
+        with pytest.raises(AuthChangeRefusedError, match="user bob exceed the key range limits: at most 64"):
             apply_change(access, asked)

@@ -32,7 +32,7 @@ def test_entries_are_applied_once_and_in_order(first: int) -> None:
     harness = Harness()
     harness.fill(b"a", b"b")
     run = segment(first, put(b"c"), put(b"d"))
-    with pytest.raises(AssertionError, match=f"entry {first} is applied after entry 2"):
+    with pytest.raises(AssertionError, match=f"cannot apply entry {first} after entry 2"):
         harness.machine.apply(run, first, first + 1, None)
     assert (harness.machine.applied_index, harness.machine.revision) == (2, 2)
 

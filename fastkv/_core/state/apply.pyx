@@ -79,7 +79,7 @@ cdef class Table(Keyspace):
         ValueError where `system_records` are none.
         """
         if self.views:
-            raise AssertionError(f"{len(self.views)} views are open")
+            raise AssertionError(f"cannot restart the table: {len(self.views)} views are open")
         self.active = Memtable()
         self.flushing = None
         self.cache = RecordCache(self.cache_bytes)
@@ -115,7 +115,7 @@ cdef class Table(Keyspace):
         self.blocking, blocking = blocking, self.blocking
         try:
             if apply_txn(self, <const uint8_t*>PyBytes_AS_STRING(steps), len(steps), self.txn_payload, &result):
-                raise AssertionError("a transaction that was to read only has changed something")
+                raise AssertionError("a read-only transaction modified the state")
         finally:
             self.blocking = blocking
         return result.status, (<const char*>result.payload)[:result.payload_len] if result.payload_len else b""
@@ -140,7 +140,7 @@ cdef class Table(Keyspace):
         cdef uint64_t index = first_index
         cdef Py_ssize_t i = start
         if not 0 <= start <= stop <= batch.count:
-            raise IndexError(f"no entries {start} to {stop} in a batch of {batch.count}")
+            raise IndexError(f"entries {start} to {stop} are out of range for a batch of {batch.count}")
         batch.index_entries()
         self.blocking = blocking
         try:
@@ -234,7 +234,7 @@ cdef class Table(Keyspace):
             if status == Status.OK:
                 self.auth.apply_change(body, nbytes)
         if status != Status.OK:
-            raise CorruptEntry(f"entry {index}, of kind {kind} and {nbytes} bytes, is committed and cannot be read")
+            raise CorruptEntry(f"committed entry {index}, of kind {kind} and {nbytes} bytes, is corrupt")
         result.revision = self.revision
         return 0                    # a no-op, or what concerns consensus alone
 
@@ -396,7 +396,7 @@ cdef class Table(Keyspace):
     def rotate(self):
         """Freeze the active memtable, to be written to the store; a new one takes its place."""
         if self.flushing is not None and not self.is_stored:
-            raise AssertionError("one checkpoint at a time")
+            raise AssertionError("a checkpoint is already in progress")
         self.warm_cache(NO_LIMIT)
         self.flushing, self.is_stored = self.active, False
         self.active = Memtable()
@@ -421,7 +421,7 @@ cdef class Table(Keyspace):
     def flushed(self):
         """Note that the store has what was frozen. That stays until the cache has it, too: see `warm_cache`."""
         if self.flushing is None or self.is_stored:
-            raise AssertionError("no checkpoint is under way")
+            raise AssertionError("no checkpoint is in progress")
         self.is_stored, self.warm_position = True, self.flushing.first()
         if not self.cache.max_slabs:
             self.flushing = None

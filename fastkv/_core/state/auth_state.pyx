@@ -46,5 +46,5 @@ cdef class AuthState:
         """Have what (key, record) pairs say. ValueError where they are none of it."""
         for key, record in pairs:
             if key != KEY or len(record) < 8 or self.version:
-                raise ValueError(f"{key!r} is no document of who may do what")
+                raise ValueError(f"invalid auth record under key {key!r}")
             self.set_document(int.from_bytes(record[:8], "little"), record[8:])

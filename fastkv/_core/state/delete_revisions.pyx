@@ -87,5 +87,5 @@ cdef class DeleteRevisions:
         """Have what (key, record) pairs say. ValueError where they are none of it."""
         for key, record in pairs:
             if key != KEY or len(record) != 8 * GROUPS or self.revisions is not None:
-                raise ValueError(f"{key!r} is no table of deletions")
+                raise ValueError(f"invalid delete-revision record under key {key!r}")
             self.set_record(record)

@@ -69,7 +69,7 @@ cdef class History:
             block_capacity = 2 * self.block_capacity if self.block_capacity else 16
             grown = <Block*>realloc(self.blocks, block_capacity * sizeof(Block))
             if grown == NULL:
-                raise MemoryError(f"no memory for {block_capacity} blocks of changes")
+                raise MemoryError(f"out of memory allocating {block_capacity} history blocks")
             self.blocks, self.block_capacity = grown, block_capacity
         if self.spare.data != NULL and self.spare.capacity >= capacity:
             data, capacity = self.spare.data, self.spare.capacity
@@ -77,7 +77,7 @@ cdef class History:
         else:
             data = <uint8_t*>malloc(capacity)
             if data == NULL:
-                raise MemoryError(f"no memory for {capacity} bytes of changes")
+                raise MemoryError(f"out of memory allocating {capacity} bytes of history")
         self.blocks[self.count] = Block(data, 0, capacity, 0, self.now)
         self.count += 1
         return 0

@@ -151,7 +151,7 @@ cdef class IdempotencyKeys:
         if ring == NULL or buckets == NULL:
             free(ring)
             free(buckets)
-            raise MemoryError(f"no memory for {capacity} idempotency keys")
+            raise MemoryError(f"out of memory allocating {capacity} idempotency keys")
         free(self.buckets)
         self.ring, self.buckets, self.capacity = ring, buckets, capacity
         for number in range(self.next_number - self.count, self.next_number):
@@ -213,7 +213,7 @@ cdef class IdempotencyKeys:
         for name, record in sorted(records):
             if len(name) != 8 or len(record) < RECORD_BYTES or len(record) != RECORD_BYTES + load_u32(
                     <const uint8_t*>PyBytes_AS_STRING(record) + 28):
-                raise ValueError(f"{len(record)} bytes under a key of {len(name)} are no idempotency key")
+                raise ValueError(f"invalid idempotency key record: {len(record)} bytes under a {len(name)}-byte key")
             at = <const uint8_t*>PyBytes_AS_STRING(record)
             key.index = int.from_bytes(name, "big") & ~TOP_BIT
             key.high = load_u64(at)

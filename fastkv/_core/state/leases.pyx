@@ -111,12 +111,12 @@ cdef class Leases:
         if not lease_field & TTL_FLAG:
             lease = self.find(lease_field)
             if lease == NULL:
-                raise AssertionError(f"a key with lease {lease_field}, which there is not")
+                raise AssertionError(f"a key refers to lease {lease_field}, which does not exist")
         if <size_t>self.expiring_key_count >= self.key_buckets:
             self.grow_keys()
         entry = <ExpiringKey*>malloc(sizeof(ExpiringKey) + key_len)
         if entry == NULL:
-            raise MemoryError("no memory for a key that ends")
+            raise MemoryError("out of memory allocating an expiring key")
         entry.expiry = Expiry(lease_field & ~TTL_FLAG if lease == NULL else 0, 0, False)
         entry.lease = lease
         entry.next = entry.previous = NULL
@@ -185,7 +185,7 @@ cdef class Leases:
         cdef ExpiringKey* entry
         cdef size_t bucket
         if grown == NULL:
-            raise MemoryError(f"no memory for a table of {count} keys that end")
+            raise MemoryError(f"out of memory allocating a table of {count} expiring keys")
         for bucket in range(self.key_buckets):
             while self.key_table[bucket] != NULL:
                 entry = self.key_table[bucket]
@@ -210,7 +210,7 @@ cdef class Leases:
             self.grow_leases()
         lease = <Lease*>calloc(1, sizeof(Lease))
         if lease == NULL:
-            raise MemoryError("no memory for a lease")
+            raise MemoryError("out of memory allocating a lease")
         lease.expiry = Expiry(deadline, 0, True)
         lease.lease_id = lease_id
         lease.ttl_ms = ttl_ms
@@ -262,7 +262,7 @@ cdef class Leases:
         cdef Lease* lease
         cdef size_t bucket
         if grown == NULL:
-            raise MemoryError(f"no memory for a table of {count} leases")
+            raise MemoryError(f"out of memory allocating a table of {count} leases")
         for bucket in range(self.lease_buckets):
             while self.leases[bucket] != NULL:
                 lease = self.leases[bucket]
@@ -314,7 +314,7 @@ cdef class Leases:
             capacity = 2 * self.heap_capacity if self.heap_capacity else FIRST_BUCKETS
             grown = <Expiry**>realloc(self.heap, capacity * sizeof(Expiry*))
             if grown == NULL:
-                raise MemoryError(f"no memory for {capacity} deadlines")
+                raise MemoryError(f"out of memory allocating {capacity} deadlines")
             self.heap, self.heap_capacity = grown, capacity
         self.heap_count += 1
         self.heap[self.heap_count] = expiry
@@ -425,7 +425,7 @@ cdef class Leases:
                     int.from_bytes(record[8:16], "little"), int.from_bytes(record[16:], "little"))
                 lease.changed, lease.saved = False, True
             else:
-                raise ValueError(f"{len(record)} bytes under a key of {len(key)} are no lease")
+                raise ValueError(f"invalid lease record: {len(record)} bytes under a {len(key)}-byte key")
 
     def load_keys(self, pairs):
         """Take the keys that end, as (key, lease field of its record)."""

@@ -90,7 +90,7 @@ cdef class LmdbSearch(StoreLookup):
         if pages > self.seen_pages:
             seen = <uint8_t*>realloc(self.seen, 2 * pages)
             if seen == NULL:
-                raise MemoryError(f"no memory for {pages} pages")
+                raise MemoryError(f"out of memory allocating {pages} pages")
             memset(seen + self.seen_pages, 0, 2 * pages - self.seen_pages)
             self.seen, self.seen_pages = seen, 2 * pages
         self.map, self.page_bytes, self.pages, self.root, self.depth = <uint8_t*>address, page_bytes, pages, root, depth
@@ -111,7 +111,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef bytes key
         try:
             if at == NULL or lengths == NULL:
-                raise MemoryError(f"no memory for {count} keys")
+                raise MemoryError(f"out of memory allocating {count} keys")
             for i in range(count):
                 key = keys[i]
                 at[i], lengths[i] = <const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key)
@@ -219,7 +219,7 @@ cdef class LmdbSearch(StoreLookup):
         cdef int found = self.locate(key, key_len, record, nbytes, wait, False)
         if found == CORRUPT:
             with gil:
-                raise AssertionError(f"page {self.corrupt_page} of the store is damaged, or leads to one that is")
+                raise AssertionError(f"page {self.corrupt_page} of the store is corrupt or points to a corrupt page")
         return found
 
     cdef int locate(

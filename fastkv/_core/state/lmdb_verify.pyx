@@ -51,17 +51,17 @@ cdef enum Problem:
     WRONG_DEPTH
 
 PROBLEM_MESSAGES = {
-    BEYOND_END: "lies beyond the end of the file",
+    BEYOND_END: "is beyond the end of the file",
     UNREADABLE: "cannot be read: error {}",
-    WRONG_NUMBER: "says that it is page {}",
-    WRONG_KIND: "is of another kind than what leads to it says (flags {:#x})",
-    BAD_BOUNDS: "says that its nodes are where none can be",
-    BAD_NODE: "has a node {} that does not fit into it, or is none",
-    BAD_ORDER: "has keys that are not in order, at node {}",
-    OUT_OF_BOUNDS: "has a key that does not belong under its parent, at node {}",
+    WRONG_NUMBER: "has the wrong page number {} in its header",
+    WRONG_KIND: "has the wrong page type (flags {:#x})",
+    BAD_BOUNDS: "has invalid node bounds",
+    BAD_NODE: "has an invalid or oversized node {}",
+    BAD_ORDER: "has keys out of order at node {}",
+    OUT_OF_BOUNDS: "has a key outside its parent's range at node {}",
     USED_TWICE: "is used twice",
-    BAD_VALUE: "holds a value of an impossible length, {}",
-    WRONG_DEPTH: "is at another depth than the tree has",
+    BAD_VALUE: "has an invalid value length {}",
+    WRONG_DEPTH: "is the root of a tree with an invalid depth",
 }
 
 
@@ -113,7 +113,7 @@ cdef class PageWalk:
         self.page_bytes = page_bytes
         self.used = <uint8_t*>calloc(pages // 8 + 1, 1)
         if self.used == NULL:
-            raise MemoryError(f"no memory for a note of {pages} pages")
+            raise MemoryError(f"out of memory allocating a bitmap of {pages} pages")
         self.pages = pages
 
     def __dealloc__(self):

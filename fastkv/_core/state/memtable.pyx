@@ -340,7 +340,7 @@ cdef class Memtable(Arena):
         cdef Slot* slot
         cdef Record* made
         if not key.shape[0] or content.shape[0] < RECORD_HEADER_BYTES:
-            raise ValueError("a key has at least one byte, and a record at least its header")
+            raise ValueError("the key must not be empty, and the record must include its header")
         slot = self.find_slot(&key[0], key.shape[0])
         if slot == NULL:
             slot = self.add_slot(&key[0], key.shape[0])

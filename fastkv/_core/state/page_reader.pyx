@@ -31,7 +31,7 @@ cdef class PageReader:
         if not self.ordered:
             return
         if window_bytes % page_bytes:
-            raise ValueError(f"a window of {window_bytes} bytes has no whole number of pages of {page_bytes}")
+            raise ValueError(f"window size {window_bytes} is not a multiple of the page size {page_bytes}")
         # Of branches there is one for a hundred leaves: those behind it are of no use.
         self.open_window(BRANCHES, page_bytes)
         self.open_window(LEAVES, window_bytes)
@@ -42,7 +42,7 @@ cdef class PageReader:
         assert window.at == NULL
         if posix_memalign(<void**>&window.at, ALIGNMENT, nbytes):
             window.at = NULL
-            raise MemoryError(f"no memory for a window of {nbytes} bytes")
+            raise MemoryError(f"out of memory allocating a window of {nbytes} bytes")
         window.capacity = nbytes
         return 0
 

@@ -57,7 +57,7 @@ cdef class RecordCache:
         self.shards = <Shard*>calloc(1 << SHARD_BITS, sizeof(Shard))
         self.slabs = <uint8_t**>calloc(self.max_slabs, sizeof(uint8_t*))
         if self.shards == NULL or self.slabs == NULL:
-            raise MemoryError("no memory for a cache")
+            raise MemoryError("out of memory allocating the record cache")
 
     def __dealloc__(self):
         cdef size_t i
@@ -124,7 +124,7 @@ cdef class RecordCache:
         if block.cells == NULL:
             block.cells = <Cell*>calloc(<size_t>grown << SHARD_BITS, sizeof(Cell))
             if block.cells == NULL:
-                raise MemoryError("no memory for the index of a cache")
+                raise MemoryError("out of memory allocating the record cache index")
             advise_huge_pages(block.cells, (<size_t>grown << SHARD_BITS) * sizeof(Cell))
         shard.cells = block.cells + block.shards * grown
         block.shards += 1
@@ -239,7 +239,7 @@ cdef class RecordCache:
             self.end_slab()
         if self.slab_count < self.max_slabs:
             if posix_memalign(&made, slab_bytes, slab_bytes):
-                raise MemoryError("no memory for a cache as large as it may be")
+                raise MemoryError("out of memory allocating a record cache slab")
             advise_huge_pages(made, slab_bytes)
             self.slabs[self.slab_count] = <uint8_t*>made
             self.open_slab = self.slab_count

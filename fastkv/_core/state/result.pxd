@@ -51,7 +51,7 @@ cdef inline int save_result(SavedResult* out, const Result* result) except -1:
     elif result.payload_len:
         out.payload = <uint8_t*>malloc(result.payload_len)
         if out.payload == NULL:
-            raise MemoryError(f"no memory to remember an answer of {result.payload_len} bytes")
+            raise MemoryError(f"out of memory allocating a saved payload of {result.payload_len} bytes")
         memcpy(out.payload, result.payload, result.payload_len)
         out.payload_len = <uint16_t>result.payload_len
     return 0

@@ -146,7 +146,7 @@ cdef class Sessions:
                 capacity *= 2
             grown = <SavedResult*>calloc(capacity, sizeof(SavedResult))
             if grown == NULL:
-                raise MemoryError(f"no memory for the results of {capacity} commands")
+                raise MemoryError(f"out of memory allocating the results of {capacity} commands")
             for sequence in range(max(first, session.lowest), session.highest + 1):
                 grown[sequence & (capacity - 1)] = result_at(session, sequence)[0]
             before = session.results
@@ -179,7 +179,7 @@ cdef class Sessions:
             self.grow_buckets()
         session = <Session*>calloc(1, sizeof(Session))
         if session == NULL:
-            raise MemoryError("no memory for a session")
+            raise MemoryError("out of memory allocating a session")
         session.session_id = session_id
         session.last_used = last_used
         session.lowest = 1              # lowest to highest: none yet
@@ -232,7 +232,7 @@ cdef class Sessions:
         cdef Session* session = self.least_recent
         cdef size_t at
         if grown == NULL:
-            raise MemoryError(f"no memory for a table of {count} sessions")
+            raise MemoryError(f"out of memory allocating a table of {count} sessions")
         while session != NULL:
             at = bucket_of(session.session_id, count)
             session.chained = grown[at]
@@ -312,23 +312,23 @@ cdef class Sessions:
         cdef Result result
         cdef Session* session
         if len(key) != 8 or len(record) < RECORD_HEAD_BYTES:
-            raise ValueError(f"{len(record)} bytes under a key of {len(key)} are no session")
+            raise ValueError(f"invalid session record: {len(record)} bytes under a {len(key)}-byte key")
         session = self.insert(int.from_bytes(key, "big"), load_u64(at))
         session.saved = True
         highest = load_u64(at + 8)
         at += RECORD_HEAD_BYTES
         while at < end:
             if end - at < RECORD_RESULT_BYTES or end - at < RECORD_RESULT_BYTES + load_u16(at + 6):
-                raise ValueError(f"a session that ends within a result, {end - at} bytes before the end")
+                raise ValueError(f"invalid session record: truncated result in the last {end - at} bytes")
             distance = load_u16(at)
             if distance >= above or distance >= highest:
-                raise ValueError(f"a session with a result {distance} below sequence {highest}")
+                raise ValueError(f"invalid session record: bad result offset {distance} from sequence {highest}")
             above = distance
             result = Result(load_u64(at + 8), at + RECORD_RESULT_BYTES, load_u16(at + 6), load_u16(at + 2), at[4])
             self.save(session, highest - distance, &result)
             at += RECORD_RESULT_BYTES + result.payload_len
         if session.highest != highest:
-            raise ValueError(f"a session without the result of its sequence {highest}")
+            raise ValueError(f"invalid session record: no result for sequence {highest}")
         self.update_digest(session)
 
 
