@@ -8,8 +8,7 @@ from typing import Any
 from fastkv._core.codes import LeaseOp, Opcode, Status
 from fastkv.api.http.body_parser import parse_json
 from fastkv.api.http.kv import write_error
-from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid
-from fastkv.api.http.params import ttl_to_ms as ttl_to_ms
+from fastkv.api.http.params import MAX_LEASE, Params, excerpt, idempotency_key, invalid, ttl_to_ms
 from fastkv.api.http.request import Context, Request
 from fastkv.api.http.responses import error_from_status, json_body, set_bytes
 from fastkv.service.chunked import map_in_chunks

@@ -120,7 +120,6 @@ class Request:
     """
 
     __slots__ = (
-        "allowances",
         "body",
         "caller",
         "connection",
@@ -131,13 +130,14 @@ class Request:
         "http_1_0",
         "keep_alive",
         "key",
-        "lasting",
+        "long_lived",
         "method",
         "op",
         "output",
         "path",
         "produce",
         "query",
+        "rate_limiters",
         "started",
         "streaming",
         "value",

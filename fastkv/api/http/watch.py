@@ -13,8 +13,7 @@ from typing import Any
 from fastkv._core.codes import Status
 from fastkv._core.state.history import Cause
 from fastkv.api.http.kv import accepts
-from fastkv.api.http.params import MAX_REVISION, Params, invalid
-from fastkv.api.http.params import excerpt as excerpt
+from fastkv.api.http.params import MAX_REVISION, Params, excerpt, invalid
 from fastkv.api.http.records import record_json
 from fastkv.api.http.request import Context, Request, ServerContext
 from fastkv.api.http.responses import (
