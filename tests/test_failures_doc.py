@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from fastkv._core.codes import Status
-from fastkv.cli.hints import ADVICE
+from fastkv.cli.hints import HINTS
 from fastkv.errors import error_for
 from fastkv.server.runtime import EXIT_BROKEN, EXIT_FAILED, EXIT_TEMPFAIL
 from tests.api.http.test_docs import raised
@@ -22,7 +22,7 @@ ALERTS = [
     if "alert" in rule
 ]
 STATUSES = [status for status in Status if status not in (Status.OK, Status.KEY_NOT_FOUND)]
-CODES = sorted({*ADVICE, *(code for _, code in raised()), *(status.name for status in STATUSES)})
+CODES = sorted({*HINTS, *(code for _, code in raised()), *(status.name for status in STATUSES)})
 
 
 def rows(name: str) -> list[list[str]]:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from bench import machine
-from fastkv.cli.local_cluster.postgres import in_postgres
+from fastkv.cli.local_cluster.postgres import postgres_settings
 
 
 def options_of(name: str, about: str | None, *, rounds: int = 0) -> argparse.ArgumentParser:
@@ -35,7 +35,7 @@ def offer_postgres(parser: argparse.ArgumentParser) -> None:
 
 def storage_of(options: argparse.Namespace) -> dict[str, Any]:
     """What --postgres adds to the nodes' settings."""
-    return {"storage": in_postgres(options.postgres, options.data_dir.resolve())} if options.postgres else {}
+    return {"storage": postgres_settings(options.postgres, options.data_dir.resolve())} if options.postgres else {}
 
 
 @contextmanager

@@ -93,22 +93,22 @@ class Commands(click.Group):
         **extra: Any,
     ) -> Any:
         """Run the command line, with errors handled by `error_handling`."""
-        from fastkv.cli.error_handling import ended
+        from fastkv.cli.error_handling import run_and_exit
 
-        given = list(sys.argv[1:] if args is None else args)
+        arguments = list(sys.argv[1:] if args is None else args)
 
         def run() -> Any:
-            return super(Commands, self).main(given, prog_name, complete_var, standalone_mode=False, **extra)
+            return super(Commands, self).main(arguments, prog_name, complete_var, standalone_mode=False, **extra)
 
-        return ended(run, as_json="--json" in given) if standalone_mode else run()
+        return run_and_exit(run, as_json="--json" in arguments) if standalone_mode else run()
 
     def resolve_command(
         self, context: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Resolve a command name, and suggest the closest match for a misspelled one."""
-        near = [] if args[0] in COMMANDS else difflib.get_close_matches(args[0], COMMANDS, n=1)
-        if near and not args[0].startswith("-") and not context.resilient_parsing:
-            context.fail(f"No such command {args[0]!r}. Did you mean {near[0]!r}?")
+        matches = [] if args[0] in COMMANDS else difflib.get_close_matches(args[0], COMMANDS, n=1)
+        if matches and not args[0].startswith("-") and not context.resilient_parsing:
+            context.fail(f"No such command {args[0]!r}. Did you mean {matches[0]!r}?")
         return super().resolve_command(context, args)
 
 

@@ -12,8 +12,8 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import Duration, cluster_options
-from fastkv.cli.output import reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.output import exit_on_error, print_json
+from fastkv.cli.tables import print_table
 
 SECRET_BYTES = 32
 ADMIN = "admin"
@@ -45,8 +45,8 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
       fastkv user init alice
       fastkv user init alice < password.txt
     """
-    asked = {"set": "user", "name": name, "roles": [ADMIN], "password": _password(name), "first": True}
-    _change(asked, endpoints, timeout_s, as_json, credentials=b"")      # no user exists yet to authenticate as
+    request = {"set": "user", "name": name, "roles": [ADMIN], "password": _password(name), "first": True}
+    _change_rules(request, endpoints, timeout_s, as_json, credentials=b"")      # no user exists yet to authenticate as
 
 
 @user.command(name="set")
@@ -66,12 +66,12 @@ def set_user(
       fastkv user set bob --role reader --password
       fastkv user set backup-job --role backups
     """
-    asked: dict[str, Any] = {"set": "user", "name": name}
+    request: dict[str, Any] = {"set": "user", "name": name}
     if roles:
-        asked["roles"] = list(roles)
+        request["roles"] = list(roles)
     if new_password:
-        asked["password"] = _password(name)
-    _change(asked, endpoints, timeout_s, as_json)
+        request["password"] = _password(name)
+    _change_rules(request, endpoints, timeout_s, as_json)
 
 
 @user.command(name="remove")
@@ -86,7 +86,7 @@ def remove_user(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
     Example:
       fastkv user remove bob
     """
-    _change({"remove": "user", "name": name}, endpoints, timeout_s, as_json)
+    _change_rules({"remove": "user", "name": name}, endpoints, timeout_s, as_json)
 
 
 @user.command(name="list")
@@ -98,7 +98,7 @@ def list_users(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv user list --json
     """
-    _show("users", ("user", "roles", "password"), endpoints, timeout_s, as_json)
+    _list("users", ("user", "roles", "password"), endpoints, timeout_s, as_json)
 
 
 @click.group()
@@ -139,8 +139,8 @@ def set_role(
       fastkv role set app --read 'app/*' --write 'app/*'
       fastkv role set watcher --read '*' --right status
     """
-    asked = {"set": "role", "name": name, "read": list(read), "write": list(write), "rights": list(rights)}
-    _change(asked, endpoints, timeout_s, as_json)
+    request = {"set": "role", "name": name, "read": list(read), "write": list(write), "rights": list(rights)}
+    _change_rules(request, endpoints, timeout_s, as_json)
 
 
 @role.command(name="remove")
@@ -153,7 +153,7 @@ def remove_role(name: str, endpoints: str, timeout_s: float, as_json: bool) -> N
     Example:
       fastkv role remove watcher
     """
-    _change({"remove": "role", "name": name}, endpoints, timeout_s, as_json)
+    _change_rules({"remove": "role", "name": name}, endpoints, timeout_s, as_json)
 
 
 @role.command(name="list")
@@ -165,7 +165,7 @@ def list_roles(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv role list
     """
-    _show("roles", ("role", "read", "write", "rights"), endpoints, timeout_s, as_json)
+    _list("roles", ("role", "read", "write", "rights"), endpoints, timeout_s, as_json)
 
 
 @click.group()
@@ -194,16 +194,16 @@ def create(
       fastkv token create backup-job --ttl 90d --note "nightly backups"
     """
     name, secret = secrets.token_hex(6), secrets.token_urlsafe(SECRET_BYTES)
-    ends_ms = 0 if ttl_s is None else int((time.time() + ttl_s) * 1000)
+    expires_ms = 0 if ttl_s is None else int((time.time() + ttl_s) * 1000)
     sha256 = hashlib.sha256(secret.encode()).hexdigest()
-    asked = {"set": "token", "name": name, "user": user_name, "sha256": sha256, "ends_ms": ends_ms, "note": note}
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
-        kv.admin({"do": "rules", **asked})
-    made = f"{name}.{secret}"
+    request = {"set": "token", "name": name, "user": user_name, "sha256": sha256, "ends_ms": expires_ms, "note": note}
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        kv.admin({"do": "rules", **request})
+    credential = f"{name}.{secret}"
     if as_json:
-        say_json({"token": made, "ends_ms": ends_ms or None})
+        print_json({"token": credential, "ends_ms": expires_ms or None})
     else:
-        click.echo(made)
+        click.echo(credential)
 
 
 @token.command(name="remove")
@@ -216,7 +216,7 @@ def remove_token(name: str, endpoints: str, timeout_s: float, as_json: bool) -> 
     Example:
       fastkv token remove 3f9a01c2b7de
     """
-    _change({"remove": "token", "name": name}, endpoints, timeout_s, as_json)
+    _change_rules({"remove": "token", "name": name}, endpoints, timeout_s, as_json)
 
 
 @token.command(name="list")
@@ -228,7 +228,7 @@ def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv token list
     """
-    _show("tokens", ("token", "user", "ends_ms", "note"), endpoints, timeout_s, as_json)
+    _list("tokens", ("token", "user", "ends_ms", "note"), endpoints, timeout_s, as_json)
 
 
 def _password(name: str) -> str:
@@ -244,23 +244,23 @@ def _password(name: str) -> str:
     return password
 
 
-def _change(asked: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, **options: Any) -> None:
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, **options) as kv:
-        kv.admin({"do": "rules", **asked})
+def _change_rules(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, **options: Any) -> None:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, **options) as kv:
+        kv.admin({"do": "rules", **request})
     if as_json:
-        say_json({"done": True})
+        print_json({"done": True})
     else:
-        click.echo(f"{asked.get('set') or asked['remove']} {asked['name']}: done")
+        click.echo(f"{request.get('set') or request['remove']} {request['name']}: done")
 
 
-def _show(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float, as_json: bool) -> None:
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float, as_json: bool) -> None:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         found = kv.admin({"do": "access"})[what]
     if as_json:
-        say_json({what: found})
+        print_json({what: found})
         return
 
     def cell(value: object) -> str:
         return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
 
-    table(columns, [((name, *(cell(each[column]) for column in columns[1:])), None) for name, each in found.items()])
+    print_table(columns, [((name, *(cell(each[column]) for column in columns[1:])), None) for name, each in found.items()])

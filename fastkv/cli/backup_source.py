@@ -11,8 +11,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
-from fastkv.cli.client_factory import credentials, encryption
-from fastkv.cli.node_status import ask_status_of
+from fastkv.cli.client_factory import credentials, tls_context
+from fastkv.cli.node_status import fetch_statuses
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.client.backup import Download
 from fastkv.client.loops import new_event_loop
@@ -25,7 +25,7 @@ T = TypeVar("T")
 CONNECT_TIMEOUT_S = 3.0
 
 
-def fetch(
+def fetch_backup(
     endpoints: str,
     directory: Path,
     name: Callable[[Any], Path],
@@ -38,10 +38,10 @@ def fetch(
 
     Unavailable where no node can make one; WrongCluster; and what `backup_files.receive_backup` raises.
     """
-    settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=encryption())
+    settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=tls_context())
     settings = replace(settings, credentials=credentials())
     failures: dict[str, FastKVError] = {}
-    for address, lag_ms in _run(_in_order(parse_endpoints(endpoints))):
+    for address, lag_ms in _run(_rank_sources(parse_endpoints(endpoints))):
         try:
             download = _run(Download.open(address, settings, stale=stale, timeout_s=timeout_s))
         except (NotDone, WrongCluster) as error:
@@ -65,9 +65,9 @@ def _run(coroutine: Coroutine[Any, Any, T]) -> T:
         return runner.run(coroutine)
 
 
-async def _in_order(addresses: list[Address]) -> list[tuple[Address, int]]:
+async def _rank_sources(addresses: list[Address]) -> list[tuple[Address, int]]:
     """Return healthy followers, then healthy leaders, then the rest, each with the lag of the time that it reports."""
-    statuses = await ask_status_of(addresses, CONNECT_TIMEOUT_S)
+    statuses = await fetch_statuses(addresses, CONNECT_TIMEOUT_S)
 
     def rank(address: Address) -> int:
         status = statuses[str(address)]

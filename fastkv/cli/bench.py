@@ -10,8 +10,8 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NumberRange, consistency_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, fail, reported, say_json
-from fastkv.cli.progress import progress
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.progress import progress_bar
 from fastkv.client.results import ConsistencyName
 
 LEADER_TIMEOUT_S = 5.0
@@ -79,35 +79,35 @@ def bench(
     from fastkv._core.loadgen.redis_workload import RedisWorkload
     from fastkv._core.loadgen.workload import Workload
     from fastkv.cli import litter
-    from fastkv.cli.client_factory import load_options
+    from fastkv.cli.client_factory import loadgen_options
     from fastkv.cli.node_status import leader_address
     from fastkv.client.marshalling import consistency_code
     from fastkv.loadgen import runner
 
     total = count if count is not None else (DEFAULT_COUNT if seconds is None else runner.UNLIMITED_COUNT)
     mix, distribution = runner.MIXES[workload]
-    signed_in = load_options()
+    client_options = loadgen_options()
     try:
-        asked = (RedisWorkload if redis else Workload)(
+        operations = (RedisWorkload if redis else Workload)(
             mix, distribution=distribution, keys=keys, value_bytes=value_bytes, seed=seed,
             consistency=int(consistency_code(consistency)),
         )  # fmt: skip
     except ValueError as error:
         fail(str(error), "USAGE", Exit.USAGE, as_json=as_json)
-    with reported(as_json=as_json):
+    with exit_on_error(as_json=as_json):
         leader = str(leader_address(endpoints, LEADER_TIMEOUT_S))
         writes = fill_first or not WRITES.isdisjoint(mix)
-        with litter.removed(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
+        with litter.deleting_created_keys(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
             try:
                 if fill_first:
-                    with progress("fill", quiet=as_json) as report:
+                    with progress_bar("fill", quiet=as_json) as report:
                         filled = lambda done: report(done, keys)  # noqa: E731
-                        runner.fill(leader, keys=keys, value_bytes=value_bytes, on_progress=filled, **signed_in)
+                        runner.fill(leader, keys=keys, value_bytes=value_bytes, on_progress=filled, **client_options)
                 bound = None if total == runner.UNLIMITED_COUNT else total
-                with progress(workload, quiet=as_json) as report:
+                with progress_bar(workload, quiet=as_json) as report:
                     result = runner.run(
                         leader,
-                        asked,
+                        operations,
                         connections=connections,
                         depth=depth,
                         count=total,
@@ -115,7 +115,7 @@ def bench(
                         max_seconds=seconds if seconds is not None else DEFAULT_LIMIT_S,
                         seed=seed,
                         on_progress=lambda done: report(done, bound),
-                        **signed_in,
+                        **client_options,
                     )
             except OSError as error:
                 fail(f"cannot reach the leader at {leader}: {error}", "NO_LEADER", Exit.UNREACHABLE, as_json=as_json)
@@ -124,13 +124,13 @@ def bench(
             result.update(workload=workload, leader=leader, connections=connections, depth=depth, rate=rate)
             result["protocol"] = "redis" if redis else "fastkv"
             if as_json:
-                say_json(result)
+                print_json(result)
             else:
                 _show(result, keys, value_bytes)
-    sys.exit(_verdict(result))
+    sys.exit(_exit_status(result))
 
 
-def _verdict(result: dict[str, Any]) -> Exit:
+def _exit_status(result: dict[str, Any]) -> Exit:
     """Return FAILED if any operation failed, otherwise DONE."""
     failed = sum(result["errors"].values()) + result["lost"] + result["unanswered"] + result["unexpected"]
     failed += result["unsent"]
@@ -147,9 +147,9 @@ def _show(result: dict[str, Any], keys: int, value_bytes: int) -> None:
     click.echo(f"  {result['throughput']:,.0f} operations/s ({result['count']:,} in {result['seconds']:.2f} s)")
     _show_latency(result["latency_us"])
     if len(result["operations"]) > 1:
-        for kind, said in result["operations"].items():
-            click.echo(f"  {kind}: {said['count']:,}")
-            _show_latency(said["latency_us"], "  ")
+        for kind, stats in result["operations"].items():
+            click.echo(f"  {kind}: {stats['count']:,}")
+            _show_latency(stats["latency_us"], "  ")
     for name in ("missing", "forwarded", "lost", "unanswered", "unsent", "unexpected"):
         if result[name]:
             click.echo(f"  {name}: {result[name]:,}")

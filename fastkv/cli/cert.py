@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from fastkv.cli.options import GivenPath, config_option, json_option
-from fastkv.cli.output import reported, say_json
+from fastkv.cli.options import NonEmptyPath, config_option, json_option
+from fastkv.cli.output import exit_on_error, print_json
 from fastkv.errors import FastKVError
 
 YEAR_DAYS = 365
 directory_option = click.option(
-    "--dir", "directory", type=GivenPath(file_okay=False), default=Path("certs"), show_default=True,
+    "--dir", "directory", type=NonEmptyPath(file_okay=False), default=Path("certs"), show_default=True,
     help="Where the authority is, and where the files go.",
 )  # fmt: skip
 
@@ -46,8 +46,8 @@ class BadCertificateError(FastKVError):
 
 
 @contextlib.contextmanager
-def _explained(*, as_json: bool) -> Iterator[None]:
-    with reported(as_json=as_json):
+def _certificate_errors(*, as_json: bool) -> Iterator[None]:
+    with exit_on_error(as_json=as_json):
         try:
             yield
         except FileExistsError as error:
@@ -58,11 +58,11 @@ def _explained(*, as_json: bool) -> Iterator[None]:
             raise BadCertificateError(str(error)) from None
 
 
-def _say(made: Path, *, as_json: bool) -> None:
+def _print_created(certificate: Path, *, as_json: bool) -> None:
     if as_json:
-        say_json({"certificate": str(made), "key": str(made.with_suffix(".key"))})
+        print_json({"certificate": str(certificate), "key": str(certificate.with_suffix(".key"))})
     else:
-        click.echo(f"{made} and {made.with_suffix('.key')} are made")
+        click.echo(f"{certificate} and {certificate.with_suffix('.key')} are made")
 
 
 @click.group()
@@ -97,9 +97,9 @@ def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
     """
     from fastkv.net.ca import CA_CERT, CertificateAuthority
 
-    with _explained(as_json=as_json):
+    with _certificate_errors(as_json=as_json):
         CertificateAuthority.create(directory, name, days)
-    _say(directory / CA_CERT, as_json=as_json)
+    _print_created(directory / CA_CERT, as_json=as_json)
 
 
 @cert.command()
@@ -132,14 +132,14 @@ def node(
     from fastkv.config import load_file
     from fastkv.net.ca import CertificateAuthority
 
-    with reported(as_json=as_json):
+    with exit_on_error(as_json=as_json):
         configured = load_file(config)[0].cluster
-    own = [str(address.raft.host) for name, address in configured.nodes.items() if name == node_id or node_id == "*"]
-    if config is not None and not own:
+    own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if name == node_id or node_id == "*"]
+    if config is not None and not own_hosts:
         raise click.BadParameter(f"{config} knows no node {node_id!r}", param_hint="NODE_ID")
-    with _explained(as_json=as_json):
-        made = CertificateAuthority.open(directory).node(cluster or configured.name, node_id, [*hosts, *own], days)
-    _say(made, as_json=as_json)
+    with _certificate_errors(as_json=as_json):
+        certificate = CertificateAuthority.open(directory).node(cluster or configured.name, node_id, [*hosts, *own_hosts], days)
+    _print_created(certificate, as_json=as_json)
 
 
 @cert.command()
@@ -156,6 +156,6 @@ def client(name: str, days: int, directory: Path, as_json: bool) -> None:
     """
     from fastkv.net.ca import CertificateAuthority
 
-    with _explained(as_json=as_json):
-        made = CertificateAuthority.open(directory).client(name, days)
-    _say(made, as_json=as_json)
+    with _certificate_errors(as_json=as_json):
+        certificate = CertificateAuthority.open(directory).client(name, days)
+    _print_created(certificate, as_json=as_json)

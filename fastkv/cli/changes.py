@@ -6,12 +6,12 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options, ttl_option
-from fastkv.cli.output import argument_bytes, as_fields, reported, say_json
-from fastkv.cli.raw_args import TextCommand, value_bytes
+from fastkv.cli.output import argument_bytes, as_fields, exit_on_error, print_json
+from fastkv.cli.raw_args import RawArgsCommand, value_bytes
 from fastkv.wire.counter import HIGH, LOW
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("key")
 @click.argument("revision", type=click.IntRange(min=0, max=(1 << 64) - 1))
 @click.argument("value")
@@ -31,15 +31,15 @@ def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, a
       fastkv cas leader 17 node-b
     """
     name, data = argument_bytes(key), value_bytes(value)
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         stored = kv.put(name, data, if_revision=revision)
     if as_json:
-        say_json({**as_fields("key", name), "revision": stored})
+        print_json({**as_fields("key", name), "revision": stored})
     else:
         click.echo(f"revision {stored}")
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("key")
 @click.option("--by", type=click.IntRange(LOW, HIGH), default=1, show_default=True, metavar="N",
               help="How much to add; may be negative.")  # fmt: skip
@@ -59,15 +59,15 @@ def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: floa
       fastkv incr logins:john --ttl 1h
     """
     name = argument_bytes(key)
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         number = kv.incr(name, by, ttl=ttl_s)
     if as_json:
-        say_json({**as_fields("key", name), "value": str(number), "number": number, "revision": number.revision})
+        print_json({**as_fields("key", name), "value": str(number), "number": number, "revision": number.revision})
     else:
         click.echo(str(number))
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("key")
 @click.argument("value")
 @ttl_option
@@ -84,9 +84,9 @@ def append(key: str, value: str, ttl_s: float | None, endpoints: str, timeout_s:
       fastkv append journal - < today.txt
     """
     name, data = argument_bytes(key), value_bytes(value)
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         length = kv.append(name, data, ttl=ttl_s)
     if as_json:
-        say_json({**as_fields("key", name), "value_bytes": length, "revision": length.revision})
+        print_json({**as_fields("key", name), "value_bytes": length, "revision": length.revision})
     else:
         click.echo(f"{length} bytes")

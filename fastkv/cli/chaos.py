@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.chaos_runs import COMMANDS, MODES
-from fastkv.cli.options import GivenPath, json_option
-from fastkv.cli.output import Exit, fail, say_json
+from fastkv.cli.options import NonEmptyPath, json_option
+from fastkv.cli.output import Exit, fail, print_json
 
 if TYPE_CHECKING:
     from fastkv.chaos.report import Report
@@ -47,7 +47,7 @@ for command in COMMANDS:
 
 
 @chaos.command()
-@click.argument("history", type=GivenPath())
+@click.argument("history", type=NonEmptyPath())
 @click.option("--max-steps", type=click.IntRange(min=1), metavar="N",
               help="Steps of the search for each key. [default: as many as the key's operations deserve]")  # fmt: skip
 @json_option
@@ -75,7 +75,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
     if report.answered == 0:
         fail(f"{history} has no answered operation", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
     if as_json:
-        say_json(_as_json(report))
+        print_json(_as_json(report))
     else:
         for line in report.lines():
             click.echo(line)

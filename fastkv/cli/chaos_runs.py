@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import GivenPath, NumberRange, json_option
-from fastkv.cli.output import Exit, fail, reported, say_json
+from fastkv.cli.options import NonEmptyPath, NumberRange, json_option
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 
 if TYPE_CHECKING:
     from fastkv.chaos.run import Plan
@@ -29,7 +29,7 @@ DEFAULT_OUTPUT = Path("data") / "chaos"
 SEED_LIMIT = 1 << 32
 
 
-def _command(mode: str, text: str) -> click.Command:
+def _mode_command(mode: str, text: str) -> click.Command:
     @click.command(name=mode, help=f"{text}\n\n\b\nExample:\n  fastkv chaos {mode} --seconds 60 --seed 7 --json")
     @click.option("--seconds", type=NumberRange(1, 86_400), default=120.0, show_default=True,
                   help="How long clients and faults are at work; longer if a verdict needs it.")  # fmt: skip
@@ -38,21 +38,21 @@ def _command(mode: str, text: str) -> click.Command:
     @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
     @click.option("--network", type=click.Choice(["proxies", "namespaces"]), default="proxies", show_default=True,
                   help="How links are cut: proxies need no rights, namespaces drop packets and need root.")  # fmt: skip
-    @click.option("--output", type=GivenPath(file_okay=False), metavar="DIR",
+    @click.option("--output", type=NonEmptyPath(file_okay=False), metavar="DIR",
                   help="Where history, verdict and chart go. [default: data/chaos/MODE-SEED]")  # fmt: skip
     @json_option
     def command(
         seconds: float, seed: int | None, nodes: str, network: str, output: Path | None, as_json: bool
     ) -> None:
-        _run(mode, seconds, seed, int(nodes), network, output, as_json)
+        _run_mode(mode, seconds, seed, int(nodes), network, output, as_json)
 
     return command
 
 
-COMMANDS = [_command(mode, text) for mode, text in MODES.items()]
+COMMANDS = [_mode_command(mode, text) for mode, text in MODES.items()]
 
 
-def _run(
+def _run_mode(
     mode: str, seconds: float, seed: int | None, nodes: int, network: str, output: Path | None, as_json: bool
 ) -> None:
     require_server()
@@ -61,28 +61,28 @@ def _run(
     from fastkv.chaos.run import Plan
 
     seed = random.randrange(SEED_LIMIT) if seed is None else seed
-    with reported(as_json=as_json):
+    with exit_on_error(as_json=as_json):
         try:
             if network == "namespaces":
                 namespaces.check()
                 namespaces.enter()
-            directory = _directory(output, f"{mode}-{seed}")
-            verdict = _carried_out(Plan(mode, seconds, seed, nodes, network, directory))
+            directory = _output_directory(output, f"{mode}-{seed}")
+            verdict = _execute(Plan(mode, seconds, seed, nodes, network, directory))
         except MissingError as missing:
             fail(str(missing), missing.code, Exit.USAGE, as_json=as_json)
         except OSError as error:
             fail(f"cannot run: {error}", "FAILED", Exit.FAILED, as_json=as_json)
         except KeyboardInterrupt:
             fail("stopped before its end: nothing was judged", "INTERRUPTED", Exit.FAILED, as_json=as_json)
-    described = {**verdict.as_dict(), "mode": mode, "seed": seed, "nodes": nodes, "network": network}
+    summary = {**verdict.as_dict(), "mode": mode, "seed": seed, "nodes": nodes, "network": network}
     if as_json:
-        say_json({**described, "directory": str(directory)})
+        print_json({**summary, "directory": str(directory)})
     else:
-        _show(described, directory)
+        _print_summary(summary, directory)
     sys.exit(Exit.DONE if verdict.passed else Exit.FAILED)
 
 
-def _directory(output: Path | None, name: str) -> Path:
+def _output_directory(output: Path | None, name: str) -> Path:
     """Return an empty output directory, creating it if needed, so that two runs never share one."""
     if output is None:
         names = itertools.chain((name,), (f"{name}-{number}" for number in itertools.count(2)))
@@ -93,7 +93,7 @@ def _directory(output: Path | None, name: str) -> Path:
     return output.absolute()
 
 
-def _carried_out(plan: Plan) -> Judgement:
+def _execute(plan: Plan) -> Judgement:
     """Execute the run on a new event loop. Raises KeyboardInterrupt on Ctrl-C or SIGTERM."""
     import uvloop
 
@@ -111,9 +111,9 @@ def _carried_out(plan: Plan) -> Judgement:
             signal.signal(signal.SIGTERM, before)
 
 
-def _show(said: dict[str, Any], directory: Path) -> None:
+def _print_summary(summary: dict[str, Any], directory: Path) -> None:
     """Print the human-readable result of a run."""
-    figures = said["figures"]
+    figures = summary["figures"]
     gap = figures["median_gap_after_leader_kill_ms"]
     faults = ", ".join(f"{kind} {count}" for kind, count in sorted(figures["faults"].items()))
     lines = {
@@ -130,14 +130,14 @@ def _show(said: dict[str, Any], directory: Path) -> None:
         "faults": f"{faults}; {figures['faults_without_effect']} without effect",
         "left in": str(directory),
     }  # fmt: skip
-    click.echo(f"{said['mode']}, seed {said['seed']}, {said['nodes']} nodes, {figures['seconds']:.0f} s")
+    click.echo(f"{summary['mode']}, seed {summary['seed']}, {summary['nodes']} nodes, {figures['seconds']:.0f} s")
     for name, text in lines.items():
         click.echo(f"  {name:<20} {text}")
-    for text in said["violations"]:
+    for text in summary["violations"]:
         click.echo(click.style(f"  violation: {text}", fg="red"))
-    for text in said["missing"]:
+    for text in summary["missing"]:
         click.echo(click.style(f"  too little: {text}", fg="yellow"))
-    if said["explanation"]:
-        click.echo(said["explanation"])
-    colour = {"PASS": "green", "FAIL": "red"}.get(said["outcome"], "yellow")
-    click.echo(click.style(said["outcome"], fg=colour, bold=True))
+    if summary["explanation"]:
+        click.echo(summary["explanation"])
+    colour = {"PASS": "green", "FAIL": "red"}.get(summary["outcome"], "yellow")
+    click.echo(click.style(summary["outcome"], fg=colour, bold=True))

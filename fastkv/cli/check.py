@@ -12,13 +12,13 @@ from typing import Any
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import GivenPath, check_endpoints, config_option, json_option, timeout_option
-from fastkv.cli.output import Exit, fail, reported, say_json
+from fastkv.cli.options import NonEmptyPath, check_endpoints, config_option, json_option, timeout_option
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 from fastkv.config import load_config
 from fastkv.errors import ConfigError, DirectoryInUse, FastKVError, NoDataDirectory, NotReadable
 from fastkv.wire.members import MemberStatus
 
-directory_argument = click.argument("directory", type=GivenPath(file_okay=False))
+directory_argument = click.argument("directory", type=NonEmptyPath(file_okay=False))
 
 
 @click.command()
@@ -42,17 +42,17 @@ def check(directory: Path, config: Path | None, as_json: bool) -> None:
     require_server()
     from fastkv.offline.report import examine
 
-    with reported(as_json=as_json), _usable(as_json):
-        described = examine(directory)
-        tables = described["postgres"] = _tables(described["identity"], config)
+    with exit_on_error(as_json=as_json), _directory_errors(as_json):
+        report = examine(directory)
+        tables = report["postgres"] = _tables(report["identity"], config)
     problem = tables and tables["problem"]
     if as_json:
-        say_json(described)
+        print_json(report)
     else:
-        _show(described)
-        if not (problem and described["whole"]):
-            _show_damages(described)
-    sys.exit(Exit.DONE if described["whole"] and not problem else Exit.FAILED)
+        _show(report)
+        if not (problem and report["whole"]):
+            _show_corruption(report)
+    sys.exit(Exit.DONE if report["whole"] and not problem else Exit.FAILED)
 
 
 def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, Any] | None:
@@ -97,12 +97,12 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
       fastkv repair data/cluster/node-2 --yes --endpoints localhost:9001,localhost:9003
     """
     require_server()
-    from fastkv.offline.report import repair as set_damage_aside
+    from fastkv.offline.report import repair as repair_directory
 
-    def decide(described: dict[str, Any]) -> bool:
+    def decide(report: dict[str, Any]) -> bool:
         if not as_json:
-            _show_damages(described)
-        refused = described["repair"]["refused"]
+            _show_corruption(report)
+        refused = report["repair"]["refused"]
         if refused:
             fail(refused, "CANNOT_REPAIR", Exit.FAILED, as_json=as_json)
         if yes:
@@ -111,26 +111,26 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
             fail("nothing was changed: say --yes to do it", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
         return click.confirm("Set these files aside?")
 
-    with reported(as_json=as_json), _usable(as_json):
+    with exit_on_error(as_json=as_json), _directory_errors(as_json):
         try:
-            described = set_damage_aside(directory, decide)
+            report = repair_directory(directory, decide)
         except OSError as error:
             fail(f"the files cannot be set aside: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
-        done = described["whole"] or "set_aside_in" in described
-        if done and described["repair"]["new_member"] and endpoints:
-            described["added"] = _replace_member(described, endpoints, timeout_s)
+        done = report["whole"] or "set_aside_in" in report
+        if done and report["repair"]["new_member"] and endpoints:
+            report["added"] = _replace_member(report, endpoints, timeout_s)
     if as_json:
-        say_json(described)
+        print_json(report)
     else:
-        _show_repaired(described, added=bool(described.get("added")))
+        _show_repaired(report, added=bool(report.get("added")))
     sys.exit(Exit.DONE if done else Exit.USAGE)
 
 
-def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberStatus]:
+def _replace_member(report: dict[str, Any], endpoints: str, timeout_s: float) -> list[MemberStatus]:
     """Remove the node from its cluster, add it as a new member, and return the resulting members."""
     from fastkv.cli.client_factory import connect
 
-    node_id = (described["identity"] or {}).get("node_id", "")
+    node_id = (report["identity"] or {}).get("node_id", "")
     with connect(endpoints, timeout=timeout_s) as kv:
         members: dict[str, MemberStatus] = {member["id"]: member for member in kv.admin({"do": "members"})["members"]}
         known = members.get(node_id)
@@ -145,18 +145,18 @@ def _replace_member(described: dict[str, Any], endpoints: str, timeout_s: float)
     return added
 
 
-def _show(described: dict[str, Any]) -> None:
-    identity, log, store = described["identity"], described["log"], described["store"]
-    whose = "{node_id} of cluster {cluster}, disk {disk}".format(**identity) if identity else "not known"
-    _line("node", whose)
-    for member in described["members"]:
+def _show(report: dict[str, Any]) -> None:
+    identity, log, store = report["identity"], report["log"], report["store"]
+    owner = "{node_id} of cluster {cluster}, disk {disk}".format(**identity) if identity else "not known"
+    _line("node", owner)
+    for member in report["members"]:
         _line("member", f"{member['id']}, {member['role']}, {member['raft']}")
     voted = f", voted for {log['vote']}" if log["vote"] else ""
     _line("log", f"entries {log['base_index'] + 1} to {log['last_index']}, term {log['term']}{voted}")
     for segment in log["segments"]:
-        held = "entries {first_index} to {last_index} of terms {first_term} to {last_term}".format(**segment)
-        held = f"{segment['records']} records, {held if segment['first_index'] else 'no entries'}"
-        text = held if segment["begun"] else "not begun"
+        contents = "entries {first_index} to {last_index} of terms {first_term} to {last_term}".format(**segment)
+        contents = f"{segment['records']} records, {contents if segment['first_index'] else 'no entries'}"
+        text = contents if segment["begun"] else "not begun"
         _line("", f"{segment['file']}: {segment['bytes']:,} bytes, {text}")
     if log["torn"]:
         _line("", f"{log['torn']['file']} at byte {log['torn']['offset']}: {log['torn']['means']}")
@@ -166,41 +166,41 @@ def _show(described: dict[str, Any]) -> None:
     _line("", f"{store['file']}: {store['bytes']:,} bytes, state hash {store['state_hash']}, {checked}")
     if store["awaits_snapshot"]:
         _line("", "was set aside by a repair; the node fetches a snapshot when it is started")
-    for copy in described["snapshots"]:
+    for copy in report["snapshots"]:
         _line("snapshot", f"{copy['file']}: entry {copy['applied_index']}, {copy['bytes']:,} bytes, {copy['state']}")
-    if tables := described["postgres"]:
-        held = "schema {schema} at {place}: applied up to entry {applied_index}, {keys:,} keys, content checked"
-        _line("postgres", tables["problem"] or held.format(**tables), fg="red" if tables["problem"] else None)
+    if tables := report["postgres"]:
+        contents = "schema {schema} at {place}: applied up to entry {applied_index}, {keys:,} keys, content checked"
+        _line("postgres", tables["problem"] or contents.format(**tables), fg="red" if tables["problem"] else None)
 
 
-def _show_damages(described: dict[str, Any]) -> None:
-    for damage in described["damages"]:
+def _show_corruption(report: dict[str, Any]) -> None:
+    for damage in report["damages"]:
         _line("DAMAGED", f"{damage['file']} at byte {damage['offset']}: {damage['what']}", fg="red")
         _line("", f"{damage['means']}")
-    if described["whole"]:
+    if report["whole"]:
         _line("whole", "no damage was found", fg="green")
         return
-    planned = described["repair"]
+    planned = report["repair"]
     if planned["refused"]:
         _line("repair", planned["refused"])
         return
-    _line("repair", f"`fastkv repair {described['path']}` sets aside {', '.join(planned['set_aside'])}; then")
+    _line("repair", f"`fastkv repair {report['path']}` sets aside {', '.join(planned['set_aside'])}; then")
     _line("", planned["then"])
 
 
-def _show_repaired(described: dict[str, Any], *, added: bool) -> None:
-    if described["whole"]:
+def _show_repaired(report: dict[str, Any], *, added: bool) -> None:
+    if report["whole"]:
         _line("whole", "there is nothing to repair", fg="green")
         return
-    if "set_aside_in" not in described:
+    if "set_aside_in" not in report:
         _line("repair", "nothing was changed")
         return
-    _line("done", f"what is damaged is in {described['set_aside_in']}", fg="green")
-    if not described["repair"]["new_member"] or added:
+    _line("done", f"what is damaged is in {report['set_aside_in']}", fg="green")
+    if not report["repair"]["new_member"] or added:
         _line("now", "start the node" + ("; it has been removed, and added as a new member" if added else ""))
         return
-    node_id = (described["identity"] or {}).get("node_id", "NODE_ID")
-    raft = next((member["raft"] for member in described["members"] if member["id"] == node_id), "") or "HOST:PORT"
+    node_id = (report["identity"] or {}).get("node_id", "NODE_ID")
+    raft = next((member["raft"] for member in report["members"] if member["id"] == node_id), "") or "HOST:PORT"
     _line("now", "replace the member, and start the node:")
     _line("", f"fastkv member remove {node_id}")
     _line("", f"fastkv member add {node_id} {raft}")
@@ -211,7 +211,7 @@ def _line(heading: str, text: str, fg: str | None = None) -> None:
 
 
 @contextlib.contextmanager
-def _usable(as_json: bool) -> Iterator[None]:
+def _directory_errors(as_json: bool) -> Iterator[None]:
     """Exit with a usage error if the data directory is missing, unreadable or in use."""
     try:
         yield

@@ -20,11 +20,11 @@ SYSTEM = "system"
 """The `--ca` value that selects the system trust store."""
 
 
-def encryption() -> ssl.SSLContext | None:
+def tls_context() -> ssl.SSLContext | None:
     """Return the TLS context for the options, or None for plain text. Raises UsageError if they are invalid."""
     context = click.get_current_context(silent=True)
-    given = context.meta if context else {}
-    ca, cert, key = (given.get(f"fastkv.{name}") for name in ("ca_file", "cert_file", "key_file"))
+    meta = context.meta if context else {}
+    ca, cert, key = (meta.get(f"fastkv.{name}") for name in ("ca_file", "cert_file", "key_file"))
     if ca is None and (cert or key):
         raise click.UsageError("--cert and --key need --ca: whom to believe")
     if key and not cert:
@@ -71,13 +71,13 @@ def _read_secret(file: Path) -> str:
     return file.read_text(encoding="utf-8").rstrip("\r\n")
 
 
-def load_options() -> dict[str, Any]:
+def loadgen_options() -> dict[str, Any]:
     """Return the `tls` and `credentials` arguments for the load generator."""
     from fastkv.loadgen.tls import LoadTls
 
-    context = encryption()      # validates the certificate files
-    given = click.get_current_context().meta
-    ca, cert, key = (given.get(f"fastkv.{name}") or "" for name in ("ca_file", "cert_file", "key_file"))
+    context = tls_context()      # validates the certificate files
+    meta = click.get_current_context().meta
+    ca, cert, key = (meta.get(f"fastkv.{name}") or "" for name in ("ca_file", "cert_file", "key_file"))
     if ca == SYSTEM:
         ca = ssl.get_default_verify_paths().cafile or ""
     return {"tls": LoadTls(ca, cert, key) if context else None, "credentials": credentials()}
@@ -87,9 +87,9 @@ def connect(endpoints: str, **options: Any) -> Client:
     """Return a client, like `fastkv.connect`. Credentials are looked up only if `options` has none."""
     if "credentials" not in options:
         options["credentials"] = credentials()
-    return connect_client(endpoints, **{"tls": encryption() or False, **options})
+    return connect_client(endpoints, **{"tls": tls_context() or False, **options})
 
 
 def async_client(endpoints: str, **options: Any) -> AsyncClient:
     """Return an asyncio client."""
-    return AsyncClient(endpoints, tls=encryption() or False, credentials=credentials(), **options)
+    return AsyncClient(endpoints, tls=tls_context() or False, credentials=credentials(), **options)

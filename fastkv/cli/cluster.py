@@ -13,7 +13,7 @@ from fastkv.cli.installation import require_server
 from fastkv.cli.local_cluster import detached
 from fastkv.cli.local_cluster.plan import (
     DEFAULT_CLUSTER,
-    Plan,
+    ClusterPlan,
     check_members,
     check_ports,
     clean,
@@ -23,7 +23,7 @@ from fastkv.cli.local_cluster.plan import (
 from fastkv.cli.local_cluster.running import running_nodes
 from fastkv.cli.local_cluster.supervisor import supervise
 from fastkv.cli.options import (
-    GivenPath,
+    NonEmptyPath,
     NumberRange,
     config_option,
     data_dir_option,
@@ -33,8 +33,8 @@ from fastkv.cli.options import (
     log_level_option,
     timeout_option,
 )
-from fastkv.cli.output import Exit, fail, reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.tables import print_table
 from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
 
@@ -104,7 +104,7 @@ def up(
         raise click.UsageError("--json needs --detach: in the foreground there are the nodes' logs")
     levels = (("--log-level", log_level), ("--log-format", log_format))
     serve_options = tuple(part for option, value in levels if value is not None for part in (option, value))
-    with reported(as_json=as_json):
+    with exit_on_error(as_json=as_json):
         plan = make_plan(
             os.environ,
             config=config,
@@ -120,15 +120,15 @@ def up(
         if clean_first:
             for removed in (*clean_postgres(plan), *clean(plan)):
                 if not as_json:
-                    _say(f"removed {removed}")
+                    _announce(f"removed {removed}")
         check_members(plan)
         if not detach:
-            status = supervise(plan, say=_say, ready=lambda leader: _introduce(plan, leader), deadline_s=deadline_s)
+            status = supervise(plan, announce=_announce, ready=lambda leader: _print_addresses(plan, leader), deadline_s=deadline_s)
             sys.exit(status)
         _up_detached(plan, deadline_s, as_json)
 
 
-def _up_detached(plan: Plan, deadline_s: float, as_json: bool) -> None:
+def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
     try:
         detached.start(plan)
         leader = detached.wait_for_leader(plan, deadline_s=deadline_s)
@@ -143,11 +143,11 @@ def _up_detached(plan: Plan, deadline_s: float, as_json: bool) -> None:
     if as_json:
         nodes = next(iter(plan.nodes.values())).cluster.nodes
         addresses = {name: {"raft": str(node.raft), "http": str(node.http)} for name, node in nodes.items()}
-        say_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir)})
+        print_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir)})
         return
-    _introduce(plan, leader)
-    _say(f"runs in the background, logs in {plan.data_dir}; to stop it:")
-    _say(f"  fastkv cluster stop --data-dir {plan.data_dir}")
+    _print_addresses(plan, leader)
+    _announce(f"runs in the background, logs in {plan.data_dir}; to stop it:")
+    _announce(f"  fastkv cluster stop --data-dir {plan.data_dir}")
 
 
 @cluster.command()
@@ -164,7 +164,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
       fastkv cluster stop --data-dir ./data/cluster
     """
     require_server()
-    with reported(as_json=as_json):
+    with exit_on_error(as_json=as_json):
         directory = _data_dir(data_dir)
         try:
             outcome = detached.stop(directory)
@@ -177,12 +177,12 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
         message = f"not started with --detach, and left alone: {named}; Ctrl-C where they run, or `kill` stops them"
         fail(message, "FAILED", Exit.FAILED, as_json=as_json)
     if as_json:
-        say_json({"data_dir": str(directory), "nodes": outcome})
+        print_json({"data_dir": str(directory), "nodes": outcome})
     elif not outcome:
-        _say(f"nothing to stop: no cluster was started with --detach in {directory}")
+        _announce(f"nothing to stop: no cluster was started with --detach in {directory}")
     else:
-        for name, became in outcome.items():
-            _say(f"{name}: {became}")
+        for name, state in outcome.items():
+            _announce(f"{name}: {state}")
     if "still running" in outcome.values():
         sys.exit(Exit.FAILED)
 
@@ -191,7 +191,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
 @endpoints_option
 @click.option(
     "--data-dir",
-    type=GivenPath(file_okay=False),
+    type=NonEmptyPath(file_okay=False),
     help="Ask the cluster that was started here with --detach, instead of --endpoints.",
 )
 @timeout_option
@@ -206,7 +206,7 @@ def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: boo
       fastkv cluster status
       fastkv cluster status --endpoints localhost:9101,localhost:9102,localhost:9103 --json
     """
-    with reported(as_json=as_json):
+    with exit_on_error(as_json=as_json):
         if data_dir is not None:
             started = detached.read_record(data_dir)
             if not started:
@@ -216,39 +216,39 @@ def status(endpoints: str, data_dir: Path | None, timeout_s: float, as_json: boo
                 )
                 fail(message, "FAILED", Exit.FAILED, as_json=as_json)
             endpoints = ",".join(str(node.raft) for node in started.values())
-        view = _ask(endpoints, timeout_s)
+        view = _cluster_view(endpoints, timeout_s)
     if as_json:
-        say_json(view)
+        print_json(view)
     else:
         _show(view)
     sys.exit(Exit.DONE if view["leader"] else Exit.UNREACHABLE)
 
 
-def _ask(endpoints: str, timeout_s: float) -> dict[str, Any]:
+def _cluster_view(endpoints: str, timeout_s: float) -> dict[str, Any]:
     """Return each member's own status and the leader that the members report."""
     # Imported here because `up` and `stop` do not need the client.
-    from fastkv.cli.node_status import ask_members, leader_among, own_state
+    from fastkv.cli.node_status import leader_among, member_statuses, own_state
 
-    answers = ask_members(endpoints, timeout_s)
+    results = member_statuses(endpoints, timeout_s)
     nodes: dict[str, dict[str, Any]] = {}
-    for endpoint, answer in answers.items():
-        if isinstance(answer, FastKVError):
+    for endpoint, result in results.items():
+        if isinstance(result, FastKVError):
             unreachable = {"id": None, "address": endpoint, "state": "Unreachable", "term": None}
-            nodes[endpoint] = {**unreachable, "error": str(answer)}
+            nodes[endpoint] = {**unreachable, "error": str(result)}
         else:
-            state, term = own_state(answer)
-            own = {"id": answer["local_node_id"], "address": endpoint, "state": state, "term": term}
-            nodes[endpoint] = {**own, **_versions(answer)}
-    return {"leader": leader_among(answers.values()), "nodes": list(nodes.values())}
+            state, term = own_state(result)
+            own = {"id": result["local_node_id"], "address": endpoint, "state": state, "term": term}
+            nodes[endpoint] = {**own, **_versions(result)}
+    return {"leader": leader_among(results.values()), "nodes": list(nodes.values())}
 
 
-def _versions(answer: dict[str, Any]) -> dict[str, Any]:
+def _versions(result: dict[str, Any]) -> dict[str, Any]:
     """Return a node's release, its protocol version and the cluster's protocol version; all None before 0.2.0."""
-    known = answer["nodes"].get(answer["local_node_id"], {})
+    known = result["nodes"].get(result["local_node_id"], {})
     return {
         "release": known.get("release"),
         "protocol_version": known.get("protocol_version"),
-        "cluster_protocol_version": answer.get("protocol_version"),
+        "cluster_protocol_version": result.get("protocol_version"),
     }
 
 
@@ -260,34 +260,34 @@ def _show(view: dict[str, Any]) -> None:
             "term", "release", "protocol_version",
         ))]  # fmt: skip
         rows.append((cells, style))
-    table(("node", "address", "state", "term", "release", "protocol"), rows)
+    print_table(("node", "address", "state", "term", "release", "protocol"), rows)
     for node in view["nodes"]:
         if "error" in node:
             click.echo(f"{node['address']}: {node['error']}", err=True)
     click.echo(f"leader: {view['leader'] or 'none'}")
-    spoken = {version for node in view["nodes"] if (version := node.get("cluster_protocol_version"))}
-    if spoken:
-        click.echo(f"the cluster speaks version {max(spoken)} of the protocol")
+    versions = {version for node in view["nodes"] if (version := node.get("cluster_protocol_version"))}
+    if versions:
+        click.echo(f"the cluster speaks version {max(versions)} of the protocol")
 
 
 def _data_dir(given: Path | None) -> Path:
     return (data_dir_override(given, os.environ) or Path(DEFAULT_DATA_DIR)).absolute()
 
 
-def _say(line: str) -> None:
+def _announce(line: str) -> None:
     click.echo(f"{click.style('cluster', bold=True)} | {line}")
     sys.stdout.flush()
 
 
-def _introduce(plan: Plan, leader: str) -> None:
+def _print_addresses(plan: ClusterPlan, leader: str) -> None:
     """Print the addresses of a new cluster, and three commands to try."""
     first = next(iter(plan.nodes.values()))
     addresses = first.cluster.nodes
-    _say(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} leads. Data in {plan.data_dir}")
+    _announce(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} leads. Data in {plan.data_dir}")
     for name, address in addresses.items():
-        _say(f"  {name}   http://{address.http}   raw TCP {address.raft}")
+        _announce(f"  {name}   http://{address.http}   raw TCP {address.raft}")
     one, other = addresses[first.node_id].http, list(addresses.values())[-1].http
-    _say("try:")
-    _say(f"  curl http://{one}/cluster/status")
-    _say(f"  curl -X PUT http://{one}/kv/greeting -d 'hello world'")
-    _say(f"  curl http://{other}/kv/greeting")
+    _announce("try:")
+    _announce(f"  curl http://{one}/cluster/status")
+    _announce(f"  curl -X PUT http://{one}/kv/greeting -d 'hello world'")
+    _announce(f"  curl http://{other}/kv/greeting")

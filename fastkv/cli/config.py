@@ -10,7 +10,7 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import json_option, node_options
-from fastkv.cli.output import Exit, fail, reported, say_json
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 from fastkv.config import NodeConfig, Origins, load_with_origins
 from fastkv.config.fields import rules
 from fastkv.config.settings import SECTIONS
@@ -45,31 +45,31 @@ def check(config: Path | None, as_json: bool, **flags: object) -> None:
     require_server()
     from fastkv.offline.bootstrap_check import check_first_start
 
-    with reported(as_json=as_json):
-        understood, origins = load_with_origins(config, os.environ, flags)
+    with exit_on_error(as_json=as_json):
+        node_config, origins = load_with_origins(config, os.environ, flags)
         try:
-            first = check_first_start(understood)
+            first = check_first_start(node_config)
         except OSError as error:
             fail(f"cannot start: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
-    settings = _settings(understood)
-    sources = {name: _source(name, understood, origins) for name in settings}
+    settings = _settings(node_config)
+    sources = {name: _source(name, node_config, origins) for name in settings}
     if as_json:
-        node = {"node_id": understood.node_id, "data_dir": str(understood.data_dir), "has_data": not first}
-        say_json({**node, "settings": settings, "sources": sources})
+        node = {"node_id": node_config.node_id, "data_dir": str(node_config.data_dir), "has_data": not first}
+        print_json({**node, "settings": settings, "sources": sources})
         return
     name_width, value_width = max(map(len, settings)), max(len(str(value)) for value in settings.values())
     for name, value in settings.items():
         shown = str(value).lower() if isinstance(value, bool) else str(value)
         click.echo(f"{name:<{name_width}}  {shown:<{value_width}}  {sources[name]}")
     click.echo()
-    click.echo(f"{understood.node_id} of cluster {understood.cluster.name}: {first or understood.data_dir}")
+    click.echo(f"{node_config.node_id} of cluster {node_config.cluster.name}: {first or node_config.data_dir}")
 
 
-def _settings(understood: NodeConfig) -> dict[str, Any]:
+def _settings(node_config: NodeConfig) -> dict[str, Any]:
     """Return the value of every setting, keyed by its dotted name."""
     settings: dict[str, Any] = {}
     for section, kind in SECTIONS.items():
-        values = understood.section(section)
+        values = node_config.section(section)
         settings |= {f"{section}.{key}": getattr(values, key) for key in rules(kind)}
         if section == "cluster":
             settings["cluster.data_dir"] = str(values.data_dir)
@@ -79,10 +79,10 @@ def _settings(understood: NodeConfig) -> dict[str, Any]:
     return settings
 
 
-def _source(name: str, understood: NodeConfig, origins: Origins) -> str:
+def _source(name: str, node_config: NodeConfig, origins: Origins) -> str:
     """Return the source of a setting, or of the node address that the setting is derived from."""
     if name.startswith("cluster.nodes."):
         name = name.rpartition(".")[0]
     elif name.startswith("server.") and origins.location(name) == "default":
-        name = f"cluster.nodes.{understood.node_id}"
+        name = f"cluster.nodes.{node_config.node_id}"
     return origins.location(name)

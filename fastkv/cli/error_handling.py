@@ -17,12 +17,12 @@ from typing import NoReturn, TextIO
 
 import click
 
-from fastkv.cli.output import Exit, escaped, say_error
+from fastkv.cli.output import Exit, escape_unencodable, print_error
 from fastkv.redaction import HIDDEN, redact
 
 STANDARD_ERROR = 2
 ESCAPED = "fastkv-escaped"
-NOT_WRITTEN = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
+WRITE_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 """Write errors that are caused by the output's destination."""
 
 
@@ -36,7 +36,7 @@ def prepare_streams() -> None:
     while (descriptor := os.open(os.devnull, os.O_WRONLY)) <= STANDARD_ERROR:
         pass
     os.close(descriptor)
-    codecs.register_error(ESCAPED, escaped)
+    codecs.register_error(ESCAPED, escape_unencodable)
     if sys.stdin is None:  # closed: reads must fail, but isatty() must work
         sys.stdin = open(0, closefd=False)  # noqa: SIM115 -- for good
     sys.stdout = _writer(1, sys.stdout)
@@ -48,13 +48,13 @@ def _writer(descriptor: int, before: TextIO | None) -> TextIO:
     return open(descriptor, "w", buffering=1, encoding=encoding, errors=ESCAPED, closefd=False)
 
 
-def ended(run: Callable[[], object], *, as_json: bool) -> NoReturn:
+def run_and_exit(run: Callable[[], object], *, as_json: bool) -> NoReturn:
     """Call `run`, which raises usage errors instead of printing them, and exit with the resulting status."""
     try:
         status = _status_of(run, as_json)
         sys.stdout.flush()
     except OSError as error:
-        status = _told(error, as_json)
+        status = _report_os_error(error, as_json)
     sys.exit(status)
 
 
@@ -69,7 +69,7 @@ def _status_of(run: Callable[[], object], as_json: bool) -> str | int | None:
     except click.ClickException as raised:
         error = _without_secrets(raised)
         if as_json:
-            say_error(error.format_message(), "WRONG_USAGE", as_json=True)
+            print_error(error.format_message(), "WRONG_USAGE", as_json=True)
         else:
             error.show()
         return error.exit_code
@@ -90,21 +90,21 @@ def _without_secrets(error: click.ClickException) -> click.ClickException:
     return click.UsageError(message, context) if isinstance(error, click.UsageError) else click.ClickException(message)
 
 
-def _told(error: OSError, as_json: bool) -> Exit:
+def _report_os_error(error: OSError, as_json: bool) -> Exit:
     """Report a file or output error and return the exit status. Any other OSError is a bug and is re-raised."""
     if error.filename is not None:
-        say_error(f"{os.fsdecode(error.filename)}: {error.strerror}", "FAILED", as_json=as_json)
+        print_error(f"{os.fsdecode(error.filename)}: {error.strerror}", "FAILED", as_json=as_json)
         return Exit.FAILED
-    if error.errno not in NOT_WRITTEN and error.errno != errno.EPIPE:
+    if error.errno not in WRITE_ERRNOS and error.errno != errno.EPIPE:
         raise error
-    abandon_output()
+    discard_output()
     if error.errno != errno.EPIPE:  # `fastkv scan | head` needs no message
         with contextlib.suppress(OSError):
-            say_error(f"cannot write the output: {error.strerror}", "FAILED")
+            print_error(f"cannot write the output: {error.strerror}", "FAILED")
     return Exit.FAILED
 
 
-def abandon_output() -> None:
+def discard_output() -> None:
     """Discard buffered output, because flushing it would fail again when the interpreter exits."""
     with contextlib.suppress(OSError):
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from fastkv.codec import MAX_KEY_BYTES
 
-SAFE = "nothing was done, so trying again is safe"
-UNKNOWN = "it may have been done: look (`fastkv get KEY`, `fastkv member list`) before you try again"
+SAFE_TO_RETRY = "nothing was done, so trying again is safe"
+CHECK_BEFORE_RETRY = "it may have been done: look (`fastkv get KEY`, `fastkv member list`) before you try again"
 RAISE_TIMEOUT = "--timeout SECONDS waits longer, and `fastkv inspect status` shows how each node is"
 
-ADVICE = {
+HINTS = {
     "ERROR": "",
     # command line
     "FAILED": "",
@@ -72,22 +72,22 @@ ADVICE = {
     "REMOVED": "start it with an empty data directory and --join, and add it with `fastkv member add`",
     "WRONG_DISK": "`fastkv member remove` the old one and `fastkv member add` it anew (docs/operations.md)",
     "WRONG_ADDRESS": "stop the other node of that id, or tell the cluster of a move with `fastkv member update`",
-    "SESSION_EXPIRED": UNKNOWN,
+    "SESSION_EXPIRED": CHECK_BEFORE_RETRY,
     "PARTLY_DONE": "the error names what was not done, and what may have been done: look at these before you try again",
     # not done
-    "NOT_DONE": SAFE,
+    "NOT_DONE": SAFE_TO_RETRY,
     "NO_LEADER": (
         "`fastkv cluster status` asks each node; a majority has to be up. --endpoints or FASTKV_ENDPOINTS name other "
         "nodes; `fastkv cluster up --detach` starts a cluster here"
     ),
-    "OVERLOADED": f"{SAFE}, a little later and with less at a time",
+    "OVERLOADED": f"{SAFE_TO_RETRY}, a little later and with less at a time",
     "NO_SPACE": "free room on that disk; a node that is short of it takes writes again by itself",
     "CORRUPT_STATE": "ask another node, and replace that one (docs/operations.md: A node that must not serve)",
-    "TIMEOUT": f"{SAFE}; {RAISE_TIMEOUT}",
+    "TIMEOUT": f"{SAFE_TO_RETRY}; {RAISE_TIMEOUT}",
     "CURSOR_EXPIRED": "start the scan again; limits.snapshot_ttl_s says how long one may pause",
     "CLIENT_CLOSED": "",
     # outcome unknown
-    "OUTCOME_UNKNOWN": UNKNOWN,
+    "OUTCOME_UNKNOWN": CHECK_BEFORE_RETRY,
     "PROTOCOL_ERROR": "is that a fastkv node's raw-TCP port (9001, …), and not its HTTP port (8081, …)?",
     # local clusters
     "CANNOT_START": "",
@@ -95,6 +95,6 @@ ADVICE = {
 }
 
 
-def advice(code: str) -> str:
+def hint_for(code: str) -> str:
     """Return the hint for an error code, or an empty string if it has none."""
-    return ADVICE.get(code, "")
+    return HINTS.get(code, "")

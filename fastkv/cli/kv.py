@@ -8,21 +8,21 @@ from typing import BinaryIO
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.item_format import Deadlines, item_fields, say_items
+from fastkv.cli.item_format import TtlLookup, item_fields, print_items
 from fastkv.cli.options import cluster_options, consistency_option, lease_option, revision_option, ttl_option
 from fastkv.cli.output import (
     Exit,
     argument_bytes,
     as_fields,
     escape_bytes,
+    escape_for_terminal,
+    exit_on_error,
     fail,
     on_terminal,
-    readable,
-    reported,
-    say_json,
+    print_json,
 )
 from fastkv.cli.prefix import delete_prefix
-from fastkv.cli.raw_args import TextCommand, content_of, value_bytes
+from fastkv.cli.raw_args import RawArgsCommand, read_all, value_bytes
 from fastkv.client import Item
 from fastkv.client.results import ConsistencyName
 
@@ -35,7 +35,7 @@ if_revision_option = click.option(
 prev_option = click.option("--prev", is_flag=True, help="Print the value that there was, and not the revision.")
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("key")
 @consistency_option
 @revision_option
@@ -63,20 +63,20 @@ def get(
     """
     if raw and as_json:
         raise click.UsageError("--raw and --json contradict each other")
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         item = kv.get(argument_bytes(key), consistency=consistency, revision=revision)
-        fields = item_fields(item, Deadlines(kv) if revision is None else None) if as_json else {}
+        fields = item_fields(item, TtlLookup(kv) if revision is None else None) if as_json else {}
     if item.value is None:
         _not_found(key, as_json)
     elif as_json:
-        say_json(fields)
+        print_json(fields)
     elif raw or not on_terminal():
         click.echo(item.value, nl=False)
     else:
-        click.echo(readable(item.value))
+        click.echo(escape_for_terminal(item.value))
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("keys", nargs=-1, required=True, metavar="KEY...")
 @consistency_option
 @cluster_options
@@ -93,11 +93,11 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
       fastkv mget a b c --json
     """
 
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         items = kv.get_many(map(argument_bytes, keys), consistency=consistency)
     for item in items:
         if as_json:
-            say_json(item_fields(item) if item.exists else {**as_fields("key", item.key), "value": None})
+            print_json(item_fields(item) if item.exists else {**as_fields("key", item.key), "value": None})
         elif item.value is not None:
             click.echo(f"{escape_bytes(item.key)}\t{escape_bytes(item.value)}")
         else:
@@ -105,7 +105,7 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
     sys.exit(Exit.DONE if all(item.exists for item in items) else Exit.NOT_FOUND)
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("key")
 @click.argument("value", required=False)
 @click.option("--value", "text", metavar="TEXT", help='Store TEXT, whatever it is: "-" and "--all" too. For scripts.')
@@ -150,23 +150,23 @@ def put(
         case None, str(), None:
             data = argument_bytes(text)
         case None, None, opened if opened is not None:
-            data = content_of(opened)
+            data = read_all(opened)
         case _:
             raise click.UsageError("give VALUE, --value TEXT or --file FILE, one of them")
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         if prev:
-            former = kv.get_and_set(argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease)
+            previous = kv.get_and_set(argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease)
         else:
             revision = kv.put(argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease)
     if prev:
-        _say_former(former, as_json)
+        _print_previous(previous, as_json)
     elif as_json:
-        say_json({**as_fields("key", argument_bytes(key)), "revision": revision})
+        print_json({**as_fields("key", argument_bytes(key)), "revision": revision})
     else:
         click.echo(f"revision {revision}")
 
 
-@click.command(name="del", cls=TextCommand)
+@click.command(name="del", cls=RawArgsCommand)
 @click.argument("key", required=False)
 @click.option("--prefix", metavar="PREFIX", help="Every key that begins so, in place of KEY; asks first on a terminal.")
 @click.option("--all", "every_key", is_flag=True, help="Every key, in place of KEY. Needs --yes without a terminal.")
@@ -201,25 +201,25 @@ def delete(
         click.echo("warning: an empty --prefix matches every key; use --all if that is intended", err=True)
     if key is None:
         bounds = argument_bytes(prefix or "")
-        delete_prefix(bounds, sure=yes, endpoints=endpoints, timeout_s=timeout_s, as_json=as_json)
+        delete_prefix(bounds, confirmed=yes, endpoints=endpoints, timeout_s=timeout_s, as_json=as_json)
         return
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         if prev:
-            former = kv.get_and_delete(argument_bytes(key), if_revision=if_revision)
-            existed = former.exists
+            previous = kv.get_and_delete(argument_bytes(key), if_revision=if_revision)
+            existed = previous.exists
         else:
             existed = kv.delete(argument_bytes(key), if_revision=if_revision)
     if not existed:
         _not_found(key, as_json)
     elif prev:
-        _say_former(former, as_json)
+        _print_previous(previous, as_json)
     elif as_json:
-        say_json({**as_fields("key", argument_bytes(key)), "deleted": True})
+        print_json({**as_fields("key", argument_bytes(key)), "deleted": True})
     else:
         click.echo("deleted")
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("prefix", required=False)
 @click.option("--start", help="Begin with this key.")
 @click.option("--end", help="Stop before this key.")
@@ -255,7 +255,7 @@ def scan(
     """
     if prefix is not None and (start is not None or end is not None):
         raise click.UsageError("give PREFIX, or --start and --end")
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         items = kv.scan(
             prefix=None if prefix is None else argument_bytes(prefix),
             start=None if start is None else argument_bytes(start),
@@ -266,16 +266,16 @@ def scan(
             consistency=consistency,
             revision=revision,
         )
-        say_items(items, Deadlines(kv) if revision is None else None, as_json=as_json)
+        print_items(items, TtlLookup(kv) if revision is None else None, as_json=as_json)
 
 
-def _say_former(former: Item, as_json: bool) -> None:
+def _print_previous(previous: Item, as_json: bool) -> None:
     """Print a key's previous value. Without --json, print nothing if the key did not exist."""
     if as_json:
-        prev = item_fields(former) if former.exists else None
-        say_json({**as_fields("key", former.key), "revision": former.replaced_at, "prev": prev})
-    elif former.value is not None:
-        click.echo(readable(former.value) if on_terminal() else former.value, nl=on_terminal())
+        prev = item_fields(previous) if previous.exists else None
+        print_json({**as_fields("key", previous.key), "revision": previous.replaced_at, "prev": prev})
+    elif previous.value is not None:
+        click.echo(escape_for_terminal(previous.value) if on_terminal() else previous.value, nl=on_terminal())
 
 
 def _not_found(key: str, as_json: bool) -> None:

@@ -9,16 +9,16 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import LEASE_ID, Duration, cluster_options
-from fastkv.cli.output import as_fields, escape_bytes, reported, say_json
+from fastkv.cli.output import as_fields, escape_bytes, exit_on_error, print_json
 from fastkv.cli.subprocesses import until_stopped
-from fastkv.cli.tables import table
+from fastkv.cli.tables import print_table
 from fastkv.client import Client
 from fastkv.errors import NotDone, OutcomeUnknown
 from fastkv.wire.watches import Lease
 
-KEEP_ALIVES = 3
+KEEP_ALIVES_PER_TTL = 3
 """Keep-alives per TTL, enough for one to fail."""
-PAUSE_S = 0.2
+RETRY_DELAY_S = 0.2
 """The delay before retrying a failed keep-alive."""
 
 
@@ -46,10 +46,10 @@ def grant(ttl_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None
     Example:
       fastkv lease grant 30s
     """
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         lease_id = kv.grant(ttl_s)
     if as_json:
-        say_json({"lease": lease_id, "ttl": ttl_s})
+        print_json({"lease": lease_id, "ttl": ttl_s})
     else:
         click.echo(str(lease_id))
 
@@ -68,24 +68,24 @@ def keep_alive(lease_id: int, forever: bool, endpoints: str, timeout_s: float, a
     """
     with (
         until_stopped(),
-        reported(as_json=as_json),
+        exit_on_error(as_json=as_json),
         connect(endpoints, timeout=timeout_s, exactly_once=False) as kv,
     ):
         ttl_s = kv.keep_alive(lease_id)
         if as_json:
-            say_json({"lease": lease_id, "ttl": ttl_s})
+            print_json({"lease": lease_id, "ttl": ttl_s})
         else:
             click.echo(f"{ttl_s:g} s left")
         while forever:
-            time.sleep(_begun_anew(kv, lease_id, ttl_s))
+            time.sleep(_renew(kv, lease_id, ttl_s))
 
 
-def _begun_anew(kv: Client, lease_id: int, ttl_s: float) -> float:
+def _renew(kv: Client, lease_id: int, ttl_s: float) -> float:
     """Renew a lease and return the seconds until the next renewal. Raises LeaseNotFound if it no longer exists."""
     try:
-        return kv.keep_alive(lease_id) / KEEP_ALIVES
+        return kv.keep_alive(lease_id) / KEEP_ALIVES_PER_TTL
     except (NotDone, OutcomeUnknown):
-        return min(PAUSE_S, ttl_s / KEEP_ALIVES)
+        return min(RETRY_DELAY_S, ttl_s / KEEP_ALIVES_PER_TTL)
 
 
 @lease.command()
@@ -98,10 +98,10 @@ def revoke(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> No
     Example:
       fastkv lease revoke 41
     """
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         kv.revoke(lease_id)
     if as_json:
-        say_json({"lease": lease_id, "revoked": True})
+        print_json({"lease": lease_id, "revoked": True})
     else:
         click.echo("revoked")
 
@@ -116,11 +116,11 @@ def show(lease_id: int, endpoints: str, timeout_s: float, as_json: bool) -> None
     Example:
       fastkv lease show 41
     """
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         found = kv.leases(lease_id)
     (one,) = found.leases
     if as_json:
-        say_json({**_fields(one), "keys": [as_fields("key", key) for key in found.keys]})
+        print_json({**_fields(one), "keys": [as_fields("key", key) for key in found.keys]})
         return
     click.echo(f"{one.left_ms / 1000:g} s left of {one.ttl_ms / 1000:g} s")
     for key in found.keys:
@@ -136,16 +136,16 @@ def list_leases(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv lease list
     """
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         found = kv.leases().leases
     if as_json:
-        say_json({"leases": [_fields(one) for one in found]})
+        print_json({"leases": [_fields(one) for one in found]})
         return
     rows = [
         ((str(one.lease_id), f"{one.left_ms / 1000:g} s", f"{one.ttl_ms / 1000:g} s", str(one.key_count)), None)
         for one in found
     ]
-    table(("lease", "left", "of", "keys"), rows)
+    print_table(("lease", "left", "of", "keys"), rows)
 
 
 def _fields(one: Lease) -> dict[str, Any]:

@@ -11,9 +11,18 @@ import click
 from fastkv.cli.client_factory import connect
 from fastkv.cli.lock_runner import Held, WatchedKey, run_while_held, wait_while_held
 from fastkv.cli.options import Duration, cluster_options
-from fastkv.cli.output import Exit, argument_bytes, as_fields, escape_bytes, fail, reported, say_error, say_json
-from fastkv.cli.raw_args import RunningCommand
-from fastkv.cli.subprocesses import until_stopped, variables
+from fastkv.cli.output import (
+    Exit,
+    argument_bytes,
+    as_fields,
+    escape_bytes,
+    exit_on_error,
+    fail,
+    print_error,
+    print_json,
+)
+from fastkv.cli.raw_args import ExecCommand
+from fastkv.cli.subprocesses import encode_variable, until_stopped
 from fastkv.client import Client, Item
 from fastkv.errors import LockLost
 
@@ -29,7 +38,7 @@ ttl_option = click.option(
 wait_option = click.option(
     "--wait",
     "wait_s",
-    type=Duration(or_none=True),
+    type=Duration(allow_zero=True),
     metavar="TIME",
     help="How long to wait while others have it; 0: not at all. [default: as long as it takes]",
 )
@@ -49,7 +58,7 @@ class Holder(Held, Protocol):
     def release(self) -> None: ...
 
 
-@click.command(cls=RunningCommand)
+@click.command(cls=ExecCommand)
 @click.argument("name")
 @ttl_option
 @wait_option
@@ -82,13 +91,13 @@ def lock(
       fastkv lock jobs/nightly -- ./backup.sh
       fastkv lock jobs/nightly --wait 0 --ttl 1min -- ./backup.sh
     """
-    with until_stopped(), reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with until_stopped(), exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         held = kv.lock(argument_bytes(name), ttl=ttl_s, wait=wait_s)
         sys.exit(_hold(kv, held, {"name": argument_bytes(name)}, ttl_s, command, as_json=as_json))
     sys.exit(Exit.FAILED if command else Exit.DONE)
 
 
-@click.command(cls=RunningCommand)
+@click.command(cls=ExecCommand)
 @click.argument("name")
 @click.argument("candidate", required=False)
 @ttl_option
@@ -117,34 +126,34 @@ def elect(
     """
     if candidate is None and command:
         raise click.UsageError("give CANDIDATE, the name under which others see who leads")
-    with until_stopped(), reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+    with until_stopped(), exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         election = kv.election(argument_bytes(name))
         if candidate is None:
-            sys.exit(_say_leader(election.leader(), argument_bytes(name), as_json=as_json))
+            sys.exit(_print_leader(election.leader(), argument_bytes(name), as_json=as_json))
         held = election.campaign(argument_bytes(candidate), ttl=ttl_s, wait=wait_s)
-        who = {"name": argument_bytes(name), "leader": argument_bytes(candidate)}
-        sys.exit(_hold(kv, held, who, ttl_s, command, as_json=as_json))
+        identity = {"name": argument_bytes(name), "leader": argument_bytes(candidate)}
+        sys.exit(_hold(kv, held, identity, ttl_s, command, as_json=as_json))
     sys.exit(Exit.FAILED if command else Exit.DONE)
 
 
-def _say_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
+def _print_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
     if leader.value is None:
         fail(
             f"nobody leads {escape_bytes(name)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json,
             **as_fields("name", name),
         )  # fmt: skip
     if as_json:
-        say_json({**as_fields("name", name), **as_fields("leader", leader.value), "token": leader.revision})
+        print_json({**as_fields("name", name), **as_fields("leader", leader.value), "token": leader.revision})
     else:
         click.echo(escape_bytes(leader.value))
     return Exit.DONE
 
 
 def _hold(
-    kv: Client, held: Holder, who: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool
+    kv: Client, held: Holder, identity: dict[str, bytes], ttl_s: float, command: tuple[str, ...], *, as_json: bool
 ) -> int:
     """Acquire `held`, run the command or wait, then release it. Return the exit status."""
-    name = escape_bytes(who["name"])
+    name = escape_bytes(identity["name"])
     if command and not hasattr(os, "killpg"):
         message = (
             f"cannot run {command[0]} under {name}: this system has no process groups, so the command could outlive "
@@ -157,12 +166,12 @@ def _hold(
     watched = WatchedKey(kv, held, held.key, held.token)
     try:
         if command:
-            told = {"FASTKV_TOKEN": str(held.token), **variables("FASTKV_KEY", held.key)}
-            status, lost = run_while_held(watched, ttl_s, command, told)
+            extra_env = {"FASTKV_TOKEN": str(held.token), **encode_variable("FASTKV_KEY", held.key)}
+            status, lost = run_while_held(watched, ttl_s, command, extra_env)
         else:
             if as_json:
-                fields = {key: text for field, data in who.items() for key, text in as_fields(field, data).items()}
-                say_json({**fields, "token": held.token})
+                fields = {key: text for field, data in identity.items() for key, text in as_fields(field, data).items()}
+                print_json({**fields, "token": held.token})
             else:
                 click.echo(f"{name} is held, with token {held.token}")
             wait_while_held(watched, ttl_s)
@@ -174,5 +183,5 @@ def _hold(
         except LockLost:
             lost = True
     if lost:
-        say_error(str(LockLost()), LockLost.code, as_json=as_json)
+        print_error(str(LockLost()), LockLost.code, as_json=as_json)
     return status or (Exit.FAILED if lost else Exit.DONE)

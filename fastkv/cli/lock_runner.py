@@ -22,18 +22,18 @@ from fastkv.cli.subprocesses import Variables, environment
 from fastkv.client import Client
 from fastkv.errors import FastKVError
 
-GRACE = 0.3
+GRACE_FRACTION = 0.3
 """The fraction of the TTL that a command gets to exit after SIGTERM. There are three keep-alives per TTL, so two can
 fail before that.
 """
-GRACE_S = 10.0
+MAX_GRACE_S = 10.0
 """The upper limit of that grace period."""
-LOOKS = 30
+POLLS_PER_TTL = 30
 """How many times per TTL to check that the lock is still held."""
-LOOK_S = 0.05
+MAX_POLL_INTERVAL_S = 0.05
 REWATCH_S = 1.0
 """The delay before retrying a failed watch."""
-PASSED_ON = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
+FORWARDED_SIGNALS = tuple(getattr(signal, name) for name in ("SIGINT", "SIGTERM", "SIGHUP") if hasattr(signal, name))
 _GROUP_IS_GONE = (ProcessLookupError, PermissionError) if sys.platform == "darwin" else (ProcessLookupError,)
 """macOS reports EPERM for a process group that contains only zombies."""
 
@@ -81,35 +81,35 @@ class WatchedKey:
             self._closed.wait(REWATCH_S)
 
 
-def run_while_held(held: Held, ttl_s: float, command: Sequence[str], told: Variables) -> tuple[int, bool]:
+def run_while_held(held: Held, ttl_s: float, command: Sequence[str], extra_env: Variables) -> tuple[int, bool]:
     """Run a command until it exits or `held` is lost.
 
     Returns the shell-style exit status, and whether the command was signalled because `held` was lost or about to
     expire.
     """
-    ends_early_s, look_s = min(ttl_s * GRACE, GRACE_S), min(ttl_s / LOOKS, LOOK_S)
-    group = _Group()
-    with _passing_on(group.tell):
-        child = subprocess.Popen(command, env=environment(told), process_group=0)
-        group.begun(child.pid)
-        with _ending_with_us(child.pid), _terminal_of(child.pid):
-            asked_to_end = False
+    grace_s, poll_s = min(ttl_s * GRACE_FRACTION, MAX_GRACE_S), min(ttl_s / POLLS_PER_TTL, MAX_POLL_INTERVAL_S)
+    group = _ProcessGroup()
+    with _forward_signals(group.send_signal):
+        child = subprocess.Popen(command, env=environment(extra_env), process_group=0)
+        group.attach(child.pid)
+        with _kill_if_orphaned(child.pid), _give_terminal_to(child.pid):
+            terminating = False
             while True:
                 left_s = held.left
                 if not left_s:
-                    group.tell(signal.SIGKILL)
-                elif left_s < ends_early_s and not asked_to_end:
-                    asked_to_end = True
-                    group.tell(signal.SIGTERM)
+                    group.send_signal(signal.SIGKILL)
+                elif left_s < grace_s and not terminating:
+                    terminating = True
+                    group.send_signal(signal.SIGTERM)
                 try:
-                    status = child.wait(min(look_s, left_s) or None)
+                    status = child.wait(min(poll_s, left_s) or None)
                 except subprocess.TimeoutExpired:
                     if _may_be_stopped(child.pid):
-                        group.tell(signal.SIGCONT)      # undo Ctrl-Z: a stopped command would keep the lock
+                        group.send_signal(signal.SIGCONT)      # undo Ctrl-Z: a stopped command would keep the lock
                 else:
-                    if asked_to_end:
-                        group.tell(signal.SIGKILL)      # its children may have survived SIGTERM
-                    return status if status >= 0 else 128 - status, asked_to_end or not left_s
+                    if terminating:
+                        group.send_signal(signal.SIGKILL)      # its children may have survived SIGTERM
+                    return status if status >= 0 else 128 - status, terminating or not left_s
 
 
 def _may_be_stopped(pid: int) -> bool:
@@ -120,38 +120,38 @@ def _may_be_stopped(pid: int) -> bool:
 def wait_while_held(held: Held, ttl_s: float) -> None:
     """Block until `held` is lost."""
     while left_s := held.left:
-        time.sleep(min(left_s, ttl_s / LOOKS, LOOK_S))
+        time.sleep(min(left_s, ttl_s / POLLS_PER_TTL, MAX_POLL_INTERVAL_S))
 
 
-class _Group:
+class _ProcessGroup:
     """A command's process group. Signals sent before the command starts are queued."""
 
     def __init__(self) -> None:
         self._id = 0
-        self._early: list[int] = []
+        self._pending: list[int] = []
 
-    def begun(self, group_id: int) -> None:
+    def attach(self, group_id: int) -> None:
         self._id = group_id
-        for number in self._early:
-            self.tell(number)
+        for number in self._pending:
+            self.send_signal(number)
 
-    def tell(self, number: int) -> None:
+    def send_signal(self, number: int) -> None:
         if not self._id:
-            self._early.append(number)
+            self._pending.append(number)
             return
         with contextlib.suppress(*_GROUP_IS_GONE):
             os.killpg(self._id, number)
 
 
 @contextlib.contextmanager
-def _passing_on(tell: Callable[[int], None]) -> Iterator[None]:
+def _forward_signals(send_signal: Callable[[int], None]) -> Iterator[None]:
     """Forward termination signals to the command, except those that this process ignores."""
 
-    def passed_on(number: int, _frame: FrameType | None) -> None:
-        tell(number)
+    def forward(number: int, _frame: FrameType | None) -> None:
+        send_signal(number)
 
-    wanted = [number for number in PASSED_ON if signal.getsignal(number) is not signal.SIG_IGN]
-    before = {number: signal.signal(number, passed_on) for number in wanted}
+    wanted = [number for number in FORWARDED_SIGNALS if signal.getsignal(number) is not signal.SIG_IGN]
+    before = {number: signal.signal(number, forward) for number in wanted}
     try:
         yield
     finally:
@@ -160,11 +160,11 @@ def _passing_on(tell: Callable[[int], None]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _ending_with_us(group_id: int) -> Iterator[None]:
+def _kill_if_orphaned(group_id: int) -> Iterator[None]:
     """Kill the process group if this process dies. A guard process detects that by EOF on a pipe."""
-    notice = "import os, sys; sys.stdin.read(); os.killpg(int(sys.argv[1]), 9)"
+    script = "import os, sys; sys.stdin.read(); os.killpg(int(sys.argv[1]), 9)"
     guard = subprocess.Popen(
-        [sys.executable, "-I", "-S", "-c", notice, str(group_id)],
+        [sys.executable, "-I", "-S", "-c", script, str(group_id)],
         stdin=subprocess.PIPE,
         stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
@@ -178,7 +178,7 @@ def _ending_with_us(group_id: int) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _terminal_of(group_id: int) -> Iterator[None]:
+def _give_terminal_to(group_id: int) -> Iterator[None]:
     """Make the group the terminal's foreground group, if this process is, so that it gets input and Ctrl-C."""
     if not sys.stdin.isatty() or os.tcgetpgrp(sys.stdin.fileno()) != os.getpgrp():
         yield

@@ -8,8 +8,8 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.output import exit_on_error, print_json
+from fastkv.cli.tables import print_table
 from fastkv.wire.members import MemberStatus
 
 
@@ -34,7 +34,7 @@ def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv member list --json
     """
-    _ask({"do": "members"}, endpoints, timeout_s, as_json)
+    _execute({"do": "members"}, endpoints, timeout_s, as_json)
 
 
 @member.command()
@@ -58,7 +58,7 @@ def add(
       fastkv member add node-5 db5:9001 db5:8081 --replaces node-2
     """
     request = {"do": "add", "id": node_id, "raft": raft, "http": http, "vote": not learner, "replaces": replaces}
-    _ask(request, endpoints, timeout_s, as_json)
+    _execute(request, endpoints, timeout_s, as_json)
 
 
 @member.command()
@@ -71,7 +71,7 @@ def promote(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> No
     Example:
       fastkv member promote node-4
     """
-    _ask({"do": "promote", "id": node_id}, endpoints, timeout_s, as_json)
+    _execute({"do": "promote", "id": node_id}, endpoints, timeout_s, as_json)
 
 
 @member.command()
@@ -84,7 +84,7 @@ def remove(node_id: str, endpoints: str, timeout_s: float, as_json: bool) -> Non
     Example:
       fastkv member remove node-2
     """
-    _ask({"do": "remove", "id": node_id}, endpoints, timeout_s, as_json)
+    _execute({"do": "remove", "id": node_id}, endpoints, timeout_s, as_json)
 
 
 @member.command()
@@ -99,7 +99,7 @@ def update(node_id: str, raft: str, http: str, endpoints: str, timeout_s: float,
     Example:
       fastkv member update node-2 10.0.0.7:9001 10.0.0.7:8081
     """
-    _ask({"do": "update", "id": node_id, "raft": raft, "http": http}, endpoints, timeout_s, as_json)
+    _execute({"do": "update", "id": node_id, "raft": raft, "http": http}, endpoints, timeout_s, as_json)
 
 
 @click.group()
@@ -124,19 +124,19 @@ def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_js
       fastkv leader transfer node-2
       fastkv leader transfer --from node-1      # before node-1 is stopped
     """
-    _ask({"do": "transfer", "to": node_id}, endpoints, timeout_s, as_json, leaving=leaving)
+    _execute({"do": "transfer", "to": node_id}, endpoints, timeout_s, as_json, leaving=leaving)
 
 
-def _ask(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, *, leaving: str = "") -> None:
+def _execute(request: dict[str, Any], endpoints: str, timeout_s: float, as_json: bool, *, leaving: str = "") -> None:
     """Execute an admin request and print the members. With `leaving`, execute it only if that node is the leader."""
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
-        answer = kv.admin({"do": "members"}) if leaving else {}
-        if not leaving or any(one["id"] == leaving and one["is_leader"] for one in answer["members"]):
-            answer = kv.admin(request)
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        response = kv.admin({"do": "members"}) if leaving else {}
+        if not leaving or any(one["id"] == leaving and one["is_leader"] for one in response["members"]):
+            response = kv.admin(request)
     if as_json:
-        say_json(answer)
+        print_json(response)
     else:
-        _show(answer["members"])
+        _show(response["members"])
 
 
 def _show(members: list[MemberStatus]) -> None:
@@ -145,4 +145,4 @@ def _show(members: list[MemberStatus]) -> None:
         role = "leader" if one["is_leader"] else one["role"]
         match = "" if one["match"] is None else str(one["match"])
         rows.append(((one["id"], role, one["raft"], one["http"], match), "green" if one["is_leader"] else None))
-    table(("member", "role", "raw TCP", "HTTP", "entries"), rows)
+    print_table(("member", "role", "raw TCP", "HTTP", "entries"), rows)

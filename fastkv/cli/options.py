@@ -37,13 +37,13 @@ class NumberRange(click.FloatRange):
         return number
 
 
-def seconds_in(text: str, *, or_none: bool = False) -> float:
+def parse_duration(text: str, *, allow_zero: bool = False) -> float:
     """Parse a duration such as `30s`, `5min` or `1.5` into seconds. Raises ValueError if it is invalid."""
     from fastkv.config.parsers import parse_quantity
 
     seconds = parse_quantity(text.strip(), "s")
-    if seconds is None or not 0 <= seconds <= LONGEST_TTL_S or not (seconds or or_none):
-        least = "" if or_none else "above 0 and "
+    if seconds is None or not 0 <= seconds <= LONGEST_TTL_S or not (seconds or allow_zero):
+        least = "" if allow_zero else "above 0 and "
         raise ValueError(f"{text!r} is not a time {least}up to a hundred years, as in 30s, 500ms or 5min")
     return float(seconds)
 
@@ -53,18 +53,18 @@ class Duration(click.ParamType):  # type: ignore[type-arg]  # generic in later v
 
     name = "duration"
 
-    def __init__(self, *, or_none: bool = False) -> None:
-        self._or_none = or_none
+    def __init__(self, *, allow_zero: bool = False) -> None:
+        self._allow_zero = allow_zero
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
         """Convert an argument to seconds."""
         try:
-            return value if isinstance(value, float) else seconds_in(value, or_none=self._or_none)
+            return value if isinstance(value, float) else parse_duration(value, allow_zero=self._allow_zero)
         except ValueError as error:
             self.fail(f"{error}.", param, ctx)
 
 
-class GivenPath(click.Path):
+class NonEmptyPath(click.Path):
     """A path that must not be empty. click's own type treats an empty string as the working directory."""
 
     def __init__(self, **what: bool) -> None:
@@ -89,32 +89,32 @@ _endpoints = click.option(
 )
 
 
-def _kept(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
+def _store_in_context(context: click.Context, parameter: click.Parameter, value: str | None) -> None:
     """Store an option in the context for `client_factory`, so that commands need not pass it along."""
     assert parameter.name is not None
     context.meta[f"fastkv.{parameter.name}"] = value
 
 
-_encryption = (
+_tls_options = (
     click.option(
         "--ca", "ca_file", metavar="FILE", envvar="FASTKV_CA", show_envvar=True, expose_value=False,
-        callback=_kept, help="Encrypt, and believe nodes whose certificates these authorities have signed; `system`: "
+        callback=_store_in_context, help="Encrypt, and believe nodes whose certificates these authorities have signed; `system`: "
         "those that the system believes.",
     ),
     click.option(
         "--cert", "cert_file", metavar="FILE", envvar="FASTKV_CERT", show_envvar=True, expose_value=False,
-        callback=_kept, help="This client's certificate, where nodes ask for one.",
+        callback=_store_in_context, help="This client's certificate, where nodes ask for one.",
     ),
     click.option(
         "--key", "key_file", metavar="FILE", envvar="FASTKV_CERT_KEY", show_envvar=True, expose_value=False,
-        callback=_kept, help="The certificate's key, if it is in another file.",
+        callback=_store_in_context, help="The certificate's key, if it is in another file.",
     ),
 )  # fmt: skip
 
 
 def endpoints_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Add --endpoints and the TLS options --ca, --cert and --key, which `client_factory` reads."""
-    for option in reversed((_endpoints, *_encryption)):
+    for option in reversed((_endpoints, *_tls_options)):
         command = option(command)
     return command
 
@@ -157,12 +157,12 @@ lease_option = click.option(
 )
 config_option = click.option(
     "--config",
-    type=GivenPath(dir_okay=False),
+    type=NonEmptyPath(dir_okay=False),
     help="Configuration file (YAML). Also KV_CONFIG.",
 )
 data_dir_option = click.option(
     "--data-dir",
-    type=GivenPath(file_okay=False),
+    type=NonEmptyPath(file_okay=False),
     help="Where nodes keep their data, each in DIR/NODE_ID. Also KV_DATA_DIR.",
 )
 log_level_option = click.option("--log-level", help="debug, info, warning or error. Also KV_LOG_LEVEL.")

@@ -12,7 +12,7 @@ from typing import Any, NoReturn
 
 import click
 
-from fastkv.cli.hints import advice
+from fastkv.cli.hints import hint_for
 from fastkv.cli.json_codec import dumps
 from fastkv.codec import escape
 from fastkv.codec import escape_bytes as escape_bytes
@@ -33,7 +33,7 @@ class Exit(enum.IntEnum):
     """A write may or may not have been applied."""
 
 
-def exit_for(error: FastKVError) -> Exit:
+def exit_status_for(error: FastKVError) -> Exit:
     """Return the exit status for an error."""
     if isinstance(error, OutcomeUnknown):
         return Exit.UNKNOWN
@@ -42,23 +42,23 @@ def exit_for(error: FastKVError) -> Exit:
     return Exit.USAGE if isinstance(error, (ConfigError, RequestError)) else Exit.FAILED
 
 
-def say_json(value: Any) -> None:
+def print_json(value: Any) -> None:
     """Print a JSON document on one line, in UTF-8 regardless of the terminal's encoding."""
     click.echo(dumps(value))
 
 
 def fail(message: str, code: str, status: Exit, *, as_json: bool = False, **more: Any) -> NoReturn:
     """Print an error and exit with `status`."""
-    say_error(message, code, as_json=as_json, **more)
+    print_error(message, code, as_json=as_json, **more)
     sys.exit(status)
 
 
-def say_error(message: str, code: str, *, as_json: bool = False, **more: Any) -> None:
+def print_error(message: str, code: str, *, as_json: bool = False, **more: Any) -> None:
     """Print an error and its hint, if any: as text on stderr, or as JSON on stdout."""
-    hint = advice(code)
+    hint = hint_for(code)
     message = redact(message).encode(errors="backslashreplace").decode()  # arguments may not be valid UTF-8
     if as_json:
-        say_json({"error": message, "code": code, **({"hint": hint} if hint else {}), **more})
+        print_json({"error": message, "code": code, **({"hint": hint} if hint else {}), **more})
         return
     click.echo(f"{click.style('error:', fg='red', bold=True)} {message}", err=True)
     if hint:
@@ -66,14 +66,14 @@ def say_error(message: str, code: str, *, as_json: bool = False, **more: Any) ->
 
 
 @contextlib.contextmanager
-def reported(*, as_json: bool = False) -> Iterator[None]:
+def exit_on_error(*, as_json: bool = False) -> Iterator[None]:
     """Print a FastKVError raised in the block and exit with its status. Other exceptions propagate."""
     try:
         yield
     except FastKVError as error:
         revision = getattr(error, "revision", None)
         more = {} if revision is None else {"revision": revision}
-        fail(str(error), error.code, exit_for(error), as_json=as_json, **more)
+        fail(str(error), error.code, exit_status_for(error), as_json=as_json, **more)
 
 
 def argument_bytes(text: str) -> bytes:
@@ -81,13 +81,13 @@ def argument_bytes(text: str) -> bytes:
     return os.fsencode(text)
 
 
-def readable(data: bytes) -> str:
+def escape_for_terminal(data: bytes) -> str:
     """Decode bytes for a terminal, escaping all unprintable characters except newlines and tabs."""
     text = data.decode(errors="surrogateescape")
     return "".join(c if c.isprintable() or c in "\n\t" else escape(c) for c in text)
 
 
-def escaped(error: UnicodeError) -> tuple[str, int]:
+def escape_unencodable(error: UnicodeError) -> tuple[str, int]:
     """Escape characters that an encoding cannot represent. This is a handler for `codecs.register_error`."""
     if not isinstance(error, UnicodeEncodeError):
         raise error

@@ -7,22 +7,22 @@ import sys
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.output import as_fields, escape_bytes, reported, say_json
+from fastkv.cli.output import as_fields, escape_bytes, exit_on_error, print_json
 
 
-def delete_prefix(prefix: bytes, *, sure: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
+def delete_prefix(prefix: bytes, *, confirmed: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Delete the keys with `prefix` and print the count. On a terminal, prompt first unless `confirmed`."""
-    asks = sys.stdin.isatty() and not sure
-    if not prefix and not sure and not asks:
+    prompt = sys.stdin.isatty() and not confirmed
+    if not prefix and not confirmed and not prompt:
         raise click.UsageError("this would delete every key; if that is intended, use --all and add --yes")
-    with reported(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
-        if asks:
-            there = sum(1 for _ in kv.scan(prefix, keys_only=True))
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        if prompt:
+            count = sum(1 for _ in kv.scan(prefix, keys_only=True))
             which = f"that begin with {escape_bytes(prefix)!r}" if prefix else "that there are"
-            if there and not click.confirm(f"Delete the {there:,} keys {which}?", err=True):
+            if count and not click.confirm(f"Delete the {count:,} keys {which}?", err=True):
                 raise click.Abort
         deleted = kv.delete_prefix(prefix) if prefix else kv.delete_all()
     if as_json:
-        say_json({**as_fields("prefix", prefix), "deleted": deleted})
+        print_json({**as_fields("prefix", prefix), "deleted": deleted})
     else:
         click.echo(f"{deleted:,} deleted")

@@ -6,12 +6,12 @@ import contextlib
 import sys
 from collections.abc import Callable, Iterator
 
-Report = Callable[[int, int | None], None]
+ProgressCallback = Callable[[int, int | None], None]
 """Takes the amount done and the total, which is None if unknown."""
 
 
 @contextlib.contextmanager
-def progress(what: str, *, quiet: bool) -> Iterator[Report]:
+def progress_bar(what: str, *, quiet: bool) -> Iterator[ProgressCallback]:
     """Show a progress bar if stderr is a terminal, and yield a callback that sets its absolute position."""
     if quiet or not sys.stderr.isatty():
         yield lambda done, total: None

@@ -19,7 +19,7 @@ STANDARD_INPUT = "-"
 _LONG_OPTION = re.compile(r"--[A-Za-z][A-Za-z0-9-]*")
 
 
-class TextCommand(click.Command):
+class RawArgsCommand(click.Command):
     """A command whose positional arguments may start with a dash.
 
     `put balance -5` and `put flags -Xmx1g` need no `--`. An unknown long option is still an error, so that a misspelled
@@ -32,38 +32,38 @@ class TextCommand(click.Command):
         names = {name for option in known for name in (*option.opts, *option.secondary_opts)}
         with_value = {name for option in known if not option.is_flag for name in option.opts}
         options: list[str] = []
-        texts: list[str] = []
+        positional: list[str] = []
         rest = iter(args)
         for argument in rest:
             name = argument.partition("=")[0]
             if argument == "--":
-                texts += rest
+                positional += rest
             elif name in names or _LONG_OPTION.fullmatch(name):
                 options += (argument, *itertools.islice(rest, argument in with_value))
             else:
-                texts.append(argument)
-        return super().parse_args(ctx, [*options, "--", *texts])
+                positional.append(argument)
+        return super().parse_args(ctx, [*options, "--", *positional])
 
 
-class RunningCommand(TextCommand):
+class ExecCommand(RawArgsCommand):
     """A command that runs a child command, given after `--` and passed as the `command` parameter."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Split off the child command, then parse the remaining arguments."""
-        own, behind = _cut(args)
-        if behind and behind[0].startswith("-"):    # not a program name, but an argument after its own --
-            texts, behind = _cut(behind)
-            own = [*own, "--", *texts]
+        own, child = _split_at_separator(args)
+        if child and child[0].startswith("-"):    # not a program name, but an argument after its own --
+            positional, child = _split_at_separator(child)
+            own = [*own, "--", *positional]
         rest = super().parse_args(ctx, own)
         if ctx.params["command"] and not ctx.resilient_parsing:
             ctx.fail(f"{ctx.params['command'][0]!r} is one argument too many; a command to run stands behind a --")
-        if behind and shutil.which(behind[0]) is None and not ctx.resilient_parsing:
-            ctx.fail(f"there is no command {behind[0]!r} to run")
-        ctx.params["command"] = tuple(behind)
+        if child and shutil.which(child[0]) is None and not ctx.resilient_parsing:
+            ctx.fail(f"there is no command {child[0]!r} to run")
+        ctx.params["command"] = tuple(child)
         return rest
 
 
-def _cut(args: list[str]) -> tuple[list[str], list[str]]:
+def _split_at_separator(args: list[str]) -> tuple[list[str], list[str]]:
     """Return the arguments before and after the first `--`."""
     at = args.index("--") if "--" in args else len(args)
     return args[:at], args[at + 1 :]
@@ -75,12 +75,12 @@ def value_bytes(argument: str) -> bytes:
     In `while read key value; do fastkv put "$key" "$value"; done < FILE`, standard input belongs to the loop, and "-"
     is a literal value. The file position reveals this case: a file redirected to this command alone is at offset 0.
     """
-    if argument != STANDARD_INPUT or _others_read_standard_input():
+    if argument != STANDARD_INPUT or _stdin_partly_read():
         return argument_bytes(argument)
-    return content_of(sys.stdin.buffer)
+    return read_all(sys.stdin.buffer)
 
 
-def content_of(file: BinaryIO) -> bytes:
+def read_all(file: BinaryIO) -> bytes:
     """Read the rest of a file. Raises OSError with the file's name on failure."""
     try:
         return file.read()
@@ -89,7 +89,7 @@ def content_of(file: BinaryIO) -> bytes:
         raise OSError(error.errno, error.strerror, name) from None
 
 
-def _others_read_standard_input() -> bool:
+def _stdin_partly_read() -> bool:
     try:
         descriptor = sys.stdin.fileno()
         return stat.S_ISREG(os.fstat(descriptor).st_mode) and os.lseek(descriptor, 0, os.SEEK_CUR) > 0

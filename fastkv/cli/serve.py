@@ -10,7 +10,7 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import node_options
-from fastkv.cli.output import reported
+from fastkv.cli.output import exit_on_error
 from fastkv.config import load_config
 
 
@@ -29,7 +29,7 @@ def serve(config: Path | None, **flags: object) -> None:
       fastkv serve --node-id node-4 --raft-port 9004 --join     # and then: fastkv member add node-4 localhost:9004
     """
     require_server()
-    with reported():
+    with exit_on_error():
         settings = load_config(config, os.environ, flags)
         # Imported here because no other command needs the server.
         from fastkv.server.startup import run

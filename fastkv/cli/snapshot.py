@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import GivenPath, NumberRange, config_option, data_dir_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, fail, reported, say_json
-from fastkv.cli.progress import progress
+from fastkv.cli.options import NonEmptyPath, NumberRange, config_option, data_dir_option, endpoints_option, json_option
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
+from fastkv.cli.progress import progress_bar
 from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
 
 if TYPE_CHECKING:
     from fastkv.offline.surviving_node import SurvivingNode
 
-file_argument = click.argument("file", type=GivenPath(dir_okay=False))
+file_argument = click.argument("file", type=NonEmptyPath(dir_okay=False))
 NICE = 10
 UNVERIFIED = (
     "warning: without the extension modules, the records of the backup were verified only by the node that sent "
@@ -44,10 +44,10 @@ def snapshot() -> None:
 
 
 @snapshot.command()
-@click.argument("file", type=GivenPath(dir_okay=False), required=False)
+@click.argument("file", type=NonEmptyPath(dir_okay=False), required=False)
 @click.option(
     "--directory",
-    type=GivenPath(file_okay=False),
+    type=NonEmptyPath(file_okay=False),
     help="Instead of FILE: make a file there, named by cluster, date and log index.",
 )
 @click.option(
@@ -58,7 +58,7 @@ def snapshot() -> None:
 )
 @click.option(
     "--archive",
-    type=GivenPath(file_okay=False),
+    type=NonEmptyPath(file_okay=False),
     help="With --keep: also remove from this archive of the log what no backup there needs.",
 )
 @click.option("--stale", is_flag=True, help="What one node has, without asking the others: if there is no majority.")
@@ -95,7 +95,7 @@ def save(
       fastkv snapshot save cluster.fkvbackup
       fastkv snapshot save --directory /backup --keep 14
     """
-    from fastkv.cli.backup_source import fetch
+    from fastkv.cli.backup_source import fetch_backup
     from fastkv.offline import backup_files
 
     if (file is None) == (directory is None):
@@ -104,17 +104,17 @@ def save(
         raise click.UsageError("--keep goes with --directory, and --archive with --keep")
     if archive is not None:
         require_server("--archive")
-    place = directory if directory is not None else file.parent if file is not None else Path()
-    with _reported(as_json), progress("save", quiet=as_json) as on_progress:
+    parent = directory if directory is not None else file.parent if file is not None else Path()
+    with _exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
         if file is not None and file.exists():
             raise BackupExists(f"{file} is there already, and is left as it is")
-        place.stat()        # report a missing directory by its own name, not by that of a file in it
-        _give_way()
+        parent.stat()        # report a missing directory by its own name, not by that of a file in it
+        _lower_priority()
 
         def name(backup: Any) -> Path:
-            return file if file is not None else backup_files.timestamped_path(place, backup)
+            return file if file is not None else backup_files.timestamped_path(parent, backup)
 
-        saved = fetch(endpoints, place, name, cluster, stale, timeout_s, on_progress)
+        saved = fetch_backup(endpoints, parent, name, cluster, stale, timeout_s, on_progress)
         if directory is not None and keep:
             removed = backup_files.retain(directory, keep, Path(saved["file"]))
             if archive is not None:
@@ -123,7 +123,7 @@ def save(
     if not COMPILED:
         click.echo(UNVERIFIED.format(file=saved["file"]), err=True)
     if as_json:
-        say_json(saved)
+        print_json(saved)
         return
     click.echo(f"saved {saved['file']}: {_summary(saved)}, from {saved['node']}")
     for path in saved.get("removed", ()):
@@ -143,10 +143,10 @@ def status(file: Path, as_json: bool) -> None:
     require_server()
     from fastkv.offline import backup_files
 
-    with _reported(as_json), progress("verify", quiet=as_json) as on_progress:
+    with _exit_on_file_error(as_json), progress_bar("verify", quiet=as_json) as on_progress:
         described = backup_files.status(file, on_progress)
     if as_json:
-        say_json(described)
+        print_json(described)
         return
     for heading in ("cluster", "node", "made_at", "index", "term", "revision", "keys", "bytes", "state_hash"):
         value = described[heading]
@@ -156,7 +156,7 @@ def status(file: Path, as_json: bool) -> None:
     click.echo(f"{click.style('whole', fg='green', bold=True)}       every byte was read, and is what was written")
 
 
-def _moment(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
+def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
     if value is None:
         return None
     try:
@@ -169,7 +169,7 @@ def _moment(context: click.Context, parameter: click.Parameter, value: str | Non
 
 
 @snapshot.command()
-@click.argument("file", type=GivenPath(), required=False)
+@click.argument("file", type=NonEmptyPath(), required=False)
 @click.option(
     "--from-postgres",
     "schema",
@@ -181,13 +181,13 @@ def _moment(context: click.Context, parameter: click.Parameter, value: str | Non
 @data_dir_option
 @click.option(
     "--archive",
-    type=GivenPath(file_okay=False, exists=True),
+    type=NonEmptyPath(file_okay=False, exists=True),
     help="Go on from the backup with the log that was archived there.",
 )
 @click.option("--to-index", type=click.IntRange(min=1), help="With --archive: up to this entry of the log.")
 @click.option("--to-revision", type=click.IntRange(min=1), help="With --archive: up to this revision.")
 @click.option(
-    "--to-time", callback=_moment, metavar="TIME", help="With --archive: what was known to be committed by then."
+    "--to-time", callback=_parse_time, metavar="TIME", help="With --archive: what was known to be committed by then."
 )
 @click.option(
     "--bump-revision",
@@ -251,19 +251,19 @@ def restore(
         raise click.UsageError("--to-index, --to-revision and --to-time exclude each other")
     if archive is None and (to_index or to_revision or to_time):
         raise click.UsageError("to go on from the backup, --archive is needed")
-    with _reported(as_json):
+    with _exit_on_file_error(as_json):
         settings = load_config(config, os.environ, {"node_id": node_id, "data_dir": data_dir})
         target = RestoreTarget(to_index, to_revision, to_time)
         plan = RestorePlan(source, settings, archive, target, bump, keep_name=keep_name, from_cluster=from_cluster)
         with contextlib.ExitStack() as shown:
-            bar = cache(lambda: shown.enter_context(progress("restore", quiet=as_json)))     # after the prompt
+            bar = cache(lambda: shown.enter_context(progress_bar("restore", quiet=as_json)))     # after the prompt
             done = restore(
                 plan,
                 lambda done, total: bar()(done, total),
-                lambda remains: _confirm(remains, yes=yes, as_json=as_json),
+                lambda survivor: _confirm(survivor, yes=yes, as_json=as_json),
             )
     if as_json:
-        say_json(done)
+        print_json(done)
         return
     click.echo(f"restored {done['directory']}: {done['node']} of cluster {done['cluster']}")
     click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
@@ -271,15 +271,15 @@ def restore(
     click.echo(f"goes on with revision {done['first_revision']}; members {', '.join(done['members'])}")
 
 
-def _confirm(remains: SurvivingNode, *, yes: bool, as_json: bool) -> None:
+def _confirm(survivor: SurvivingNode, *, yes: bool, as_json: bool) -> None:
     """Explain the consequences of restoring from one surviving node, and exit unless the user confirms."""
-    others = ", ".join(remains.others) or "nobody else"
-    unsure = remains.last_index - remains.committed
+    others = ", ".join(survivor.others) or "nobody else"
+    uncommitted = survivor.last_index - survivor.committed
     for line in (
-        click.style(f"This gives up cluster {remains.cluster!r}, and goes on with what {remains.node} has.", bold=True),
-        f"  lost:  what others ({others}) have acknowledged and {remains.node} does not have. Its log ends with entry "
-        f"{remains.last_index} of term {remains.last_term}",
-        f"  kept:  all of its log, also its end, which a majority may or may not have had (entries: {unsure})",
+        click.style(f"This gives up cluster {survivor.cluster!r}, and goes on with what {survivor.node} has.", bold=True),
+        f"  lost:  what others ({others}) have acknowledged and {survivor.node} does not have. Its log ends with entry "
+        f"{survivor.last_index} of term {survivor.last_term}",
+        f"  kept:  all of its log, also its end, which a majority may or may not have had (entries: {uncommitted})",
         "  never: start the old cluster again. It would be another one, with other data",
     ):
         click.echo(line, err=True)
@@ -290,7 +290,7 @@ def _confirm(remains: SurvivingNode, *, yes: bool, as_json: bool) -> None:
     click.confirm("Make a new cluster of it?", abort=True, err=True)
 
 
-def _give_way() -> None:
+def _lower_priority() -> None:
     """Lower this process's CPU priority below that of nodes and clients on the same machine."""
     if hasattr(os, "setpriority"):  # not on Windows
         os.setpriority(os.PRIO_PROCESS, 0, max(NICE, os.getpriority(os.PRIO_PROCESS, 0)))
@@ -304,11 +304,11 @@ def _summary(saved: dict[str, Any]) -> str:
 
 
 @contextlib.contextmanager
-def _reported(as_json: bool) -> Iterator[None]:
+def _exit_on_file_error(as_json: bool) -> Iterator[None]:
     """Report errors like `exit_on_error`, and an OSError as STORAGE_ERROR."""
     try:
-        with reported(as_json=as_json):
+        with exit_on_error(as_json=as_json):
             yield
     except OSError as error:
-        said = f"{os.fsdecode(error.filename)}: {error.strerror}" if error.filename is not None else str(error)
-        fail(said, "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
+        message = f"{os.fsdecode(error.filename)}: {error.strerror}" if error.filename is not None else str(error)
+        fail(message, "STORAGE_ERROR", Exit.FAILED, as_json=as_json)

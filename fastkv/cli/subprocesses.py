@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from types import FrameType
 
-LONGEST_BYTES = 96_000
+MAX_VARIABLE_BYTES = 96_000
 """The largest value passed in a variable. Linux rejects a variable of 128 KiB, and base64 adds a third."""
 
 Variables = Mapping[str, str | None]
@@ -37,10 +37,10 @@ def until_stopped() -> Iterator[None]:
         signal.signal(signal.SIGTERM, before)
 
 
-def variables(name: str, data: bytes) -> Variables:
+def encode_variable(name: str, data: bytes) -> Variables:
     """Encode bytes as the variable `name` if they are text, otherwise as `name_BASE64`. Set neither if too long."""
     found: dict[str, str | None] = {name: None, f"{name}_BASE64": None}
-    if len(data) <= LONGEST_BYTES:
+    if len(data) <= MAX_VARIABLE_BYTES:
         try:
             found[name] = data.replace(b"\0", b"\xff").decode()    # force base64: a variable cannot contain NUL
         except UnicodeDecodeError:
@@ -48,12 +48,12 @@ def variables(name: str, data: bytes) -> Variables:
     return found
 
 
-def environment(told: Variables) -> dict[str, str]:
+def environment(extra_env: Variables) -> dict[str, str]:
     """Return this process's environment with `extra_env` applied."""
-    return {name: text for name, text in {**os.environ, **told}.items() if text is not None}
+    return {name: text for name, text in {**os.environ, **extra_env}.items() if text is not None}
 
 
-def run(command: Sequence[str], told: Variables, content: bytes) -> int:
+def run(command: Sequence[str], extra_env: Variables, content: bytes) -> int:
     """Run a command with `content` as its standard input, and return its shell-style exit status.
 
     On Ctrl-C or SIGTERM, stop the command and wait for it. A second signal kills it.
@@ -61,7 +61,7 @@ def run(command: Sequence[str], told: Variables, content: bytes) -> int:
     with tempfile.TemporaryFile() as file:
         file.write(content)
         file.seek(0)
-        child = subprocess.Popen(command, stdin=file, env=environment(told))
+        child = subprocess.Popen(command, stdin=file, env=environment(extra_env))
     try:
         try:
             status = child.wait()

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 GAP = "  "
 
 
-def table(headings: Sequence[str], rows: Iterable[tuple[Sequence[str], str | None]]) -> None:
+def print_table(headings: Sequence[str], rows: Iterable[tuple[Sequence[str], str | None]]) -> None:
     """Print a table. Each row is a pair of its cells and its style, which may be None.
 
     Cells are never truncated or interpreted as markup, because a truncated number would be misread. The terminal wraps

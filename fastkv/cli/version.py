@@ -7,7 +7,7 @@ import platform
 import click
 
 from fastkv.cli.options import json_option
-from fastkv.cli.output import say_json
+from fastkv.cli.output import print_json
 from fastkv.version import PROTOCOL_VERSION, __version__
 
 
@@ -21,6 +21,6 @@ def version(as_json: bool) -> None:
       fastkv version --json
     """
     if as_json:
-        say_json({"version": __version__, "python": platform.python_version(), "protocol": PROTOCOL_VERSION})
+        print_json({"version": __version__, "python": platform.python_version(), "protocol": PROTOCOL_VERSION})
     else:
         click.echo(f"fastkv {__version__} (Python {platform.python_version()})")

@@ -12,17 +12,17 @@ from collections.abc import Callable
 import click
 
 from fastkv.cli.client_factory import connect
-from fastkv.cli.error_handling import abandon_output
+from fastkv.cli.error_handling import discard_output
 from fastkv.cli.item_format import item_fields
 from fastkv.cli.json_codec import dumps
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, reported, say_error
-from fastkv.cli.raw_args import RunningCommand
-from fastkv.cli.subprocesses import run, until_stopped, variables
+from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_error
+from fastkv.cli.raw_args import ExecCommand
+from fastkv.cli.subprocesses import encode_variable, run, until_stopped
 from fastkv.client import Change, ClientClosed
 
 
-@click.command(cls=RunningCommand)
+@click.command(cls=ExecCommand)
 @click.argument("key", required=False)
 @click.option("--prefix", metavar="PREFIX", help="Every key that begins so, in place of KEY; an empty one: all keys.")
 @click.option("--from", "first", type=click.IntRange(min=1, max=(1 << 64) - 1), metavar="REVISION",
@@ -64,7 +64,7 @@ def watch(
     after = None if first is None else first - 1
     with (
         until_stopped(),
-        reported(as_json=as_json),
+        exit_on_error(as_json=as_json),
         connect(endpoints, timeout=timeout_s) as kv,
         kv.watch(name, prefix=start, after=after, prev=prev) as changes,
     ):
@@ -72,7 +72,7 @@ def watch(
             for change in changes:
                 _run(command, change, prev=prev, as_json=as_json)
             return
-        call_when_nobody_reads(changes.close)
+        on_stdout_closed(changes.close)
         try:
             while page := changes.next_page():
                 if as_json:
@@ -80,10 +80,10 @@ def watch(
                 else:
                     click.echo("\n".join(_line(change, prev=prev) for change in page))
         except BrokenPipeError:
-            abandon_output()
+            discard_output()
 
 
-def call_when_nobody_reads(end: Callable[[], None]) -> None:
+def on_stdout_closed(end: Callable[[], None]) -> None:
     """Call `end`, on another thread, once the reader of our output is gone: there may be nothing to write for hours."""
     if not hasattr(select, "poll"):
         return      # Windows: the next write fails instead
@@ -121,15 +121,15 @@ def _line(change: Change, *, prev: bool) -> str:
 
 def _run(command: tuple[str, ...], change: Change, *, prev: bool, as_json: bool) -> None:
     value, before = change.value or b"", (change.prev and change.prev.value) or b""
-    told = {
+    extra_env = {
         "FASTKV_KIND": change.kind,
         "FASTKV_REVISION": str(change.revision),
-        **variables("FASTKV_KEY", change.key),
-        **variables("FASTKV_VALUE", value),
-        **(variables("FASTKV_FORMER", before) if prev else {}),
+        **encode_variable("FASTKV_KEY", change.key),
+        **encode_variable("FASTKV_VALUE", value),
+        **(encode_variable("FASTKV_FORMER", before) if prev else {}),
     }
-    if status := run(command, told, value):
+    if status := run(command, extra_env, value):
         what = f"{command[0]} ended with status {status} for revision {change.revision}"
-        say_error(
+        print_error(
             f"{what}, {change.kind} {escape_bytes(change.key)}", "FAILED", as_json=as_json, revision=change.revision
         )

@@ -18,7 +18,7 @@ from fastkv.chaos.scenarios import MODES
 from fastkv.cli import cli
 from fastkv.cli.chaos import chaos
 from fastkv.cli.chaos_runs import MODES as COMMANDS
-from fastkv.cli.chaos_runs import _directory
+from fastkv.cli.chaos_runs import _output_directory
 
 LIMIT_S = 60.0
 
@@ -81,7 +81,7 @@ def test_without_an_output_each_run_has_a_directory_of_its_own(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    made = [_directory(None, "split-7") for _ in range(3)]
+    made = [_output_directory(None, "split-7") for _ in range(3)]
     assert [path.relative_to(tmp_path) for path in made] == [
         Path("data/chaos/split-7"), Path("data/chaos/split-7-2"), Path("data/chaos/split-7-3")
     ]  # fmt: skip

@@ -6,12 +6,12 @@ import sys
 from pathlib import Path
 
 from fastkv.cli import main
-from fastkv.cli.local_cluster.plan import Plan
+from fastkv.cli.local_cluster.plan import ClusterPlan
 
-real_command = Plan.command
+real_command = ClusterPlan.command
 
 
-def fake_command(self: Plan, node_id: str) -> list[str]:
+def fake_command(self: ClusterPlan, node_id: str) -> list[str]:
     """`python -m fastkv serve OPTIONS` becomes `python fake_node.py OPTIONS`."""
     command = real_command(self, node_id)
     assert command[:4] == [sys.executable, "-m", "fastkv", "serve"]
@@ -19,5 +19,5 @@ def fake_command(self: Plan, node_id: str) -> list[str]:
 
 
 if __name__ == "__main__":
-    Plan.command = fake_command  # type: ignore[method-assign]
+    ClusterPlan.command = fake_command  # type: ignore[method-assign]
     main()

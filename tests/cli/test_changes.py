@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 import fastkv.cli.changes
 from fastkv import errors
 from fastkv.cli import cli
-from fastkv.cli.hints import ADVICE
+from fastkv.cli.hints import HINTS
 from fastkv.cli.import_export.records import BadImportError
 from fastkv.cli.local_cluster.detached import BadRecordError
 from fastkv.cli.local_cluster.plan import CannotStartError
@@ -139,12 +139,12 @@ def every_error(kind: type[FastKVError] = FastKVError) -> set[type[FastKVError]]
 def test_every_error_has_its_advice_or_says_itself_what_to_do() -> None:
     assert {BadImportError, BadRecordError, CannotStartError, ClientClosed} <= every_error()
     codes = {kind.code for kind in every_error() if kind.__module__.startswith(("fastkv.errors", "fastkv.cl"))}
-    assert codes | {"KEY_NOT_FOUND", "WRONG_USAGE", "FAILED"} == ADVICE.keys()
+    assert codes | {"KEY_NOT_FOUND", "WRONG_USAGE", "FAILED"} == HINTS.keys()
     assert all(kind.code in codes for kind in vars(errors).values() if isinstance(kind, type) and hasattr(kind, "code"))
 
 
 def test_advice_names_commands_and_options_that_exist() -> None:
-    for text in ADVICE.values():
+    for text in HINTS.values():
         for words in (part.split() for part in text.split("`")[1::2]):
             assert words[0] == "fastkv"
             known: click.Command = cli

@@ -53,7 +53,7 @@ def test_status_shows_who_is_no_member_and_counts_it_for_no_leader(monkeypatch: 
     waiting = {**said("b", "Follower", None), "nodes": {}}
     removed = {**said("c", "Leader", None), "nodes": said("a", "Follower", None)["nodes"]}
     answers = {"x:1": said("a", "Leader", "a"), "y:2": waiting, "z:3": removed}
-    monkeypatch.setattr(fastkv.cli.node_status, "ask_status", lambda endpoints, timeout_s: answers)
+    monkeypatch.setattr(fastkv.cli.node_status, "endpoint_statuses", lambda endpoints, timeout_s: answers)
     result = run("cluster", "status", "--json")
     view = json.loads(result.stdout)
     assert (result.exit_code, view["leader"]) == (0, "a")
@@ -67,7 +67,7 @@ def test_the_leader_is_whom_the_leader_itself_or_else_anybody_names(monkeypatch:
     import fastkv.cli.node_status as module
 
     def answered(*answers: Any) -> str:
-        monkeypatch.setattr(module, "ask_status", lambda endpoints, timeout_s: dict(enumerate(answers)))
+        monkeypatch.setattr(module, "endpoint_statuses", lambda endpoints, timeout_s: dict(enumerate(answers)))
         return str(module.leader_address("unused", 1.0))
 
     assert answered(said("b", "Follower", "old"), said("a", "Leader", "a")) == "a:1"
@@ -91,7 +91,7 @@ def test_members_that_nobody_has_named_are_asked_too(monkeypatch: pytest.MonkeyP
         asked.append(endpoints)
         return {endpoint: answers[endpoint] for endpoint in endpoints.split(",")}
 
-    monkeypatch.setattr(fastkv.cli.node_status, "ask_status", ask)
+    monkeypatch.setattr(fastkv.cli.node_status, "endpoint_statuses", ask)
     view = json.loads(run("cluster", "status", "--endpoints", "x:1", "--json").stdout)
     assert [(node["address"], node["state"]) for node in view["nodes"]] == [
         ("x:1", "Follower"), ("b:1", "Follower"), ("c:1", "Unreachable"),

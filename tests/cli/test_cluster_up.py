@@ -90,9 +90,9 @@ def test_a_node_that_ends_is_reported_with_the_command_that_starts_it_again(fast
 
 
 def test_the_printed_command_is_the_real_one_in_a_real_start() -> None:
-    from fastkv.cli.local_cluster.plan import Plan
+    from fastkv.cli.local_cluster.plan import ClusterPlan
 
-    plan = Plan(Path("/c/o n.yaml"), Path("/d"), {}, ("--log-level", "debug"))
+    plan = ClusterPlan(Path("/c/o n.yaml"), Path("/d"), {}, ("--log-level", "debug"))
     assert plan.command("node-2") == [
         sys.executable, "-m", "fastkv", "serve", "--config", "/c/o n.yaml", "--node-id", "node-2", "--data-dir", "/d",
         "--log-level", "debug",

@@ -22,7 +22,7 @@ import fastkv.cli.item_format
 import fastkv.cli.kv
 from fastkv._core.loadgen.workload import Workload
 from fastkv.cli import cli
-from fastkv.cli.hints import advice
+from fastkv.cli.hints import hint_for
 from fastkv.cli.local_cluster.plan import DEFAULT_CLUSTER
 from fastkv.client import Item
 from fastkv.client.marshalling import item_of
@@ -276,12 +276,12 @@ def test_errors_have_a_line_a_hint_a_code_and_a_status(store: FakeStore, error: 
     store.error = error
     for arguments in (("put", "k", "v"), ("get", "k"), ("del", "k"), ("scan",)):
         result = run(*arguments)
-        said = f"error: {error}\nhint: {advice(error.code)}\n"
+        said = f"error: {error}\nhint: {hint_for(error.code)}\n"
         assert (result.exit_code, result.stdout, result.stderr) == (status, "", said)
         result = run(*arguments, "--json")
         assert (result.exit_code, result.stderr) == (status, "")
         answer = json.loads(result.stdout)
-        assert (answer["error"], answer["code"], answer["hint"]) == (str(error), error.code, advice(error.code))
+        assert (answer["error"], answer["code"], answer["hint"]) == (str(error), error.code, hint_for(error.code))
         assert answer.get("revision") == getattr(error, "revision", None)
 
 
@@ -397,7 +397,7 @@ def generator(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     monkeypatch.setattr(fastkv.loadgen.runner, "run", fake_run)
     monkeypatch.setattr(fastkv.loadgen.runner, "fill", fake_run)
     monkeypatch.setattr(fastkv.cli.node_status, "leader_address", lambda endpoints, timeout_s: Address("kv", 9002))
-    monkeypatch.setattr(fastkv.cli.litter, "removed", lambda endpoints, quiet: contextlib.nullcontext())
+    monkeypatch.setattr(fastkv.cli.litter, "deleting_created_keys", lambda endpoints, quiet: contextlib.nullcontext())
     return calls
 
 

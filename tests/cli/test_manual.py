@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from fastkv.cli import cli
-from fastkv.cli.docgen.config_tables import rewritten
+from fastkv.cli.docgen.config_tables import regenerate_tables
 from fastkv.cli.docgen.model import Command, commands
 from fastkv.config import ENVIRONMENT
 
@@ -63,9 +63,9 @@ def test_the_page_of_the_documentation_is_that_of_the_commands() -> None:
 
 def test_the_tables_of_settings_are_those_of_the_code() -> None:
     page = (Path(__file__).parents[2] / "docs/configuration.md").read_text()
-    assert rewritten(page) == page, "scripts/docs.sh update writes it anew"
+    assert regenerate_tables(page) == page, "scripts/docs.sh update writes it anew"
     lost = page.replace(next(line for line in page.splitlines() if "`raft.max_append_bytes`" in line) + "\n", "")
     spoilt = lost.replace("| 100 | ms |", "| 7 | ms |")
-    assert rewritten(spoilt) == page
+    assert regenerate_tables(spoilt) == page
     with pytest.raises(ValueError, match="no table for tracing"):
-        rewritten(page.replace("`tracing.", "`traced."))
+        regenerate_tables(page.replace("`tracing.", "`traced."))

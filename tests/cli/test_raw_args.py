@@ -10,13 +10,13 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from fastkv.cli.raw_args import TextCommand
+from fastkv.cli.raw_args import RawArgsCommand
 
 ROOT = Path(__file__).parent.parent.parent
 PUT = 'from fastkv.cli.raw_args import value_bytes; import sys; print(sys.argv[1], value_bytes(sys.argv[2]))'
 
 
-@click.command(cls=TextCommand)
+@click.command(cls=RawArgsCommand)
 @click.argument("texts", nargs=-1)
 @click.option("--number", type=int)
 @click.option("--flag", is_flag=True)

@@ -12,7 +12,7 @@ from click.testing import CliRunner
 
 from fastkv._core.state.state_hash import hash_of
 from fastkv.cli import cli
-from fastkv.cli.local_cluster.postgres import in_postgres
+from fastkv.cli.local_cluster.postgres import postgres_settings
 from fastkv.config import load_config
 from fastkv.errors import ConfigError
 from fastkv.kv.store import Changes, StoreMeta, StoreUnavailable
@@ -110,12 +110,12 @@ def assert_hides_password(error: BaseException) -> None:
 )
 def test_a_malformed_connection_string_is_not_quoted(text: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as raised:
-        in_postgres(text, tmp_path)
+        postgres_settings(text, tmp_path)
     assert_hides_password(raised.value)
 
 
 def test_well_formed_connection_strings_are_accepted(tmp_path: Path) -> None:
-    found = in_postgres("postgresql://me%40srv:p%40%2F%3A@[::1]:6000/db?sslmode=require", tmp_path)["postgres"]
+    found = postgres_settings("postgresql://me%40srv:p%40%2F%3A@[::1]:6000/db?sslmode=require", tmp_path)["postgres"]
     assert Path(found.pop("password_file")).read_text() == "p@/:"
     assert found == {"host": "::1", "port": "6000", "database": "db", "user": "me@srv", "ssl_mode": "require"}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from fastkv.cli import cli
-from fastkv.cli.docgen.config_tables import rewritten
+from fastkv.cli.docgen.config_tables import regenerate_tables
 from fastkv.cli.docgen.markdown import markdown_page
 from fastkv.cli.docgen.model import commands
 
@@ -16,7 +16,7 @@ def main() -> None:
     """Write docs/cli.md, and the tables of docs/configuration.md."""
     (DOCS / "cli.md").write_text(markdown_page(commands(cli)))
     settings = DOCS / "configuration.md"
-    settings.write_text(rewritten(settings.read_text()))
+    settings.write_text(regenerate_tables(settings.read_text()))
 
 
 if __name__ == "__main__":

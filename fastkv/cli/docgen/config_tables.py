@@ -10,11 +10,11 @@ from fastkv.config.parsers import Rule
 from fastkv.config.settings import GIB, KIB, MIB, SECTIONS
 
 ROW = re.compile(r"\| `([a-z_.]+)\.([a-z_]+)` \|")
-BY_HAND = {"cluster.data_dir", "cluster.nodes"}
+MANUAL_ROWS = {"cluster.data_dir", "cluster.nodes"}
 """Settings that are not simple values. Their rows are not generated."""
 
 
-def rewritten(page: str) -> str:
+def regenerate_tables(page: str) -> str:
     """Return the page with every section's table regenerated. Raises ValueError if a section has no table yet."""
     missing = SECTIONS.keys() - {match[1] for match in map(ROW.match, page.splitlines()) if match}
     if missing:
@@ -26,7 +26,7 @@ def rewritten(page: str) -> str:
         if match is None:
             section = ""
             lines.append(line)
-        elif f"{match[1]}.{match[2]}" in BY_HAND:
+        elif f"{match[1]}.{match[2]}" in MANUAL_ROWS:
             lines.append(line)
         elif match[1] != section:
             section = match[1]
@@ -35,12 +35,12 @@ def rewritten(page: str) -> str:
 
 
 def _row(section: str, key: str, rule: Rule) -> str:
-    default = _shown(getattr(NodeConfig().section(section), key), rule.unit)
+    default = _format_default(getattr(NodeConfig().section(section), key), rule.unit)
     allowed = f"{rule.minimum} to {rule.maximum}" if rule.kind is int else rule.allowed
     return f"| `{section}.{key}` | {default} | {rule.unit} | {allowed} | {rule.description} |"
 
 
-def _shown(value: object, unit: str) -> str:
+def _format_default(value: object, unit: str) -> str:
     if unit == "bytes" and isinstance(value, int):
         for size, name in ((GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")):
             if value >= size and value % size == 0:

@@ -80,12 +80,12 @@ def commands(group: click.Command, name: str = "fastkv", parent: click.Context |
             assert found is not None, f"{name} lists {sub} and does not have it"
             if not found.hidden:
                 below.append((sub, found))
-    yield _described(group, name, context)
+    yield _describe(group, name, context)
     for sub, found in below:
         yield from commands(found, f"{name} {sub}", context)
 
 
-def _described(command: click.Command, name: str, context: click.Context) -> Command:
+def _describe(command: click.Command, name: str, context: click.Context) -> Command:
     return Command(
         name=name,
         usage=" ".join(command.collect_usage_pieces(context)),

@@ -27,7 +27,7 @@ def man_page(described: Iterable[Command], version: str, environment: Iterable[t
     lines = [
         f'.TH FASTKV 1 "" "fastkv {version}" "User Commands"',
         ".SH NAME",
-        r"fastkv \- " + _plain("a replicated, strongly consistent key-value store"),
+        r"fastkv \- " + _escape("a replicated, strongly consistent key-value store"),
         ".SH SYNOPSIS",
         ".B fastkv",
         ".I COMMAND",
@@ -47,7 +47,7 @@ def man_page(described: Iterable[Command], version: str, environment: Iterable[t
 
 
 def _section(command: Command) -> Iterator[str]:
-    yield f'.SS "{_plain(f"{command.name} {command.usage}")}"'
+    yield f'.SS "{_escape(f"{command.name} {command.usage}")}"'
     yield from _paragraphs(command.paragraphs)
     yield from _terms((option.spelling, option.help) for option in command.options if not option.is_help)
 
@@ -58,20 +58,20 @@ def _paragraphs(paragraphs: Iterable[Paragraph]) -> Iterator[str]:
             yield ".PP"
         if paragraph.verbatim:
             yield ".nf"
-            yield from map(_plain, paragraph.lines)
+            yield from map(_escape, paragraph.lines)
             yield ".fi"
         else:
-            yield _plain(paragraph.text)
+            yield _escape(paragraph.text)
 
 
 def _terms(pairs: Iterable[tuple[str, str]]) -> Iterator[str]:
     for term, text in pairs:
         yield ".TP"
-        yield f'.B "{_plain(term)}"'
-        yield _plain(text) or r"\&"
+        yield f'.B "{_escape(term)}"'
+        yield _escape(text) or r"\&"
 
 
-def _plain(text: str) -> str:
+def _escape(text: str) -> str:
     """Escape backslashes, quotes and control lines so that roff prints the text literally."""
     text = text.replace("\\", r"\e").replace("-", r"\-").replace('"', r"\(dq").replace("'", r"\(aq")
     text = text.replace("`", r"\(ga").replace("…", "...").replace("~", r"\(ti").replace("^", r"\(ha")

@@ -11,16 +11,16 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
-from fastkv.cli.progress import Report
+from fastkv.cli.progress import ProgressCallback
 from fastkv.client import AsyncClient, Item
 from fastkv.errors import RequestError
 from fastkv.wire.transactions import LONGEST_TTL_MS
 
 BATCH_ENTRIES = 1000
 BATCH_BYTES = 4 << 20
-NAMED = 10
+MAX_REPORTED_REFUSALS = 10
 """The number of refused entries that are reported individually. The rest are only counted."""
-MOST_WARNINGS = 100
+MAX_WARNINGS = 100
 SAME_DEADLINE_S = 2.0
 """Deadlines this close count as equal, if that is also within 5% of the TTL: a write takes time to be applied."""
 RECIPE_HOLDER = re.compile(rb"fastkv/(?:(?:lock|semaphore|election|barrier)/[^#]+#|queue/[^#]+#taken/)")
@@ -48,7 +48,7 @@ class Policy:
 
 
 @dataclass
-class Outcome:
+class ImportSummary:
     """Counts of the entries so far: `new`, `replaced`, `unchanged`, `refused` and `skipped`."""
 
     counts: Counter[str] = field(default_factory=Counter)
@@ -65,18 +65,18 @@ class Outcome:
     def refuse(self, refused: Refused) -> None:
         """Count an entry that cannot be stored."""
         self.counts["refused"] += 1
-        if len(self.refused) < NAMED:
+        if len(self.refused) < MAX_REPORTED_REFUSALS:
             self.refused.append(refused)
 
     def warn(self, *warnings: str) -> None:
         """Count the warnings of one entry."""
         for warning in warnings:
-            known = warning in self.warnings or len(self.warnings) < MOST_WARNINGS
+            known = warning in self.warnings or len(self.warnings) < MAX_WARNINGS
             self.warnings[warning if known else "further warnings"] += 1
 
 
 async def store(
-    kv: AsyncClient, entries: Iterable[Entry | Refused], outcome: Outcome, report: Report, total: int, policy: Policy
+    kv: AsyncClient, entries: Iterable[Entry | Refused], outcome: ImportSummary, report: ProgressCallback, total: int, policy: Policy
 ) -> None:
     """Store the entries in order, in batches, and count them in `outcome`.
 
@@ -85,15 +85,15 @@ async def store(
     """
     writer = _Writer(kv, policy, outcome)
     for batch in _batches(entries, outcome):
-        for became in await asyncio.gather(*map(writer.store, batch.values())):
-            if isinstance(became, Refused):
-                outcome.refuse(became)
+        for result in await asyncio.gather(*map(writer.store, batch.values())):
+            if isinstance(result, Refused):
+                outcome.refuse(result)
             else:
-                outcome.counts[became] += 1
+                outcome.counts[result] += 1
         report(outcome.total, total)
 
 
-def _batches(entries: Iterable[Entry | Refused], outcome: Outcome) -> Iterator[dict[bytes, Entry]]:
+def _batches(entries: Iterable[Entry | Refused], outcome: ImportSummary) -> Iterator[dict[bytes, Entry]]:
     """Yield batches of distinct keys that can be written concurrently. A repeated key starts a new batch."""
     batch: dict[bytes, Entry] = {}
     size = 0
@@ -113,12 +113,12 @@ def _batches(entries: Iterable[Entry | Refused], outcome: Outcome) -> Iterator[d
 class _Writer:
     """Compares entries with the store, and writes those that differ in value or expiry."""
 
-    def __init__(self, kv: AsyncClient, policy: Policy, outcome: Outcome) -> None:
+    def __init__(self, kv: AsyncClient, policy: Policy, outcome: ImportSummary) -> None:
         self._kv = kv
         self._policy = policy
         self._outcome = outcome
         self._offset_s: float | None = None
-        self._asking = asyncio.Lock()
+        self._offset_lock = asyncio.Lock()
 
     async def store(self, entry: Entry) -> str | Refused:
         """Store one entry, and return the name under which it is counted."""
@@ -149,36 +149,36 @@ class _Writer:
             return replace(entry, ttl_s=RECIPE_TTL_S)
         return refused_key(entry.line, entry.key, LEASE_UNKNOWN)
 
-    async def _write(self, entry: Entry, there: Item) -> str | Refused:
+    async def _write(self, entry: Entry, current: Item) -> str | Refused:
         left_s = _left_s(entry)
         if left_s is not None and left_s <= 0:
             self._outcome.warn(EXPIRED)
             return "skipped"
-        if there.lease:     # a put would detach the key from its lease, and take a lock from its holder
-            if there.value != entry.value:
+        if current.lease:     # a put would detach the key from its lease, and take a lock from its holder
+            if current.value != entry.value:
                 return refused_key(entry.line, entry.key, LEASE_IN_STORE)
             self._outcome.warn("the stored key has the same value, and stays attached to its lease")
             return "unchanged"
-        if there.value == entry.value and await self._same_expiry(left_s, there):
+        if current.value == entry.value and await self._same_expiry(left_s, current):
             return "unchanged"
         if not self._policy.dry_run:
             await self._kv.put(entry.key, entry.value, ttl=left_s)
-        if there.deadline_ms and left_s is None:
+        if current.deadline_ms and left_s is None:
             self._outcome.warn("the stored key had a TTL and the source has none, so the key becomes permanent")
-        return "replaced" if there.exists else "new"
+        return "replaced" if current.exists else "new"
 
-    async def _same_expiry(self, left_s: float | None, there: Item) -> bool:
-        if left_s is None or not there.deadline_ms:
-            return left_s is None and not there.deadline_ms
+    async def _same_expiry(self, left_s: float | None, current: Item) -> bool:
+        if left_s is None or not current.deadline_ms:
+            return left_s is None and not current.deadline_ms
         wanted = time.time() + left_s
-        stored = there.deadline_ms / 1000 - await self._cluster_offset_s()
+        stored = current.deadline_ms / 1000 - await self._cluster_offset_s()
         if left_s == LONGEST_TTL_MS // 1000:        # a capped deadline moves with every import
             return stored > wanted - left_s / 100
         return abs(stored - wanted) <= min(SAME_DEADLINE_S, left_s / 20)
 
     async def _cluster_offset_s(self) -> float:
         """Return how far cluster time is ahead of this machine's clock; 0 if the user may not read it."""
-        async with self._asking:
+        async with self._offset_lock:
             if self._offset_s is None:
                 try:
                     self._offset_s = (await self._kv.leases()).time_ms / 1000 - time.time()

@@ -12,7 +12,7 @@ from typing import BinaryIO, TextIO
 from fastkv.cli.import_export.records import BadImportError
 
 HEAD_BYTES = 1 << 16
-MARKS = (
+BOMS = (
     (codecs.BOM_UTF8, "utf-8-sig"),
     (codecs.BOM_UTF32_LE, "utf-32"),        # before UTF-16, whose BOM is a prefix of this one
     (codecs.BOM_UTF32_BE, "utf-32"),
@@ -25,10 +25,10 @@ NOT_TEXT = (
 )
 
 
-def encoding_of(head: bytes) -> str:
+def detect_encoding(head: bytes) -> str:
     """Return the encoding of a file that starts with `head`. Raises BadImportError for a zip or gzip file."""
-    for mark, encoding in MARKS:
-        if head.startswith(mark):
+    for bom, encoding in BOMS:
+        if head.startswith(bom):
             return encoding
     for magic, cause in NOT_TEXT:
         if head.startswith(magic):
@@ -44,7 +44,7 @@ def encoding_of(head: bytes) -> str:
 def open_text(file: BinaryIO, encoding: str | None = None) -> TextIO:
     """Open a file as text from its start, without newline translation. Closing the result leaves `file` open."""
     file.seek(0)
-    encoding = encoding or encoding_of(file.read(HEAD_BYTES))
+    encoding = encoding or detect_encoding(file.read(HEAD_BYTES))
     file.seek(0)
     try:
         return open(file.fileno(), encoding=encoding, errors="surrogateescape", newline="", closefd=False)

@@ -22,14 +22,14 @@ from fastkv.cli.import_export.records import (
     Entry,
     Refused,
     UnreadableError,
+    encode_text,
     from_base64,
-    plain,
     to_base64,
 )
 
-CODED = "base64"
+BASE64_MARKER = "base64"
 DELIMITERS = ",;\t|"
-LOOKED_AT = 50
+SAMPLE_ROWS = 50
 """The number of rows used to detect the delimiter."""
 TITLE_ROWS = 5
 """The number of rows searched for a header."""
@@ -51,7 +51,7 @@ class _Layout:
     delimiter: str
     spaced: bool = False
     """Whether a space after a delimiter is ignored."""
-    begins: int = 1
+    first_line: int = 1
     """The first line below the header."""
     key: int = 0
     value: int = 1
@@ -73,7 +73,7 @@ def row(key: bytes, value: bytes, more: Sequence[str] = (), *, escaped: bool = F
     try:
         cells = [key.decode(), value.decode(), *more]
     except UnicodeDecodeError:
-        cells = [to_base64(key), to_base64(value), *more, CODED]
+        cells = [to_base64(key), to_base64(value), *more, BASE64_MARKER]
     return _line(map(escape, cells) if escaped else cells)
 
 
@@ -82,8 +82,8 @@ def _line(cells: Iterable[str]) -> str:
 
 
 def _quoted(cell: str) -> str:
-    plainly = cell.isprintable() and not any(mark in cell for mark in '",;') and cell == cell.strip()
-    return cell if plainly else '"' + cell.replace('"', '""') + '"'
+    unquoted = cell.isprintable() and not any(mark in cell for mark in '",;') and cell == cell.strip()
+    return cell if unquoted else '"' + cell.replace('"', '""') + '"'
 
 
 def read_table(
@@ -91,17 +91,17 @@ def read_table(
 ) -> Iterator[Entry | Refused]:
     """Yield the entries of a table that starts with `head`. `certain` means that the user specified the format."""
     csv.field_size_limit((1 << 31) - 1)  # a C long, which has 32 bits on Windows
-    layout = _layout_of(head, header, certain)
+    layout = _detect_layout(head, header, certain)
     first = True
     for line, cells in _rows(_terminated(text) if layout.escaped else text, layout.delimiter, spaced=layout.spaced):
-        if line < layout.begins or not any(cells) or (len(cells) == 1 and cells[0].isspace()):
+        if line < layout.first_line or not any(cells) or (len(cells) == 1 and cells[0].isspace()):
             continue
         entry = _entry(line, list(map(unescape, cells)) if layout.escaped else cells, layout)
         if layout.guessed and COMMENT.match(cells[0]):
             yield Refused(line, "this looks like a comment; remove it, or pass --no-header if every row is data")
             continue
-        if isinstance(entry, Entry) and not layout.escaped and (doubt := _doubt(entry, layout, first=first)):
-            entry = replace(entry, warnings=(*entry.warnings, doubt))
+        if isinstance(entry, Entry) and not layout.escaped and (warning := _row_warning(entry, layout, first=first)):
+            entry = replace(entry, warnings=(*entry.warnings, warning))
         first = False
         yield entry
 
@@ -114,7 +114,7 @@ def _terminated(lines: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def _doubt(entry: Entry, layout: _Layout, *, first: bool) -> str | None:
+def _row_warning(entry: Entry, layout: _Layout, *, first: bool) -> str | None:
     """Return a warning if a row is stored as is but looks unintended."""
     key, value = entry.key.lower(), entry.value.lower() if first else entry.value
     if first and layout.guessed and (not value or b"value" in value or key.decode(errors="replace") in KEY_NAMES):
@@ -132,11 +132,11 @@ def _entry(line: int, cells: list[str], layout: _Layout) -> Entry | Refused:
     width = len(layout.names)
     while len(cells) > width and not cells[-1]:
         cells.pop()                                     # spreadsheets pad rows to the widest one
-    coded = cells[width:] == [CODED]
+    coded = cells[width:] == [BASE64_MARKER]
     if not max(layout.key, layout.value) < len(cells) <= width + coded:
         hint = "; a value with the delimiter in it has to be in quotes" if len(cells) > width else ""
         return Refused(line, f"{len(cells)} columns, not {width}{hint}")
-    read = from_base64 if coded else plain
+    read = from_base64 if coded else encode_text
     try:
         entry = Entry(line, read(cells[layout.key], "key"), read(cells[layout.value], "value"))
         if width == 2:
@@ -150,30 +150,30 @@ def _entry(line: int, cells: list[str], layout: _Layout) -> Entry | Refused:
 def _rows(lines: Iterable[str], delimiter: str, *, spaced: bool = False) -> Iterator[tuple[int, list[str]]]:
     """Yield each row with its starting line number."""
     reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=spaced, strict=True)
-    begins = 1
+    first_line = 1
     try:
         for cells in reader:
-            yield begins, cells
-            begins = reader.line_num + 1
+            yield first_line, cells
+            first_line = reader.line_num + 1
     except csv.Error as error:
-        raise BadImportError(f"line {begins}: a value in quotes does not end as it should ({error})") from None
+        raise BadImportError(f"line {first_line}: a value in quotes does not end as it should ({error})") from None
 
 
 # -- layout detection --------------------------------------------------------------------------------------------------
 
 
-def _layout_of(head: str, has_header: bool | None, certain: bool) -> _Layout:
+def _detect_layout(head: str, has_header: bool | None, certain: bool) -> _Layout:
     """Detect the table's layout. Raises BadImportError if it is ambiguous or the file is not a table."""
-    said = re.match(r"sep=(.)\r?\n", head, re.IGNORECASE)       # a spreadsheet's delimiter declaration
+    declared = re.match(r"sep=(.)\r?\n", head, re.IGNORECASE)       # a spreadsheet's delimiter declaration
     scores: dict[str, int] = {}
     spaced: dict[str, bool] = {}
     second_row: dict[str, int] = {}
-    for delimiter in said[1] if said else DELIMITERS:
-        rows = _beginning(head, delimiter)[1 if said else 0 :]
+    for delimiter in declared[1] if declared else DELIMITERS:
+        rows = _sample_rows(head, delimiter)[1 if declared else 0 :]
         header = None if has_header is False else _header(rows, delimiter)
         if header is not None:
             return header
-        pairs = sum(len(cells) == 2 or cells[2:] == [CODED] for _, cells in rows)
+        pairs = sum(len(cells) == 2 or cells[2:] == [BASE64_MARKER] for _, cells in rows)
         scores[delimiter] = pairs if 2 * pairs >= len(rows) else 0
         second_row[delimiter] = rows[0][0] + 1 if rows else 1
         spaced[delimiter] = any(cell.startswith(' "') for _, cells in rows for cell in cells)
@@ -181,8 +181,8 @@ def _layout_of(head: str, has_header: bool | None, certain: bool) -> _Layout:
     if not certain:
         _refuse_assignments(head)
     if len(best) == 1:
-        begins = second_row[best[0]] if has_header else 2 if said else 1
-        return _Layout(best[0], spaced[best[0]], begins, guessed=has_header is None)
+        first_line = second_row[best[0]] if has_header else 2 if declared else 1
+        return _Layout(best[0], spaced[best[0]], first_line, guessed=has_header is None)
     if best:
         marks = " or ".join(map(repr, best))
         raise BadImportError(f"line 1: columns may be separated by {marks}: put a header above them, such as key;value")
@@ -192,7 +192,7 @@ def _layout_of(head: str, has_header: bool | None, certain: bool) -> _Layout:
 
 def _refuse_assignments(head: str) -> None:
     """Raise BadImportError for a file of `NAME=VALUE` lines, which a comma in a value can make look like a table."""
-    lines = [line for line in head.splitlines()[:LOOKED_AT] if line.strip() and not COMMENT.match(line)]
+    lines = [line for line in head.splitlines()[:SAMPLE_ROWS] if line.strip() and not COMMENT.match(line)]
     assignments = [line for line in lines if ASSIGNMENT.match(line)]
     if assignments and 2 * len(assignments) >= len(lines):
         raise BadImportError(
@@ -201,7 +201,7 @@ def _refuse_assignments(head: str) -> None:
         )
 
 
-def _beginning(head: str, delimiter: str) -> list[tuple[int, list[str]]]:
+def _sample_rows(head: str, delimiter: str) -> list[tuple[int, list[str]]]:
     """Return the first non-empty rows, split at `delimiter`."""
     rows: list[tuple[int, list[str]]] = []
     with contextlib.suppress(BadImportError):       # the head may end inside quotes, or use another delimiter
@@ -210,7 +210,7 @@ def _beginning(head: str, delimiter: str) -> list[tuple[int, list[str]]]:
                 cells.pop()
             if any(cells):
                 rows.append((line, cells))
-            if len(rows) == LOOKED_AT:
+            if len(rows) == SAMPLE_ROWS:
                 break
     return rows
 

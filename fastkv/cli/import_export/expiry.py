@@ -12,7 +12,7 @@ from functools import lru_cache
 from fastkv.cli.import_export.records import Entry, UnreadableError
 from fastkv.config.parsers import parse_quantity
 
-WRITTEN = ("ttl", "expires_at", "lease")
+EXPORT_FIELDS = ("ttl", "expires_at", "lease")
 """The fields of an export, in the order of its columns."""
 TTL_UNITS = {"ttl": "s", "ttl_s": "s", "ttl_seconds": "s", "expires_in": "s", "ttl_ms": "ms", "pttl": "ms"}
 METADATA = frozenset({"revision", "version", "create_revision", "applied_index", "age_ms"})
@@ -43,11 +43,11 @@ def apply(entry: Entry, others: Mapping[str, object]) -> Entry:
     given = {name: text for name, value in others.items() if value is not None and (text := str(value).strip())}
     ttls = [_seconds(name, given[name]) for name in TTL_UNITS if given.get(name, NO_TTL) != NO_TTL]
     ttl_s = min(ttls, default=None)
-    expires_at = _moment(given["expires_at"]) if "expires_at" in given else None
+    expires_at = _parse_timestamp(given["expires_at"]) if "expires_at" in given else None
     leased = given.get("lease", "0") != "0"
     if ttl_s == 0 and expires_at is None and not leased:
         raise UnreadableError("a ttl of 0 can mean expired or permanent: remove the entry, or leave its ttl empty")
-    ignored = [name for name in given if name not in TTL_UNITS and name not in WRITTEN and name not in METADATA]
+    ignored = [name for name in given if name not in TTL_UNITS and name not in EXPORT_FIELDS and name not in METADATA]
     warnings = tuple(f"the field {name[:40]!r} is not imported" for name in ignored)
     return replace(entry, ttl_s=ttl_s, expires_at=expires_at, leased=leased, warnings=warnings)
 
@@ -60,7 +60,7 @@ def _seconds(name: str, text: str) -> float:
     return float(number) / (1000 if unit == "ms" else 1)
 
 
-def _moment(text: str) -> float:
+def _parse_timestamp(text: str) -> float:
     try:
         moment = datetime.fromisoformat(text)
     except ValueError:

@@ -16,9 +16,9 @@ from fastkv.cli.client_factory import connect
 from fastkv.cli.import_export import csv_format, expiry
 from fastkv.cli.import_export.records import from_base64
 from fastkv.cli.json_codec import dumps, loads
-from fastkv.cli.options import GivenPath, cluster_options, consistency_option
-from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, reported, say_json
-from fastkv.cli.progress import progress
+from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option
+from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_json
+from fastkv.cli.progress import progress_bar
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError
@@ -28,7 +28,7 @@ REPORT_EVERY = 1000
 
 @click.command()
 @click.argument("prefix", default="")
-@click.argument("file", type=GivenPath(dir_okay=False, allow_dash=True), default="-")
+@click.argument("file", type=NonEmptyPath(dir_okay=False, allow_dash=True), default="-")
 @click.option("--format", "kind", type=click.Choice(["json", "csv"]), default="json", show_default=True,
               help="json: one object per line. csv: a header, then one row per key.")  # fmt: skip
 @click.option("--raw", is_flag=True,
@@ -65,10 +65,10 @@ def export(
         raise click.UsageError("--raw requires --format csv")
     count = 0
     with (
-        reported(as_json=as_json),
+        exit_on_error(as_json=as_json),
         connect(endpoints, timeout=timeout_s) as kv,
-        _written(file) as out,
-        progress("export", quiet=as_json) as report,
+        _open_output(file) as out,
+        progress_bar("export", quiet=as_json) as report,
     ):
 
         def records() -> Iterator[dict[str, Any]]:
@@ -86,7 +86,7 @@ def export(
         else:
             out.writelines(dumps(record) + b"\n" for record in records())
     if as_json:
-        say_json({"keys": count, "file": str(file)})
+        print_json({"keys": count, "file": str(file)})
     elif count == 0:
         hint = '; a FILE comes after the PREFIX, and "" is the prefix of all' if prefix and str(file) == "-" else ""
         click.echo(f"there is no key that begins with {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
@@ -99,7 +99,7 @@ class _Expiries:
 
     def __init__(self, kv: Client) -> None:
         self._kv = kv
-        self._asked = False
+        self._fetched = False
         self._offset_s = 0.0
         self._lease_deadlines: dict[int, float] = {}
 
@@ -107,16 +107,16 @@ class _Expiries:
         """Return `ttl`, `expires_at` and `lease`, as far as the item has them and they can be read."""
         if not item.lease and not item.deadline_ms:
             return {}
-        if not self._asked:
-            self._ask()
+        if not self._fetched:
+            self._fetch_leases()
         if not item.lease:
             return expiry.fields(item.deadline_ms / 1000 - self._offset_s)
         if item.lease not in self._lease_deadlines:     # not visible to this user, or gone since the scan began
             return {"lease": item.lease}
         return {**expiry.fields(self._lease_deadlines[item.lease]), "lease": item.lease}
 
-    def _ask(self) -> None:
-        self._asked = True
+    def _fetch_leases(self) -> None:
+        self._fetched = True
         try:
             listed = self._kv.leases()
         except (RequestError, NotDone) as error:    # a user of one prefix, or a stale export without a leader
@@ -135,7 +135,7 @@ def _write_table(records: Iterable[dict[str, Any]], out: BinaryIO, *, escaped: b
         for record in records:
             used.update(record)
             spool.write(dumps(record) + b"\n")
-        columns = [name for name in expiry.WRITTEN if name in used]
+        columns = [name for name in expiry.EXPORT_FIELDS if name in used]
         out.write(csv_format.header_row(columns, escaped=escaped).encode())
         spool.seek(0)
         for line in spool:
@@ -149,7 +149,7 @@ def _bytes(record: dict[str, Any], name: str) -> bytes:
 
 
 @contextlib.contextmanager
-def _written(file: Path) -> Iterator[BinaryIO]:
+def _open_output(file: Path) -> Iterator[BinaryIO]:
     """Yield standard output for "-", otherwise a temporary file that is renamed to `file` on success."""
     if str(file) == "-":
         yield sys.stdout.buffer

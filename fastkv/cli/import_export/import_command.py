@@ -18,21 +18,21 @@ from typing import Any, BinaryIO
 import click
 
 from fastkv.cli.client_factory import async_client
-from fastkv.cli.import_export.bulk_load import Leased, Outcome, Policy, store
+from fastkv.cli.import_export.bulk_load import ImportSummary, Leased, Policy, store
 from fastkv.cli.import_export.charset import open_text
 from fastkv.cli.import_export.detect_format import Format, read_entries
 from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import Entry, Refused
-from fastkv.cli.import_export.redis_source import RunningRedis
-from fastkv.cli.options import Duration, GivenPath, cluster_options
-from fastkv.cli.output import Exit, reported, say_json
-from fastkv.cli.progress import progress
+from fastkv.cli.import_export.redis_source import RedisSource
+from fastkv.cli.options import Duration, NonEmptyPath, cluster_options
+from fastkv.cli.output import Exit, exit_on_error, print_json
+from fastkv.cli.progress import progress_bar
 from fastkv.errors import FastKVError
 
 REDIS = ("redis://", "rediss://", "unix://")
 
 
-class Source(GivenPath):
+class Source(NonEmptyPath):
     """A file path or a Redis URL."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -94,11 +94,11 @@ def import_(
     """
     if lease_ttl_s is not None and leased != "expire":
         raise click.UsageError(f"--lease-ttl cannot be combined with --leased {leased}")
-    outcome = Outcome()
+    outcome = ImportSummary()
     with (
-        reported(as_json=as_json),
+        exit_on_error(as_json=as_json),
         _read(file, kind, encoding, timeout_s, header=header, partial=partial) as (total, entries),
-        progress("import", quiet=as_json) as report,
+        progress_bar("import", quiet=as_json) as report,
     ):
 
         async def run() -> None:
@@ -112,7 +112,7 @@ def import_(
                 left = f"stopped after {outcome.total:,} of {total:,} entries"
                 click.echo(f"{left}; the same command goes on from there", err=True)
             raise
-    _tell(outcome, dry_run=dry_run, as_json=as_json)
+    _print_summary(outcome, dry_run=dry_run, as_json=as_json)
     sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)
 
 
@@ -122,14 +122,14 @@ def _read(
 ) -> Iterator[tuple[int, Iterable[Entry | Refused]]]:
     """Yield the number of entries in the source and an iterable of them."""
     if isinstance(file, str):
-        redis = RunningRedis(file, timeout_s)
+        redis = RedisSource(file, timeout_s)
         if not partial:
             redis.check_complete()
             if others := ", ".join(redis.other_databases()):
                 click.echo(f"warning: only database 0 is read; these databases have keys too: {others}", err=True)
         yield redis.count(), redis.entries()
         return
-    with _opened(file) as source:
+    with _open_seekable(file) as source:
         if kind == "auto" and is_rdb(source):
             total = sum(1 for _ in read_rdb(source, verify=True, partial=partial))
             yield total, read_rdb(source, verify=False, partial=partial)
@@ -140,7 +140,7 @@ def _read(
             yield total, read_entries(text, kind, header=header, partial=partial)
 
 
-def _opened(file: Path) -> BinaryIO:
+def _open_seekable(file: Path) -> BinaryIO:
     """Open the file, or copy standard input to a temporary file, so that it can be read twice."""
     if str(file) != "-":
         return file.open("rb")
@@ -149,12 +149,12 @@ def _opened(file: Path) -> BinaryIO:
     return copy
 
 
-def _tell(outcome: Outcome, *, dry_run: bool, as_json: bool) -> None:
+def _print_summary(outcome: ImportSummary, *, dry_run: bool, as_json: bool) -> None:
     counts = {name: outcome.counts[name] for name in ("new", "replaced", "unchanged", "refused", "skipped")}
     if as_json:
         errors = [{"line": refused.line, "error": refused.cause} for refused in outcome.refused]
         warnings = [{"entries": count, "warning": text} for text, count in outcome.warnings.items()]
-        say_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run})
+        print_json({**counts, "errors": errors, "warnings": warnings, "dry_run": dry_run})
         return
     for text, count in outcome.warnings.items():
         click.echo(f"warning: {count:,} {'entry' if count == 1 else 'entries'}: {text}", err=True)
@@ -162,5 +162,5 @@ def _tell(outcome: Outcome, *, dry_run: bool, as_json: bool) -> None:
         click.echo(f"line {refused.line}: {refused.cause}", err=True)
     if counts["refused"] > len(outcome.refused):
         click.echo(f"and {counts['refused'] - len(outcome.refused):,} more", err=True)
-    told = ", ".join(f"{number:,} {name}" for name, number in counts.items() if number or name != "skipped")
-    click.echo(f"{told}{'; nothing was written' if dry_run else ''}")
+    summary = ", ".join(f"{number:,} {name}" for name, number in counts.items() if number or name != "skipped")
+    click.echo(f"{summary}{'; nothing was written' if dry_run else ''}")

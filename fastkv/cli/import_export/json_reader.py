@@ -19,13 +19,13 @@ from fastkv.cli.import_export.records import (
     Entry,
     Refused,
     UnreadableError,
+    encode_text,
     from_base64,
-    plain,
     refused_key,
 )
 from fastkv.cli.json_codec import loads
 
-NAMES = "expected an object with key (or key_base64) and value (or value_base64)"
+EXPECTED = "expected an object with key (or key_base64) and value (or value_base64)"
 FIELDS = frozenset({"key", "key_base64", "value", "value_base64"})
 BLANK = re.compile(r"(?:\s|(?:#|//)[^\r\n]*+)*+")
 """White space and comment lines."""
@@ -43,7 +43,7 @@ def read_json(text: TextIO, *, partial: bool = False) -> Iterator[Entry | Refuse
     first = [line for _, line in islice(_content(text), 2)]
     text.seek(0)
     try:
-        alone = _loaded(first[0]) if len(first) == 2 else None
+        alone = _parse_json(first[0]) if len(first) == 2 else None
     except ValueError:
         alone = None
     if isinstance(alone, dict) and not is_etcd(alone):
@@ -51,7 +51,7 @@ def read_json(text: TextIO, *, partial: bool = False) -> Iterator[Entry | Refuse
     return _documents(text.read(), partial)
 
 
-def _loaded(text: str) -> Any:
+def _parse_json(text: str) -> Any:
     return loads(text) if text.isascii() else json.loads(text)    # orjson rejects lone surrogates
 
 
@@ -67,7 +67,7 @@ def _lines(text: TextIO) -> Iterator[Entry | Refused]:
             yield invalid
             invalid = None
         try:
-            found = _loaded(line)
+            found = _parse_json(line)
         except ValueError as error:
             invalid = Refused(number, f"not JSON: {error}")
         else:
@@ -122,7 +122,7 @@ def _skip(pattern: re.Pattern[str], text: str, position: int) -> int:
 def _pair(line: int, key: str, value: object) -> Entry | Refused:
     """Convert one field of a plain object."""
     try:
-        return Entry(line, plain(key, "key"), _text({"value": value}, "value"))
+        return Entry(line, encode_text(key, "key"), _text({"value": value}, "value"))
     except UnreadableError as error:
         return refused_key(line, key.encode(errors="replace"), error)
 
@@ -130,7 +130,7 @@ def _pair(line: int, key: str, value: object) -> Entry | Refused:
 def _entry(line: int, found: object) -> Entry | Refused:
     """Convert a fastkv object, or a Consul object, which has `flags` and a base64 value."""
     if not isinstance(found, dict):
-        return Refused(line, NAMES)
+        return Refused(line, EXPECTED)
     named = {name.lower(): value for name, value in found.items()}
     others = {expiry.field_name(name): value for name, value in found.items() if name.lower() not in FIELDS}
     try:
@@ -151,8 +151,8 @@ def _text(named: dict[str, Any], name: str) -> bytes:
     if coded in named:
         return from_base64(named[coded], coded)
     if name not in named:
-        raise UnreadableError(NAMES)
+        raise UnreadableError(EXPECTED)
     value = named[name]
     if not isinstance(value, str):
         raise UnreadableError(f"{name} is {json.dumps(value)[:40]}, which is no text: put it in quotes")
-    return plain(value, name)
+    return encode_text(value, name)

@@ -24,26 +24,26 @@ END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
 STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
 SLOT_INFO, AUX = 244, 250
-ASK_REDIS = "start a Redis on it, and import from its address"
+IMPORT_VIA_REDIS = "start a Redis on it, and import from its address"
 
-Shape = Callable[[Cursor], object]
+Skipper = Callable[[Cursor], object]
 """Advances a cursor past one element."""
 
-_string: Shape = partial(Cursor.string, wanted=False)
-_length: Shape = Cursor.length
+_string: Skipper = partial(Cursor.string, wanted=False)
+_length: Skipper = Cursor.length
 
 
-def _fixed(nbytes: int) -> Shape:
-    return lambda cursor: cursor.take(nbytes)
+def _fixed(nbytes: int) -> Skipper:
+    return lambda cursor: cursor.read(nbytes)
 
 
-def _row(*shapes: Shape) -> Shape:
-    return lambda cursor: [shape(cursor) for shape in shapes]
+def _row(*skippers: Skipper) -> Skipper:
+    return lambda cursor: [skipper(cursor) for skipper in skippers]
 
 
-def _counted(*shapes: Shape) -> Shape:
+def _counted(*skippers: Skipper) -> Skipper:
     """Return a skipper for a count followed by that many rows."""
-    row = _row(*shapes)
+    row = _row(*skippers)
 
     def skip(cursor: Cursor) -> None:
         for _ in range(cursor.length()):
@@ -55,7 +55,7 @@ def _counted(*shapes: Shape) -> Shape:
 def _score(cursor: Cursor) -> None:
     """Skip a score stored as text. The three highest lengths mean NaN or infinity and have no digits."""
     nbytes = cursor.number(1)
-    cursor.take(nbytes if nbytes < 253 else 0)
+    cursor.read(nbytes if nbytes < 253 else 0)
 
 
 def _module(cursor: Cursor) -> None:
@@ -64,15 +64,15 @@ def _module(cursor: Cursor) -> None:
     cursor.length()
     while kind := cursor.length():
         if kind > len(fields):
-            raise cursor.damaged("a module has no such field")
+            raise cursor.corruption_error("a module has no such field")
         fields[kind - 1](cursor)
 
 
-def _stream(version: int) -> Shape:
+def _stream(version: int) -> Skipper:
     """Return a skipper for a stream: entries, then groups with their pending entries and consumers."""
 
-    def since(first: int, *shapes: Shape) -> Shape:
-        return _row(*shapes) if version >= first else _row()
+    def since(first: int, *skippers: Skipper) -> Skipper:
+        return _row(*skippers) if version >= first else _row()
 
     entry_id, moment, pair = _fixed(16), _fixed(8), _row(_length, _length)
     pending = _counted(entry_id, moment, _length)
@@ -83,7 +83,7 @@ def _stream(version: int) -> Shape:
     return _row(_counted(_string, _string), counters, groups, since(4, pair, producers, pair))
 
 
-TYPES: dict[str, dict[int, Shape]] = {
+TYPES: dict[str, dict[int, Skipper]] = {
     "list": {1: _counted(_string), 10: _string, 14: _counted(_string), 18: _counted(_length, _string)},
     "set": {2: _counted(_string), 11: _string, 20: _string},
     "sorted set": {3: _counted(_string, _score), 5: _counted(_string, _fixed(8)), 12: _string, 17: _string},
@@ -100,8 +100,8 @@ TYPES: dict[str, dict[int, Shape]] = {
     "module's value": {7: _module},
 }
 """The skipper for each record type of each non-string Redis type."""
-VALUES = {kind: (name, shape) for name, kinds in TYPES.items() for kind, shape in kinds.items()}
-NOTES: dict[int, Shape] = {
+VALUES = {kind: (name, skipper) for name, kinds in TYPES.items() for kind, skipper in kinds.items()}
+METADATA_RECORDS: dict[int, Skipper] = {
     SLOT_INFO: _row(_length, _length, _length),
     245: _string,                               # a function library
     247: _module,
@@ -130,22 +130,22 @@ def read_rdb(file: BinaryIO, *, verify: bool, partial: bool = False) -> Iterator
     `verify` also checks the checksum. `partial` accepts the file of one shard of a Redis Cluster.
     """
     cursor = Cursor(file)
-    header = cursor.take(HEADER_BYTES)
+    header = cursor.read(HEADER_BYTES)
     yield from _entries(cursor, partial)
     if header >= FIRST_WITH_CHECKSUM:
         computed = cursor.checksum() if verify else 0
         if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
-            raise cursor.damaged("its checksum is wrong")
-    if cursor.left_bytes and not (cursor.left_bytes == END_MARK_BYTES and cursor.take(END_MARK_BYTES).isalnum()):
-        raise BadImportError(f"the file goes on behind its keys, as an append-only file does: {ASK_REDIS}")
+            raise cursor.corruption_error("its checksum is wrong")
+    if cursor.left_bytes and not (cursor.left_bytes == END_MARK_BYTES and cursor.read(END_MARK_BYTES).isalnum()):
+        raise BadImportError(f"the file goes on behind its keys, as an append-only file does: {IMPORT_VIA_REDIS}")
 
 
 def _entries(cursor: Cursor, shard_allowed: bool) -> Iterator[Entry | Refused]:
     number = database = 0
     deadline_s: float | None = None
     while (kind := cursor.number(1)) != END:
-        if kind in NOTES or kind == AUX:
-            if _skip_note(cursor, kind) and not shard_allowed:
+        if kind in METADATA_RECORDS or kind == AUX:
+            if _skip_metadata(cursor, kind) and not shard_allowed:
                 raise incomplete("the file was saved by one shard of a Redis Cluster; import the file of every shard")
         elif kind == DATABASE:
             database = cursor.length()
@@ -160,10 +160,10 @@ def _entries(cursor: Cursor, shard_allowed: bool) -> Iterator[Entry | Refused]:
             deadline_s = None
 
 
-def _skip_note(cursor: Cursor, kind: int) -> bool:
+def _skip_metadata(cursor: Cursor, kind: int) -> bool:
     """Skip a record that has no key. Return True if only a cluster node writes such a record."""
     if kind != AUX:
-        NOTES[kind](cursor)
+        METADATA_RECORDS[kind](cursor)
         return kind == SLOT_INFO
     name = cursor.string()
     _string(cursor)
@@ -172,11 +172,11 @@ def _skip_note(cursor: Cursor, kind: int) -> bool:
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:
     if kind != STRING and kind not in VALUES:
-        raise BadImportError(f"the file has a record of an unknown kind ({kind}). If it is not damaged, {ASK_REDIS}")
+        raise BadImportError(f"the file has a record of an unknown kind ({kind}). If it is not damaged, {IMPORT_VIA_REDIS}")
     key = cursor.string()
     if kind != STRING:
-        name, shape = VALUES[kind]
-        shape(cursor)
+        name, skipper = VALUES[kind]
+        skipper(cursor)
         return refused_key(number, key, f"fastkv stores strings, and this is a {name}")
     value = cursor.string()
     if database:

@@ -26,11 +26,11 @@ class Cursor:
         self.left_bytes = file.seek(0, os.SEEK_END)
         file.seek(0)
 
-    def damaged(self, why: str) -> BadImportError:
+    def corruption_error(self, why: str) -> BadImportError:
         """Return the error for corruption at the current offset."""
         return BadImportError(f"the file is damaged before byte {self._file.tell():,}: {why}")
 
-    def take(self, nbytes: int) -> bytes:
+    def read(self, nbytes: int) -> bytes:
         """Read exactly `nbytes` bytes."""
         if nbytes > self.left_bytes:
             raise BadImportError("the file ends too early: it was not written or copied to its end")
@@ -39,7 +39,7 @@ class Cursor:
 
     def number(self, nbytes: int) -> int:
         """Read a fixed-size, little-endian unsigned integer."""
-        return int.from_bytes(self.take(nbytes), "little")
+        return int.from_bytes(self.read(nbytes), "little")
 
     def length(self) -> int:
         """Read a length of 6, 14, 32 or 64 bits, depending on its first byte."""
@@ -51,23 +51,23 @@ class Cursor:
         if first < 0x80:
             return (first & 0x3F) << 8 | self.number(1)
         if first > 0x81:
-            raise self.damaged("no length begins so")
-        return int.from_bytes(self.take(4 if first == 0x80 else 8), "big")
+            raise self.corruption_error("no length begins so")
+        return int.from_bytes(self.read(4 if first == 0x80 else 8), "big")
 
     def string(self, *, wanted: bool = True) -> bytes:
         """Read a string, and decompress it only if it is `wanted`."""
         first = self.number(1)
         if first in NUMBER_BYTES:
-            return b"%d" % int.from_bytes(self.take(NUMBER_BYTES[first]), "little", signed=True)
+            return b"%d" % int.from_bytes(self.read(NUMBER_BYTES[first]), "little", signed=True)
         if first != COMPRESSED:
-            return self.take(self._length(first))
+            return self.read(self._length(first))
         packed_bytes, nbytes = self.length(), self.length()
-        packed = self.take(packed_bytes)
+        packed = self.read(packed_bytes)
         if not wanted:
             return packed
-        data = _expanded(packed, min(nbytes, LONGEST_STRING_BYTES))
+        data = _lzf_decompress(packed, min(nbytes, LONGEST_STRING_BYTES))
         if data is None or len(data) != nbytes:
-            raise self.damaged("a compressed string is not as long as it says")
+            raise self.corruption_error("a compressed string is not as long as it says")
         return data
 
     def checksum(self) -> int:
@@ -80,7 +80,7 @@ class Cursor:
         return crc
 
 
-def _expanded(packed: bytes, limit_bytes: int) -> bytes | None:
+def _lzf_decompress(packed: bytes, limit_bytes: int) -> bytes | None:
     """Decompress LZF, which consists of literal runs and back-references. Return None if the data is invalid."""
     data, at = bytearray(), 0
     while at < len(packed) and len(data) <= limit_bytes:

@@ -55,7 +55,7 @@ class UnreadableError(ValueError):
     """A field of one entry is invalid."""
 
 
-def plain(text: str, what: str) -> bytes:
+def encode_text(text: str, what: str) -> bytes:
     """Encode text as UTF-8. Raises UnreadableError if it contains bytes that were invalid in the file's encoding."""
     try:
         return text.encode()

@@ -11,12 +11,12 @@ from urllib.parse import urlsplit
 
 from fastkv.cli.import_export.records import BadImportError, Entry, Refused, incomplete, refused_key
 
-AT_A_TIME = 1000
+SCAN_COUNT = 1000
 NO_DEADLINE, NO_KEY = -1, -2
 """PTTL's replies for a permanent key and for a missing key."""
 
 
-class RunningRedis:
+class RedisSource:
     """One database of a Redis server, at a URL such as `redis://localhost:6379/0`."""
 
     def __init__(self, url: str, timeout_s: float) -> None:
@@ -26,28 +26,28 @@ class RunningRedis:
             missing = f"to read from Redis needs more than there is: pip install 'fastkv-raft[redis]' ({error})"
             raise BadImportError(missing) from None
         _check_address(url)
-        with _told(url):
+        with _redis_errors(url):
             password = os.environ.get("REDISCLI_AUTH")
             self._redis: Any = Redis.from_url(url, password=password, socket_timeout=timeout_s)
         self._url = url
 
     def check_complete(self) -> None:
         """Raise BadImportError if SCAN on this server would return only some of the data."""
-        with _told(self._url):
+        with _redis_errors(self._url):
             info = self._info()
             if info.get("cluster_enabled") and not self._is_only_shard():
                 raise incomplete(
-                    f"{_public(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
+                    f"{_redacted(self._url)} is a node of a Redis Cluster and has the keys of one shard only; "
                     "import from every primary that `redis-cli cluster nodes` lists"
                 )
         if info.get("master_link_status") == "down":
-            raise incomplete(f"{_public(self._url)} is a replica that is not in sync; import from its primary")
+            raise incomplete(f"{_redacted(self._url)} is a replica that is not in sync; import from its primary")
 
     def other_databases(self) -> list[str]:
         """Return the databases that have keys but are not read, unless the address selects a database."""
         if "db" in self._redis.get_connection_kwargs():
             return []
-        with _told(self._url):
+        with _redis_errors(self._url):
             return [name[2:] for name in self._info() if name[:2] == "db" and name[2:].isdigit() and name != "db0"]
 
     def _info(self) -> dict[str, Any]:
@@ -71,26 +71,26 @@ class RunningRedis:
 
     def count(self) -> int:
         """Return the number of keys."""
-        with _told(self._url):
+        with _redis_errors(self._url):
             return int(self._redis.dbsize())
 
     def entries(self) -> Iterator[Entry | Refused]:
         """Yield every string key with its deadline. Keys of other types are refused."""
         number, cursor = 0, 0
         while True:
-            with _told(self._url):
-                cursor, keys = self._redis.scan(cursor, count=AT_A_TIME)
-                asked = self._redis.pipeline(transaction=False)
+            with _redis_errors(self._url):
+                cursor, keys = self._redis.scan(cursor, count=SCAN_COUNT)
+                pipeline = self._redis.pipeline(transaction=False)
                 for key in keys:
-                    asked.get(key)
-                    asked.pttl(key)
-                answers = asked.execute(raise_on_error=False)
+                    pipeline.get(key)
+                    pipeline.pttl(key)
+                replies = pipeline.execute(raise_on_error=False)
             now = time.time()
-            for key, value, left_ms in zip(keys, answers[::2], answers[1::2], strict=True):
+            for key, value, left_ms in zip(keys, replies[::2], replies[1::2], strict=True):
                 number += 1
                 if isinstance(value, Exception) and str(value).startswith("WRONGTYPE"):
                     yield refused_key(number, key, "fastkv stores strings, and this key has another type")
-                elif errors := [answer for answer in (value, left_ms) if isinstance(answer, Exception)]:
+                elif errors := [reply for reply in (value, left_ms) if isinstance(reply, Exception)]:
                     yield refused_key(number, key, f"Redis refused to read it: {type(errors[0]).__name__}: {errors[0]}")
                 elif value is not None and left_ms != NO_KEY:       # it may have expired since SCAN
                     yield Entry(number, key, value, expires_at=None if left_ms == NO_DEADLINE else now + left_ms / 1000)
@@ -111,17 +111,17 @@ def _check_address(url: str) -> None:
         raise BadImportError(f"invalid Redis address: {expected}")
 
 
-def _public(url: str) -> str:
+def _redacted(url: str) -> str:
     """Return the address without the user and the query, either of which may contain a password."""
     return url.rpartition("@")[2].partition("?")[0]
 
 
 @contextmanager
-def _told(url: str) -> Iterator[None]:
+def _redis_errors(url: str) -> Iterator[None]:
     """Convert Redis and connection errors to BadImportError, omitting any password in the URL."""
     from redis import RedisError
 
     try:
         yield
     except (RedisError, ValueError, OSError) as error:
-        raise BadImportError(f"{_public(url)}: {error}") from None
+        raise BadImportError(f"{_redacted(url)}: {error}") from None

@@ -15,7 +15,7 @@ import click
 from fastkv.cli.inspect.data import data
 from fastkv.cli.inspect.disk import disk
 from fastkv.cli.inspect.raft import raft
-from fastkv.cli.inspect.smoke_test import trial
+from fastkv.cli.inspect.smoke_test import smoke_test
 from fastkv.cli.inspect.status import status
 
 
@@ -33,5 +33,5 @@ def inspect() -> None:
     """
 
 
-for command in (status, data, raft, trial, disk):
+for command in (status, data, raft, smoke_test, disk):
     inspect.add_command(command)

@@ -91,9 +91,9 @@ def agreement_of(items: Mapping[str, Item | None], revisions: Mapping[str, int])
         for newer in order[at + 1 :]:
             if items[older] == items[newer]:
                 continue
-            there = items[newer]
-            is_later = there is not None and there.revision > revisions[older]
-            may_be_deleted = there is None and revisions[newer] > revisions[older]
+            newer_item = items[newer]
+            is_later = newer_item is not None and newer_item.revision > revisions[older]
+            may_be_deleted = newer_item is None and revisions[newer] > revisions[older]
             if not is_later and not may_be_deleted:
                 return Agreement.DIFFERENT
             agreement = Agreement.BEHIND

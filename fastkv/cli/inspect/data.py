@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from fastkv.cli.inspect.formatting import looked, shortened, text_of, watch_option
+from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, watch_option
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, argument_bytes, as_fields, reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json
+from fastkv.cli.tables import print_table
 from fastkv.errors import FastKVError
 
 if TYPE_CHECKING:
@@ -43,28 +43,28 @@ def data(prefix: str, limit: int, endpoints: str, timeout_s: float, every_s: flo
       fastkv inspect data --prefix user: --limit 1000
     """
 
-    def look() -> Exit:
-        with reported(as_json=as_json):
-            view = asyncio.run(_walk(endpoints, timeout_s, argument_bytes(prefix), limit))
+    def show_once() -> Exit:
+        with exit_on_error(as_json=as_json):
+            view = asyncio.run(_compare_nodes(endpoints, timeout_s, argument_bytes(prefix), limit))
         if as_json:
-            say_json(view)
+            print_json(view)
         else:
             _show(view)
         if not view["agree"]:
             return Exit.FAILED
         return Exit.UNREACHABLE if "unread" in view else Exit.DONE
 
-    looked(look, every_s)
+    run_or_repeat(show_once, every_s)
 
 
-async def _walk(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> dict[str, Any]:
+async def _compare_nodes(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> dict[str, Any]:
     from fastkv.cli.inspect.comparison import Agreement, Comparison, compare
-    from fastkv.cli.node_status import each_connected, member_addresses
+    from fastkv.cli.node_status import connect_all, member_addresses
 
     result = Comparison()
     pairs = []
     differences = total = 0
-    async with each_connected(await member_addresses(endpoints, timeout_s), timeout_s) as nodes:
+    async with connect_all(await member_addresses(endpoints, timeout_s), timeout_s) as nodes:
         clients = {name: node for name, node in nodes.items() if not isinstance(node, FastKVError)}
         result.unread = {name: node for name, node in nodes.items() if isinstance(node, FastKVError)}
         async for pair in compare(clients, prefix, result):
@@ -72,11 +72,11 @@ async def _walk(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> 
             differs = pair.agreement is Agreement.DIFFERENT and differences < DIFFERENCES_SHOWN
             differences += differs
             if total <= limit or differs:
-                pairs.append(_described(pair))
+                pairs.append(_pair_fields(pair))
     if not result.revisions:
         raise next(iter(result.unread.values()))
     return {
-        **_missing(result.unread),
+        **_unread_fields(result.unread),
         "agree": not result.different,
         "keys": total,
         "behind": result.behind,
@@ -86,7 +86,7 @@ async def _walk(endpoints: str, timeout_s: float, prefix: bytes, limit: int) -> 
     }
 
 
-def _missing(unread: dict[str, FastKVError]) -> dict[str, Any]:
+def _unread_fields(unread: dict[str, FastKVError]) -> dict[str, Any]:
     """Return error fields for the nodes that could not be read, because the result is incomplete without them."""
     if not unread:
         return {}
@@ -95,7 +95,7 @@ def _missing(unread: dict[str, FastKVError]) -> dict[str, Any]:
     return {"error": f"no answer from {', '.join(unread)}", "code": first.code, "unread": errors}
 
 
-def _described(pair: Pair) -> dict[str, Any]:
+def _pair_fields(pair: Pair) -> dict[str, Any]:
     """Return a key's JSON fields: the item of the first node that has it, and the nodes whose item differs."""
     having = {name: item for name, item in pair.items.items() if item is not None}
     first = next(iter(having.values()))
@@ -123,9 +123,9 @@ def _show(view: dict[str, Any]) -> None:
         rows.append(([text_of(pair, "key"), shortened(text_of(pair, "value")), f"{pair['revision']:,}",
                       pair["agreement"]], style))
         for name, item in pair.get("elsewhere", {}).items():
-            there = "(not there)" if item is None else shortened(text_of(item, "value"))
-            rows.append((["", there, "" if item is None else f"{item['revision']:,}", f"on {name}"], style))
-    table(("key", "value", "revision", "nodes"), rows)
+            value = "(not there)" if item is None else shortened(text_of(item, "value"))
+            rows.append((["", value, "" if item is None else f"{item['revision']:,}", f"on {name}"], style))
+    print_table(("key", "value", "revision", "nodes"), rows)
     if view["keys"] > len(view["pairs"]):
         click.echo(f"… {view['keys'] - len(view['pairs']):,} more; --limit shows more of them")
     for name, node in view["nodes"].items():
@@ -133,10 +133,10 @@ def _show(view: dict[str, Any]) -> None:
     unread = view.get("unread", {})
     for name, why in unread.items():
         click.echo(f"{name}: {why['error']}", err=True)
-    who = "the nodes that answer" if unread else "the nodes"
+    subject = "the nodes that answer" if unread else "the nodes"
     if view["different"]:
-        click.echo(f"{who} DIFFER in {view['different']:,} keys")
+        click.echo(f"{subject} DIFFER in {view['different']:,} keys")
     elif view["behind"]:
-        click.echo(f"{who} agree; {view['behind']:,} keys have not reached all of them yet")
+        click.echo(f"{subject} agree; {view['behind']:,} keys have not reached all of them yet")
     else:
-        click.echo(f"{who} agree")
+        click.echo(f"{subject} agree")

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 import click
 
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import GivenPath, json_option
-from fastkv.cli.output import Exit, fail, say_json
+from fastkv.cli.options import NonEmptyPath, json_option
+from fastkv.cli.output import Exit, fail, print_json
 
 if TYPE_CHECKING:
     from fastkv.offline.disk_benchmark import SyncLatency
 
 
 @click.command()
-@click.argument("directory", type=GivenPath(file_okay=False, exists=True, writable=True))
+@click.argument("directory", type=NonEmptyPath(file_okay=False, exists=True, writable=True))
 @click.option("--seconds", type=click.FloatRange(min=0.1, max=3600), default=10.0, show_default=True, help="How long.")
 @json_option
 def disk(directory: Path, seconds: float, as_json: bool) -> None:
@@ -42,7 +42,7 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
         "raft.heartbeat_timeout_ms": found.heartbeat_timeout_ms,
     }
     if as_json:
-        say_json({"path": str(directory), **asdict(found), "settings": settings})
+        print_json({"path": str(directory), **asdict(found), "settings": settings})
         return
     _show("alone", found.alone)
     _show("busy", found.beside_writes)

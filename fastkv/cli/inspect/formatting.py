@@ -12,7 +12,7 @@ import click
 from fastkv.cli.options import NumberRange
 from fastkv.cli.output import Exit, escape_bytes
 
-VALUE_SHOWN = 60
+MAX_VALUE_WIDTH = 60
 """The maximum number of characters of a value in a table."""
 
 watch_option = click.option(
@@ -23,7 +23,7 @@ watch_option = click.option(
 
 def shortened(text: str) -> str:
     """Truncate a value for a table cell."""
-    return text if len(text) <= VALUE_SHOWN else f"{text[:VALUE_SHOWN - 1]}…"
+    return text if len(text) <= MAX_VALUE_WIDTH else f"{text[:MAX_VALUE_WIDTH - 1]}…"
 
 
 def text_of(fields: Mapping[str, Any], name: str) -> str:
@@ -33,16 +33,16 @@ def text_of(fields: Mapping[str, Any], name: str) -> str:
     return f"base64:{fields[f'{name}_base64']}" if f"{name}_base64" in fields else ""
 
 
-def looked(look: Callable[[], Exit], every_s: float | None) -> None:
+def run_or_repeat(show_once: Callable[[], Exit], every_s: float | None) -> None:
     """Call `show_once` and exit with its status. With `every_s`, clear the screen and repeat until Ctrl-C."""
     while True:
         if every_s is not None and sys.stdout.isatty():
             click.clear()
-        verdict = look()
+        status = show_once()
         if every_s is None:
-            sys.exit(verdict)
+            sys.exit(status)
         sys.stdout.flush()
         try:
             time.sleep(every_s)
         except KeyboardInterrupt:
-            sys.exit(verdict)
+            sys.exit(status)

@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from fastkv.cli.inspect.formatting import looked, text_of, watch_option
+from fastkv.cli.inspect.formatting import run_or_repeat, text_of, watch_option
 from fastkv.cli.installation import require_server
-from fastkv.cli.options import GivenPath, endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.options import NonEmptyPath, endpoints_option, json_option, timeout_option
+from fastkv.cli.output import Exit, exit_on_error, print_json
+from fastkv.cli.tables import print_table
 from fastkv.errors import FastKVError
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES
 
@@ -22,7 +22,7 @@ HEADINGS = ("index", "term", "kind", "bytes", "key", "")
 @click.option("--first", type=click.IntRange(min=1), help="The first entry to show. [default: the newest ones]")
 @click.option("--limit", type=click.IntRange(1, MAX_LOG_ENTRIES), default=LOG_ENTRIES, show_default=True)
 @click.option(
-    "--data-dir", type=GivenPath(file_okay=False), metavar="DIR",
+    "--data-dir", type=NonEmptyPath(file_okay=False), metavar="DIR",
     help="The directory of one node that does not run, DIR/NODE_ID, instead of --endpoints.",
 )  # fmt: skip
 @endpoints_option
@@ -44,29 +44,29 @@ def raft(
       fastkv inspect raft --data-dir data/cluster/node-1
     """
 
-    def look() -> Exit:
-        with reported(as_json=as_json):
+    def show_once() -> Exit:
+        with exit_on_error(as_json=as_json):
             start = first or 0
             logs = _offline(data_dir, start, limit) if data_dir else _online(endpoints, timeout_s, start, limit)
         if as_json:
-            say_json({"logs": logs})
+            print_json({"logs": logs})
         else:
             for log in logs:
                 _show(log)
         return Exit.UNREACHABLE if any("error" in log for log in logs) else Exit.DONE
 
-    looked(look, every_s)
+    run_or_repeat(show_once, every_s)
 
 
 def _online(endpoints: str, timeout_s: float, first: int, limit: int) -> list[dict[str, Any]]:
-    from fastkv.cli.node_status import ask_each
+    from fastkv.cli.node_status import query_endpoints
 
-    answers = ask_each(endpoints, timeout_s, lambda client: client.log(first, limit))
+    results = query_endpoints(endpoints, timeout_s, lambda client: client.log(first, limit))
     return [
-        {"address": endpoint, "error": str(answer), "code": answer.code}
-        if isinstance(answer, FastKVError)
-        else {"address": endpoint, **answer}
-        for endpoint, answer in answers.items()
+        {"address": endpoint, "error": str(result), "code": result.code}
+        if isinstance(result, FastKVError)
+        else {"address": endpoint, **result}
+        for endpoint, result in results.items()
     ]
 
 
@@ -87,7 +87,7 @@ def _show(log: dict[str, Any]) -> None:
     ) if log.get(field) is not None]
     click.echo(f"{log['node']} ({where}): entries {log['first_index']:,} to {log['last_index']:,}, term {log['term']}, "
                f"{', '.join(known)}")
-    table(HEADINGS, [(_cells(entry, log), None) for entry in log["entries"]])
+    print_table(HEADINGS, [(_cells(entry, log), None) for entry in log["entries"]])
 
 
 def _cells(entry: dict[str, Any], log: dict[str, Any]) -> list[str]:

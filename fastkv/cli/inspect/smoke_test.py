@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import Exit, reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.output import Exit, exit_on_error, print_json
+from fastkv.cli.tables import print_table
 from fastkv.errors import FastKVError, OutcomeUnknown
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ PREFIX = "fastkv-inspect-test/"
 
 @click.command(name="test")
 @cluster_options
-def trial(endpoints: str, timeout_s: float, as_json: bool) -> None:
+def smoke_test(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Write a key through each node, read it on every node, and delete it.
 
     The keys start with "fastkv-inspect-test/". Exit status: 0 every step passed, 1 a step failed.
@@ -34,59 +34,59 @@ def trial(endpoints: str, timeout_s: float, as_json: bool) -> None:
     Example:
       fastkv inspect test
     """
-    with reported(as_json=as_json):
-        steps = asyncio.run(_walk(endpoints, timeout_s))
+    with exit_on_error(as_json=as_json):
+        steps = asyncio.run(_test_all(endpoints, timeout_s))
     passed = all(step["passed"] for step in steps)
     if as_json:
-        say_json({"passed": passed, "steps": steps})
+        print_json({"passed": passed, "steps": steps})
     else:
         rows = [
             ([step["step"], step["node"], "passed" if step["passed"] else "FAILED", step["found"]],
              "green" if step["passed"] else "red")
             for step in steps
         ]
-        table(("step", "on", "", "found"), rows)
+        print_table(("step", "on", "", "found"), rows)
         click.echo("every node takes writes and sees them at once" if passed else "NOT every node works as it must")
     sys.exit(Exit.DONE if passed else Exit.FAILED)
 
 
-async def _walk(endpoints: str, timeout_s: float) -> list[Step]:
+async def _test_all(endpoints: str, timeout_s: float) -> list[Step]:
     """Run the test through every member. An unreachable member gets only a failed `connect` step."""
-    from fastkv.cli.node_status import each_connected, member_addresses
+    from fastkv.cli.node_status import connect_all, member_addresses
 
-    async with each_connected(await member_addresses(endpoints, timeout_s), timeout_s) as nodes:
+    async with connect_all(await member_addresses(endpoints, timeout_s), timeout_s) as nodes:
         clients = {name: node for name, node in nodes.items() if not isinstance(node, FastKVError)}
-        walks = await asyncio.gather(*(_walk_from(writer, clients) for writer in clients))
-    down = [_judged("connect", name, node, ...) for name, node in nodes.items() if isinstance(node, FastKVError)]
-    return [*down, *itertools.chain.from_iterable(walks)]
+        results = await asyncio.gather(*(_test_through(writer, clients) for writer in clients))
+    down = [_step_result("connect", name, node, ...) for name, node in nodes.items() if isinstance(node, FastKVError)]
+    return [*down, *itertools.chain.from_iterable(results)]
 
 
-async def _walk_from(writer: str, clients: dict[str, AsyncClient]) -> list[Step]:
+async def _test_through(writer: str, clients: dict[str, AsyncClient]) -> list[Step]:
     """Put a key through one node and read it on every node, then delete it and read it again."""
     key, value = f"{PREFIX}{secrets.token_hex(8)}", secrets.token_hex(8)
 
     async def read_everywhere(name: str, expected: str | None) -> list[Step]:
         found = await asyncio.gather(*(_outcome(_read(client, key)) for client in clients.values()))
-        return [_judged(name, reader, text, expected) for reader, text in zip(clients, found, strict=True)]
+        return [_step_result(name, reader, text, expected) for reader, text in zip(clients, found, strict=True)]
 
     put = await _outcome(clients[writer].put(key, value))
-    steps = [_judged("put", writer, put, ...)]
+    steps = [_step_result("put", writer, put, ...)]
     if isinstance(put, FastKVError) and not isinstance(put, OutcomeUnknown):
         return steps  # the put was not applied
     steps += await read_everywhere(f"get what was put on {writer}", value)
-    steps.append(_judged("delete", writer, await _outcome(clients[writer].delete(key)), True))
+    steps.append(_step_result("delete", writer, await _outcome(clients[writer].delete(key)), True))
     return steps + await read_everywhere(f"see it gone after {writer}", None)
 
 
-def _judged(name: str, node: str, found: object, expected: object) -> Step:
+def _step_result(name: str, node: str, found: object, expected: object) -> Step:
     """Return the result of a step. An `expected` of `...` accepts anything but an error."""
-    right = found == expected or (expected is ... and not isinstance(found, FastKVError))
-    return {"step": name, "node": node, "passed": right, "found": "" if right else str(found)}
+    passed = found == expected or (expected is ... and not isinstance(found, FastKVError))
+    return {"step": name, "node": node, "passed": passed, "found": "" if passed else str(found)}
 
 
-async def _outcome(doing: Awaitable[object]) -> object:
+async def _outcome(operation: Awaitable[object]) -> object:
     try:
-        return await doing
+        return await operation
     except FastKVError as error:
         return error
 

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from fastkv.cli.inspect.formatting import looked, watch_option
+from fastkv.cli.inspect.formatting import run_or_repeat, watch_option
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, reported, say_json
-from fastkv.cli.tables import table
+from fastkv.cli.output import Exit, exit_on_error, print_json
+from fastkv.cli.tables import print_table
 from fastkv.errors import FastKVError
 
 HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision", "keys", "log", "engine", "health")
@@ -31,42 +31,42 @@ def status(endpoints: str, timeout_s: float, every_s: float | None, as_json: boo
       fastkv inspect status --watch 1
     """
 
-    def look() -> Exit:
-        with reported(as_json=as_json):
-            view = view_of(endpoints, timeout_s)
+    def show_once() -> Exit:
+        with exit_on_error(as_json=as_json):
+            view = cluster_health(endpoints, timeout_s)
         if as_json:
-            say_json(view)
+            print_json(view)
         else:
             _show(view)
         if view["leader"] is None:
             return Exit.UNREACHABLE
         return Exit.DONE if all(node["health"] == "ok" for node in view["nodes"]) else Exit.FAILED
 
-    looked(look, every_s)
+    run_or_repeat(show_once, every_s)
 
 
-def view_of(endpoints: str, timeout_s: float) -> dict[str, Any]:
+def cluster_health(endpoints: str, timeout_s: float) -> dict[str, Any]:
     """Return each member's own health report and the leader that the members report."""
-    from fastkv.cli.node_status import ask_members, leader_among
+    from fastkv.cli.node_status import leader_among, member_statuses
 
-    answers = ask_members(endpoints, timeout_s)
-    nodes = [_node(endpoint, answer) for endpoint, answer in answers.items()]
-    return {"leader": leader_among(answers.values()), "nodes": nodes}
+    results = member_statuses(endpoints, timeout_s)
+    nodes = [_node(endpoint, result) for endpoint, result in results.items()]
+    return {"leader": leader_among(results.values()), "nodes": nodes}
 
 
-def _node(endpoint: str, answer: dict[str, Any] | FastKVError) -> dict[str, Any]:
-    if isinstance(answer, FastKVError):
+def _node(endpoint: str, result: dict[str, Any] | FastKVError) -> dict[str, Any]:
+    if isinstance(result, FastKVError):
         nothing = dict.fromkeys(("term", "commit_index", "applied_index", "revision", "keys", "log_bytes", "engine"))
         unreachable = {"id": None, "address": endpoint, "state": "Unreachable", **nothing}
-        return {**unreachable, "health": "unreachable", "problems": [str(answer)]}
+        return {**unreachable, "health": "unreachable", "problems": [str(result)]}
     from fastkv.cli.node_status import own_state
 
-    health = answer["health"]
+    health = result["health"]
     failed = [name for name, passed in health["checks"].items() if not passed]
     return {
-        "id": answer["local_node_id"],
+        "id": result["local_node_id"],
         "address": endpoint,
-        "state": own_state(answer)[0],
+        "state": own_state(result)[0],
         "term": health["term"],
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
         "engine": health.get("engine"),     # older releases do not report it
@@ -83,7 +83,7 @@ def _show(view: dict[str, Any]) -> None:
         cells = [node["id"] or "?", node["address"], node["state"], *("" if n is None else f"{n:,}" for n in numbers)]
         style = "green" if node["state"] == "Leader" else None
         rows.append(([*cells, log, node["engine"] or "", node["health"]], style if node["health"] == "ok" else "red"))
-    table(HEADINGS, rows)
+    print_table(HEADINGS, rows)
     for node in view["nodes"]:
         for problem in node["problems"]:
             click.echo(f"{node['id'] or node['address']}: {problem}")

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from fastkv.cli.local_cluster.plan import CannotStartError, Plan, node_environment
-from fastkv.cli.local_cluster.processes import Handle, ProcessRecord, stop_all, wait_any
+from fastkv.cli.local_cluster.plan import CannotStartError, ClusterPlan, node_environment
+from fastkv.cli.local_cluster.processes import ProcessHandle, ProcessRecord, stop_all, wait_any
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.local_cluster.running import running_nodes
 from fastkv.config import HostPort, parse_host_port
@@ -88,7 +88,7 @@ def log_path(data_dir: Path, node_id: str) -> Path:
     return data_dir / f"{node_id}.log"
 
 
-def start(plan: Plan) -> None:
+def start(plan: ClusterPlan) -> None:
     """Start every node in a session of its own and record it. On failure, stop those that were started."""
     plan.data_dir.mkdir(parents=True, exist_ok=True)
     started: dict[str, DetachedNode] = {}
@@ -113,31 +113,31 @@ def start(plan: Plan) -> None:
         raise
 
 
-def wait_for_leader(plan: Plan, *, deadline_s: float) -> str | None:
+def wait_for_leader(plan: ClusterPlan, *, deadline_s: float) -> str | None:
     """Wait until every running node knows the leader, and return it. Return None on timeout.
 
     Raises CannotStartError as soon as too few nodes are left for a majority.
     """
     nodes = read_record(plan.data_dir)
     deadline = time.monotonic() + deadline_s
-    handles: dict[str, Handle] = {}
-    ended: set[str] = set()
+    handles: dict[str, ProcessHandle] = {}
+    exited: set[str] = set()
     for name, node in nodes.items():
         try:
-            handles[name] = Handle(node.process)
+            handles[name] = ProcessHandle(node.process)
         except ProcessLookupError:
-            ended.add(name)
+            exited.add(name)
     try:
         while time.monotonic() < deadline:
             if len(handles) < plan.quorum:
-                logs = ", ".join(str(log_path(plan.data_dir, name)) for name in sorted(ended))
-                raise CannotStartError(f"{', '.join(sorted(ended))} ended at the start; see {logs}")
+                logs = ", ".join(str(log_path(plan.data_dir, name)) for name in sorted(exited))
+                raise CannotStartError(f"{', '.join(sorted(exited))} ended at the start; see {logs}")
             leader = agreed_leader(fetch_all({name: nodes[name].http for name in handles}))
             if leader:
                 return leader
             for name in wait_any(handles, PROBE_INTERVAL_S):
                 handles.pop(name).close()
-                ended.add(name)
+                exited.add(name)
     finally:
         for handle in handles.values():
             handle.close()

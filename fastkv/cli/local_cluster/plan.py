@@ -15,7 +15,7 @@ from typing import Any
 
 import yaml
 
-from fastkv.cli.local_cluster.postgres import in_postgres
+from fastkv.cli.local_cluster.postgres import postgres_settings
 from fastkv.config import NodeConfig, config_path, data_dir_override, load_config, load_file
 from fastkv.config.fields import rules
 from fastkv.config.settings import HTTP_PORT_OFFSET
@@ -34,7 +34,7 @@ DEFAULT_CLUSTER: dict[str, Any] = {
 }
 """A copy of config/multi-node-cluster.yaml, for installations without that file. A test compares the two."""
 
-WRITTEN = "cluster.yaml"
+GENERATED_CONFIG = "cluster.yaml"
 MEMBERS = "members"
 HEADER = "# Written by `fastkv cluster up`, which writes it anew at every start.\n"
 NOT_INHERITED = ("RAFT_NODE_ID", "KV_CONFIG", "KV_DATA_DIR", "KV_HTTP_PORT", "KV_RAFT_PORT", "KV_HOST", "KV_DB_SCHEMA")
@@ -48,7 +48,7 @@ class CannotStartError(FastKVError):
 
 
 @dataclass(frozen=True)
-class Plan:
+class ClusterPlan:
     """A local cluster whose node configurations have been loaded and validated."""
 
     config: Path
@@ -89,7 +89,7 @@ def make_plan(
     base_raft_port: int | None = None,
     postgres: str | None = None,
     serve_options: tuple[str, ...] = (),
-) -> Plan:
+) -> ClusterPlan:
     """Build the plan. If there is no configuration file or options override it, write one to the data directory.
 
     `postgres` is the connection string of a database for the nodes' stores. Raises ConfigError for an invalid
@@ -106,7 +106,7 @@ def make_plan(
         content["cluster"]["nodes"] = _addresses(nodes or len(known), base_raft_port or 9001, base_http_port)
         content["cluster"]["bootstrap_id"] = "node-1"
     if postgres is not None:
-        content["storage"] = {**content.get("storage", {}), **in_postgres(postgres, directory)}
+        content["storage"] = {**content.get("storage", {}), **postgres_settings(postgres, directory)}
         changed = True
     for name in content["cluster"]["nodes"]:
         check_not_nested(directory / name)
@@ -121,7 +121,7 @@ def make_plan(
             "`fastkv cluster up` asks its nodes for a leader in clear text and without a name, and these would not "
             "answer: start each with `fastkv serve --config FILE --node-id NAME`"
         )
-    return Plan(path, directory, loaded, serve_options)
+    return ClusterPlan(path, directory, loaded, serve_options)
 
 
 def _content(source: Path | None) -> dict[str, Any]:
@@ -167,7 +167,7 @@ def _addresses(count: int, base_raft_port: int, base_http_port: int | None) -> d
 
 def _write(directory: Path, content: Mapping[str, Any]) -> Path:
     content = {**content, "cluster": {**content["cluster"], "data_dir": str(directory)}}
-    path = directory / WRITTEN
+    path = directory / GENERATED_CONFIG
     try:
         directory.mkdir(parents=True, exist_ok=True)
         path.write_text(HEADER + yaml.safe_dump(dict(content), sort_keys=False))
@@ -179,7 +179,7 @@ def _write(directory: Path, content: Mapping[str, Any]) -> Path:
 # -- existing data -----------------------------------------------------------------------------------------------------
 
 
-def check_members(plan: Plan) -> None:
+def check_members(plan: ClusterPlan) -> None:
     """Raise CannotStartError if the existing data belongs to other members; otherwise record the members.
 
     Different nodes on old data could form quorums that never saw the writes that the old nodes acknowledged.
@@ -199,7 +199,7 @@ def check_members(plan: Plan) -> None:
     path.write_text("\n".join(names) + "\n")
 
 
-def clean(plan: Plan) -> list[Path]:
+def clean(plan: ClusterPlan) -> list[Path]:
     """Remove the data, logs and member list of any cluster in the data directory. Return the removed directories."""
     removed: list[Path] = []
     directory = plan.data_dir
@@ -213,7 +213,7 @@ def clean(plan: Plan) -> list[Path]:
     return removed
 
 
-def clean_postgres(plan: Plan) -> list[str]:
+def clean_postgres(plan: ClusterPlan) -> list[str]:
     """Delete the PostgreSQL rows written from the nodes' data directories. Return descriptions of what was removed."""
     from fastkv.offline.postgres import discard  # only `up` needs these imports
 
@@ -232,7 +232,7 @@ def _is_node_data(path: Path) -> bool:
 # -- ports -----------------------------------------------------------------------------------------------------------
 
 
-def check_ports(plan: Plan) -> None:
+def check_ports(plan: ClusterPlan) -> None:
     """Raise CannotStartError, listing each port of the plan that cannot be bound."""
     taken = []
     for node_id, node in plan.nodes.items():

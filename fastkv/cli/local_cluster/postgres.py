@@ -18,7 +18,7 @@ _AT_IN_PATH = re.compile(r"postgres(ql)?://[^/?]*/[^?]*@")
 """An unencoded `/` in a password ends the host, and libpq treats the rest of the password as the database."""
 
 
-def in_postgres(text: str, directory: Path) -> dict[str, Any]:
+def postgres_settings(text: str, directory: Path) -> dict[str, Any]:
     """Return the settings for a connection string. Any password is written to a file that only this user can read."""
     try:
         from psycopg import ProgrammingError
@@ -27,21 +27,21 @@ def in_postgres(text: str, directory: Path) -> dict[str, Any]:
         missing = f"--postgres needs more than there is: pip install 'fastkv-raft[postgres]' ({error})"
         raise ConfigError(missing) from None
     try:
-        said = conninfo_to_dict(text)
+        fields = conninfo_to_dict(text)
     except (ProgrammingError, UnicodeError):        # their messages quote the input
         raise ConfigError(INVALID) from None
     known = {"host": "host", "port": "port", "dbname": "database", "user": "user", "sslmode": "ssl_mode"}
-    settings: dict[str, Any] = {key: str(said[name]) for name, key in known.items() if name in said}
+    settings: dict[str, Any] = {key: str(fields[name]) for name, key in known.items() if name in fields}
     # libpq accepts many malformed strings, and then has parts of the password in other fields, which errors show.
     misread = _AT_IN_PATH.match(text) or not settings.get("port", "0").isdecimal()
     if misread or any(may_contain_password(key, value) for key, value in settings.items()):
         raise ConfigError(INVALID)
-    if others := said.keys() - known.keys() - {"password"}:
+    if others := fields.keys() - known.keys() - {"password"}:
         raise ConfigError(f"--postgres: {', '.join(sorted(others))} cannot be set here; use the settings of libpq")
-    if "password" in said:
+    if "password" in fields:
         directory.mkdir(parents=True, exist_ok=True)
         path = directory / PASSWORD_FILE
         path.touch(mode=0o600)
-        path.write_text(str(said["password"]), encoding="utf-8")
+        path.write_text(str(fields["password"]), encoding="utf-8")
         settings["password_file"] = str(path)
     return {"engine": "postgres", "postgres": settings}

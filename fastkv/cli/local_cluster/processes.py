@@ -53,7 +53,7 @@ class ProcessRecord:
         return self.boot == boot_id() and self.started != 0 and start_ticks(self.pid) == self.started
 
 
-class Handle:
+class ProcessHandle:
     """A pidfd for a recorded process. The caller must `close` it."""
 
     def __init__(self, record: ProcessRecord) -> None:
@@ -77,7 +77,7 @@ class Handle:
         os.close(self._fd)
 
 
-def wait_any(handles: Mapping[str, Handle], timeout_s: float) -> set[str]:
+def wait_any(handles: Mapping[str, ProcessHandle], timeout_s: float) -> set[str]:
     """Wait until a process exits or the timeout passes. Return the names of the processes that have exited."""
     poll = select.poll()
     names = {handle.fileno(): name for name, handle in handles.items()}
@@ -92,11 +92,11 @@ def stop_all(records: Mapping[str, ProcessRecord], *, deadline_s: float) -> dict
     Returns each process's outcome: `stopped`, `killed`, `still running`, or `not running` if it had already exited.
     """
     outcome = dict.fromkeys(records, "not running")
-    handles: dict[str, Handle] = {}
+    handles: dict[str, ProcessHandle] = {}
     try:
         for name, record in records.items():
             with contextlib.suppress(ProcessLookupError):
-                handles[name] = Handle(record)
+                handles[name] = ProcessHandle(record)
         for number, word in ((signal.SIGTERM, "stopped"), (signal.SIGKILL, "killed")):
             for handle in handles.values():
                 handle.send(number)

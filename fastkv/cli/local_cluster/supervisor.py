@@ -11,18 +11,18 @@ from asyncio.subprocess import DEVNULL, PIPE, STDOUT, Process
 from collections.abc import AsyncIterator, Callable
 from typing import Any
 
-from fastkv.cli.local_cluster.plan import Plan, node_environment
+from fastkv.cli.local_cluster.plan import ClusterPlan, node_environment
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
 from fastkv.cli.output import Exit
 from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.server.signals import stop_signals
 
 STOP_DEADLINE_S = 15.0
-CLEAN = (0, -signal.SIGTERM)
+CLEAN_RETURN_CODES = (0, -signal.SIGTERM)
 """The return codes of a clean stop. A node dies of SIGTERM if it has not installed its handler yet."""
 LINE_LIMIT_BYTES = 1 << 20
 
-Say = Callable[[str], None]
+LineWriter = Callable[[str], None]
 
 
 class Supervisor:
@@ -31,17 +31,17 @@ class Supervisor:
     `write` receives the nodes' log lines, and `announce` receives the supervisor's own messages.
     """
 
-    def __init__(self, plan: Plan, *, write: Say, say: Say, ready: Callable[[str], None], deadline_s: float) -> None:
+    def __init__(self, plan: ClusterPlan, *, write: LineWriter, announce: LineWriter, ready: Callable[[str], None], deadline_s: float) -> None:
         self._plan = plan
         self._write = write
-        self._say = say
+        self._announce = announce
         self._ready = ready
         self._deadline_s = deadline_s
         self._processes: dict[str, Process] = {}
-        self._followers: list[asyncio.Task[None]] = []
+        self._log_readers: list[asyncio.Task[None]] = []
         self._stopping = asyncio.Event()
         self._killing = asyncio.Event()
-        self._news = asyncio.Event()
+        self._activity = asyncio.Event()
         """Set on every log line and node exit, to trigger an early check for a leader."""
 
     async def run(self) -> Exit:
@@ -66,7 +66,7 @@ class Supervisor:
     def stop(self) -> None:
         """Make `run` stop the nodes gracefully and return."""
         self._stopping.set()
-        self._news.set()
+        self._activity.set()
 
     def _signalled(self) -> None:
         if self._stopping.is_set():
@@ -85,19 +85,19 @@ class Supervisor:
             process_group=0,  # only the supervisor gets Ctrl-C, and then stops the nodes gracefully
         )
         self._processes[name] = process
-        self._followers.append(asyncio.create_task(self._follow(name, process), name=f"log of {name}"))
+        self._log_readers.append(asyncio.create_task(self._forward_log(name, process), name=f"log of {name}"))
 
-    async def _follow(self, name: str, process: Process) -> None:
+    async def _forward_log(self, name: str, process: Process) -> None:
         """Forward the node's log lines until it exits."""
         assert process.stdout is not None
         async for line in _lines(process.stdout):
-            self._write(labelled(name, line))
-            self._news.set()
+            self._write(label_line(name, line))
+            self._activity.set()
         status = await process.wait()
-        self._news.set()
+        self._activity.set()
         if not self._stopping.is_set():
-            self._say(f"{name} (process {process.pid}) {ended(status)}. Start it again with:")
-            self._say(f"  {self._plan.command_line(name)}")
+            self._announce(f"{name} (process {process.pid}) {describe_exit(status)}. Start it again with:")
+            self._announce(f"  {self._plan.command_line(name)}")
 
     def _running(self) -> list[str]:
         return [name for name, process in self._processes.items() if process.returncode is None]
@@ -109,7 +109,7 @@ class Supervisor:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + self._deadline_s
         while not self._stopping.is_set() and loop.time() < deadline:
-            self._news.clear()
+            self._activity.clear()
             alive = self._running()
             if len(alive) < self._plan.quorum:
                 return None
@@ -119,14 +119,14 @@ class Supervisor:
                 return leader
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(PROBE_INTERVAL_S):
-                    await self._news.wait()
+                    await self._activity.wait()
         return None
 
     def _explain_no_leader(self) -> Exit:
         if len(self._running()) < self._plan.quorum:
-            self._say("too few nodes are left for a majority; their last lines above say why")
+            self._announce("too few nodes are left for a majority; their last lines above say why")
             return Exit.FAILED
-        self._say(f"no leader within {self._deadline_s:g} s; stopping")
+        self._announce(f"no leader within {self._deadline_s:g} s; stopping")
         return Exit.UNREACHABLE
 
     async def _stop(self) -> bool:
@@ -134,24 +134,24 @@ class Supervisor:
         self._stopping.set()
         alive = self._running()
         if alive:
-            self._say(f"stopping {', '.join(alive)}")
+            self._announce(f"stopping {', '.join(alive)}")
         for name in alive:
             _signal(self._processes[name], signal.SIGTERM)
-        everyone = asyncio.gather(*self._followers)
-        impatient = asyncio.ensure_future(self._killing.wait())
-        either: list[asyncio.Future[Any]] = [everyone, impatient]
+        all_exited = asyncio.gather(*self._log_readers)
+        kill_requested = asyncio.ensure_future(self._killing.wait())
+        either: list[asyncio.Future[Any]] = [all_exited, kill_requested]
         await asyncio.wait(either, timeout=STOP_DEADLINE_S, return_when=asyncio.FIRST_COMPLETED)
-        impatient.cancel()
+        kill_requested.cancel()
         late = self._running()
         for name in late:
-            self._say(f"{name} did not stop in time and is killed")
+            self._announce(f"{name} did not stop in time and is killed")
             _signal(self._processes[name], signal.SIGKILL)
-        await everyone
-        failed = [name for name in alive if name not in late and self._processes[name].returncode not in CLEAN]
+        await all_exited
+        failed = [name for name in alive if name not in late and self._processes[name].returncode not in CLEAN_RETURN_CODES]
         for name in failed:
-            self._say(f"{name} {ended(self._processes[name].returncode or 0)} while it was stopped")
+            self._announce(f"{name} {describe_exit(self._processes[name].returncode or 0)} while it was stopped")
         if alive and not late and not failed:
-            self._say("all nodes stopped")
+            self._announce("all nodes stopped")
         return not late and not failed
 
 
@@ -164,8 +164,8 @@ async def _lines(stream: asyncio.StreamReader) -> AsyncIterator[str]:
     """Yield a stream's lines without line endings, splitting any that exceed LINE_LIMIT_BYTES."""
     rest = b""
     while chunk := await stream.read(1 << 16):
-        *whole, rest = (rest + chunk).split(b"\n")
-        for line in whole:
+        *complete, rest = (rest + chunk).split(b"\n")
+        for line in complete:
             yield line.decode(errors="replace")
         if len(rest) > LINE_LIMIT_BYTES:
             yield rest.decode(errors="replace")
@@ -174,19 +174,19 @@ async def _lines(stream: asyncio.StreamReader) -> AsyncIterator[str]:
         yield rest.decode(errors="replace")
 
 
-def labelled(name: str, line: str) -> str:
+def label_line(name: str, line: str) -> str:
     """Prefix a line with the node's name unless it has one. Log lines do; tracebacks do not."""
     return line if line.startswith((f"{name} ", "{")) else f"{name} | {line}"
 
 
-def ended(status: int) -> str:
+def describe_exit(status: int) -> str:
     """Describe a process's return code."""
     if status < 0:
         return f"was killed by {signal.Signals(-status).name}"
     return f"ended with status {status}"
 
 
-def supervise(plan: Plan, *, say: Say, ready: Callable[[str], None], deadline_s: float) -> Exit:
+def supervise(plan: ClusterPlan, *, announce: LineWriter, ready: Callable[[str], None], deadline_s: float) -> Exit:
     """Run the nodes of a plan in the foreground until Ctrl-C or SIGTERM.
 
     stdout is written in the background, so that a paused terminal does not block the nodes' output. If stdout is
@@ -195,7 +195,7 @@ def supervise(plan: Plan, *, say: Say, ready: Callable[[str], None], deadline_s:
 
     async def main() -> Exit:
         loop = asyncio.get_running_loop()
-        supervisor = Supervisor(plan, write=print, say=say, ready=ready, deadline_s=deadline_s)
+        supervisor = Supervisor(plan, write=print, announce=announce, ready=ready, deadline_s=deadline_s)
 
         def gone() -> None:
             with contextlib.suppress(RuntimeError):         # the event loop is already closed

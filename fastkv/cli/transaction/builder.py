@@ -17,7 +17,7 @@ class Kind(enum.Enum):
 
     TEXT = "a text"
     TIME = "a time, as in 30s"
-    WHOLE = "a whole number"
+    INTEGER = "a whole number"
     FLAG = "true or false"
 
 
@@ -30,9 +30,9 @@ class Verb(NamedTuple):
 
     add: Callable[..., Deferred[Any]]
     """Adds the operation to a branch. Takes the fields as keyword arguments."""
-    texts: tuple[str, ...]
+    positional: tuple[str, ...]
     """The positional fields in the text format, in order."""
-    needs: int
+    required: int
     """The number of positional fields that are required."""
     options: Mapping[str, Kind]
 
@@ -51,18 +51,18 @@ def _delete(steps: Steps, *, key: bytes = b"", prefix: bytes | None = None, prev
     return steps.get_and_delete(key) if prev else steps.delete(key)
 
 
-ENDS = {"ttl": Kind.TIME, "lease": Kind.WHOLE}
+EXPIRY_OPTIONS = {"ttl": Kind.TIME, "lease": Kind.INTEGER}
 VERBS = {
     "get": Verb(Steps.get, ("key",), 1, {}),
-    "put": Verb(_put, ("key", "value"), 2, {**ENDS, "prev": Kind.FLAG}),
+    "put": Verb(_put, ("key", "value"), 2, {**EXPIRY_OPTIONS, "prev": Kind.FLAG}),
     "delete": Verb(_delete, ("key",), 0, {"prefix": Kind.TEXT, "prev": Kind.FLAG}),
-    "incr": Verb(Steps.incr, ("key",), 1, {"by": Kind.WHOLE, **ENDS}),
-    "append": Verb(Steps.append, ("key", "value"), 2, ENDS),
+    "incr": Verb(Steps.incr, ("key",), 1, {"by": Kind.INTEGER, **EXPIRY_OPTIONS}),
+    "append": Verb(Steps.append, ("key", "value"), 2, EXPIRY_OPTIONS),
     "scan": Verb(
         Steps.scan,
         ("prefix",),
         0,
-        {"start": Kind.TEXT, "end": Kind.TEXT, "limit": Kind.WHOLE, "reverse": Kind.FLAG, "keys_only": Kind.FLAG},
+        {"start": Kind.TEXT, "end": Kind.TEXT, "limit": Kind.INTEGER, "reverse": Kind.FLAG, "keys_only": Kind.FLAG},
     ),
 }
 
@@ -72,38 +72,38 @@ class Branch:
 
     def __init__(self, steps: Steps) -> None:
         self._steps = steps
-        self._written: list[tuple[str, dict[str, Any]]] = []
+        self._added: list[tuple[str, dict[str, Any]]] = []
 
     def add(self, name: str, fields: dict[str, Any]) -> None:
         """Add a step. Raises ValueError or FastKVError if it is invalid."""
         verb = VERBS[name]
-        if missing := [text for text in verb.texts[: verb.needs] if text not in fields]:
+        if missing := [text for text in verb.positional[: verb.required] if text not in fields]:
             raise ValueError(f"{name} needs a {missing[0]}")
         for field, (low, high) in RANGES.items():
             if field in fields and not low <= fields[field] <= high:
                 raise ValueError(f"{field} is from {low} to {high}, not {fields[field]}")
         verb.add(self._steps, **fields)
-        self._written.append((name, fields))
+        self._added.append((name, fields))
 
-    def add_within(self, written: Written) -> None:
+    def add_nested(self, builder: TransactionBuilder) -> None:
         """Add a nested transaction as a step."""
-        self._steps.transaction(written.transaction)
-        self._written.append(("txn", {"within": written}))
+        self._steps.transaction(builder.transaction)
+        self._added.append(("txn", {"within": builder}))
 
     def as_json(self, results: Sequence[Any], revision: int) -> list[dict[str, Any]]:
         """Return each step's result in the JSON format of the command with the same name."""
         return [
             _as_json(verb, fields, result, revision)
-            for (verb, fields), result in zip(self._written, results, strict=True)
+            for (verb, fields), result in zip(self._added, results, strict=True)
         ]
 
     def as_lines(self, results: Sequence[Any]) -> Iterator[str]:
         """Yield text lines for the steps that have output."""
-        for (verb, fields), result in zip(self._written, results, strict=True):
+        for (verb, fields), result in zip(self._added, results, strict=True):
             yield from _as_lines(verb, fields, result)
 
 
-class Written:
+class TransactionBuilder:
     """A transaction and its two branches."""
 
     def __init__(self) -> None:
@@ -117,15 +117,15 @@ class Written:
 
     def as_json(self, revision: int) -> dict[str, Any]:
         """Return the result of the committed transaction as JSON fields."""
-        results = self._done.as_json(self.transaction.results, revision)
+        results = self._executed.as_json(self.transaction.results, revision)
         return {"succeeded": self.transaction.succeeded, "revision": revision, "results": results}
 
     def as_lines(self) -> Iterator[str]:
         """Return text lines for the executed steps that have output."""
-        return self._done.as_lines(self.transaction.results)
+        return self._executed.as_lines(self.transaction.results)
 
     @property
-    def _done(self) -> Branch:
+    def _executed(self) -> Branch:
         return self.then if self.transaction.succeeded else self.otherwise
 
 
@@ -135,21 +135,21 @@ def _as_json(verb: str, fields: dict[str, Any], result: Any, revision: int) -> d
     if verb == "scan":
         return {"items": [item_fields(item) for item in result]}
     name = "prefix" if fields.get("prefix") is not None else "key"
-    told = as_fields(name, fields[name])
+    target = as_fields(name, fields[name])
     match verb:
         case "get":
-            return item_fields(result) if result.exists else {**told, "value": None}
+            return item_fields(result) if result.exists else {**target, "value": None}
         case "put" | "delete" if fields.get("prev"):
             done = {"revision": revision} if verb == "put" else {"deleted": result.exists}
-            return {**told, **done, "prev": item_fields(result) if result.exists else None}
+            return {**target, **done, "prev": item_fields(result) if result.exists else None}
         case "put":
-            return {**told, "revision": revision}
+            return {**target, "revision": revision}
         case "delete":
-            return {**told, "deleted": result}
+            return {**target, "deleted": result}
         case "incr":
-            return {**told, "value": str(result), "number": result, "revision": revision}
+            return {**target, "value": str(result), "number": result, "revision": revision}
         case _:
-            return {**told, "value_bytes": result, "revision": revision}
+            return {**target, "value_bytes": result, "revision": revision}
 
 
 def _as_lines(verb: str, fields: dict[str, Any], result: Any) -> Iterator[str]:

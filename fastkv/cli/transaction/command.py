@@ -9,8 +9,8 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import Exit, reported, say_json
-from fastkv.cli.raw_args import content_of
+from fastkv.cli.output import Exit, exit_on_error, print_json
+from fastkv.cli.raw_args import read_all
 from fastkv.cli.transaction.json_format import read_document
 from fastkv.cli.transaction.text_format import read_lines
 from fastkv.errors import PreconditionFailed
@@ -48,18 +48,18 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
     """
     if sys.stdin.isatty():
         click.echo("Type the transaction, a line for each requirement and step; Ctrl-D ends it.", err=True)
-    text = content_of(sys.stdin.buffer).decode("utf-8-sig", errors="surrogateescape")
+    text = read_all(sys.stdin.buffer).decode("utf-8-sig", errors="surrogateescape")
     if not text.strip():
         raise click.UsageError("there is no transaction on standard input")
-    with reported(as_json=as_json):
-        written = read_document(text) if text.lstrip()[0] in "{[" else read_lines(text)
+    with exit_on_error(as_json=as_json):
+        builder = read_document(text) if text.lstrip()[0] in "{[" else read_lines(text)
         with connect(endpoints, timeout=timeout_s, exactly_once=False) as kv, contextlib.suppress(PreconditionFailed):
-            kv.commit(written.transaction)
-    done = written.transaction
+            kv.commit(builder.transaction)
+    done = builder.transaction
     if as_json:
-        say_json(written.as_json(done.revision))
+        print_json(builder.as_json(done.revision))
     else:
-        for line in written.as_lines():
+        for line in builder.as_lines():
             click.echo(line)
         if not done.succeeded:
             click.echo("what is required is not so" + ("" if done.decides else "; nothing was changed"), err=True)

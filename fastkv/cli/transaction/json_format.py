@@ -5,15 +5,15 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from fastkv.cli.transaction.builder import Written
+from fastkv.cli.transaction.builder import TransactionBuilder
 from fastkv.errors import FastKVError, RequestError
 from fastkv.wire.transaction_json import Document, DocumentError, parse_transaction
 
 
-def read_document(text: str) -> Written:
+def read_document(text: str) -> TransactionBuilder:
     """Parse a transaction. Raises RequestError with the position of invalid JSON, or the invalid field."""
     try:
-        return _build(parse_transaction(json.loads(text, object_pairs_hook=_each_once)))
+        return _build(parse_transaction(json.loads(text, object_pairs_hook=_reject_duplicates)))
     except json.JSONDecodeError as error:
         raise RequestError(f"line {error.lineno}, character {error.colno}: this is no JSON: {error.msg}") from None
     except DocumentError as error:
@@ -22,23 +22,23 @@ def read_document(text: str) -> Written:
         raise RequestError(f"the transaction: {error}") from None
 
 
-def _build(document: Document) -> Written:
-    written = Written()
+def _build(document: Document) -> TransactionBuilder:
+    builder = TransactionBuilder()
     for compare in document.compares:
-        written.transaction.compare(compare)
-    for branch, operations in ((written.then, document.then), (written.otherwise, document.otherwise)):
+        builder.transaction.compare(compare)
+    for branch, operations in ((builder.then, document.then), (builder.otherwise, document.otherwise)):
         for verb, place, fields, _ in operations:
             if verb == "txn":
-                branch.add_within(_build(fields["within"]))
+                branch.add_nested(_build(fields["within"]))
                 continue
             try:
                 branch.add(verb, fields)
             except FastKVError as error:        # a key is written twice
                 raise RequestError(f"{place}: {error}") from None
-    return written
+    return builder
 
 
-def _each_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:

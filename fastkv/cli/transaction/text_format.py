@@ -16,8 +16,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any, NamedTuple
 
-from fastkv.cli.options import seconds_in
-from fastkv.cli.transaction.builder import VERBS, Branch, Kind, Written
+from fastkv.cli.options import parse_duration
+from fastkv.cli.transaction.builder import VERBS, Branch, Kind, TransactionBuilder
 from fastkv.errors import FastKVError, RequestError
 from fastkv.wire.transaction_json import COMPARED, RELATIONS
 
@@ -41,9 +41,9 @@ class Word(NamedTuple):
         return self.text.decode(errors="backslashreplace")
 
 
-def read_lines(text: str) -> Written:
+def read_lines(text: str) -> TransactionBuilder:
     """Parse a transaction. Raises RequestError with the number of the invalid line."""
-    written = Written()
+    builder = TransactionBuilder()
     part = "then"
     for number, line in enumerate(text.split("\n"), start=1):
         if line.lstrip().startswith("#"):
@@ -53,12 +53,12 @@ def read_lines(text: str) -> Written:
             if words and words[0].bare and str(words[0]).removesuffix(":") in ("if", "then", "else"):
                 part = str(words.pop(0)).removesuffix(":")
             if words and part == "if":
-                _require(written, words)
+                _require(builder, words)
             elif words:
-                _add(written.then if part == "then" else written.otherwise, words)
+                _add(builder.then if part == "then" else builder.otherwise, words)
         except (ValueError, FastKVError) as error:
             raise RequestError(f"line {number}: {error}") from None
-    return written
+    return builder
 
 
 def _words(line: str) -> Iterator[Word]:
@@ -89,7 +89,7 @@ def _unescaped(found: re.Match[str]) -> str:
     return chr(code + 0xDC00 if escape[0] == "x" and code > 0x7F else code)
 
 
-def _require(written: Written, words: list[Word]) -> None:
+def _require(builder: TransactionBuilder, words: list[Word]) -> None:
     """Parse a condition: `KEY exists`, `KEY missing` or `KEY revision = 41`. `--prefix PREFIX` may replace KEY."""
     prefix = words.pop(0) if words[0].bare and words[0].text == b"--prefix" else None
     if not words:
@@ -98,10 +98,10 @@ def _require(written: Written, words: list[Word]) -> None:
     which = {"key" if prefix is None else "prefix": name}
     match list(map(str, words)):
         case ["exists" | "missing" as wanted]:
-            written.require({**which, "exists": wanted == "exists"})
+            builder.require({**which, "exists": wanted == "exists"})
         case [what, relation, text] if what in COMPARED and relation in RELATIONS:
-            operand = words[2].text if what == "value" else _whole(what, text)
-            written.require({**which, "op": relation, what: operand})
+            operand = words[2].text if what == "value" else _parse_int(what, text)
+            builder.require({**which, "op": relation, what: operand})
         case _:
             raise ValueError(
                 f"a requirement is KEY exists, KEY missing, or KEY with one of {', '.join(COMPARED)}, "
@@ -117,35 +117,35 @@ def _add(branch: Branch, words: list[Word]) -> None:
     verb = VERBS[COMMANDS[name]]
     options = {"--" + option.replace("_", "-"): option for option in verb.options}
     fields: dict[str, Any] = {}
-    texts: list[bytes] = []
+    positional: list[bytes] = []
     rest = iter(words)
     for word in rest:
         if not word.bare or not word.text.startswith(b"--"):
-            texts.append(word.text)
+            positional.append(word.text)
             continue
-        option, _, behind = str(word).partition("=")
+        option, _, inline = str(word).partition("=")
         if option not in options:
             raise ValueError(f"{name} has no {option}; a text that begins so stands in quotes")
-        fields[options[option]] = _value(verb.options, options[option], behind, rest)
-    if len(texts) > len(verb.texts):
-        raise ValueError(f"{name} takes {' and '.join(verb.texts)}; a text with blanks stands in quotes")
-    branch.add(COMMANDS[name], {**dict(zip(verb.texts, texts, strict=False)), **fields})
+        fields[options[option]] = _value(verb.options, options[option], inline, rest)
+    if len(positional) > len(verb.positional):
+        raise ValueError(f"{name} takes {' and '.join(verb.positional)}; a text with blanks stands in quotes")
+    branch.add(COMMANDS[name], {**dict(zip(verb.positional, positional, strict=False)), **fields})
 
 
-def _value(options: Mapping[str, Kind], option: str, behind: str, rest: Iterator[Word]) -> object:
+def _value(options: Mapping[str, Kind], option: str, inline: str, rest: Iterator[Word]) -> object:
     """Return an option's value, from the text after its `=` or else from the next word."""
     kind = options[option]
     if kind is Kind.FLAG:
         return True
-    word = Word(behind.encode(errors="surrogateescape"), bare=True) if behind else next(rest, None)
+    word = Word(inline.encode(errors="surrogateescape"), bare=True) if inline else next(rest, None)
     if word is None:
         raise ValueError(f"--{option} needs {kind.value}")
     if kind is Kind.TEXT:
         return word.text
-    return seconds_in(str(word)) if kind is Kind.TIME else _whole(option, str(word))
+    return parse_duration(str(word)) if kind is Kind.TIME else _parse_int(option, str(word))
 
 
-def _whole(what: str, text: str) -> int:
+def _parse_int(what: str, text: str) -> int:
     try:
         return int(text)
     except ValueError:
