@@ -12,8 +12,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import Duration, cluster_options
-from fastkv.cli.output import exit_on_error, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import exit_on_error, print_json, print_table
 
 SECRET_BYTES = 32
 ADMIN = "admin"
@@ -263,4 +262,5 @@ def _list(what: str, columns: tuple[str, ...], endpoints: str, timeout_s: float,
     def cell(value: object) -> str:
         return ", ".join(map(str, value)) if isinstance(value, list) else "" if value is None else str(value)
 
-    print_table(columns, [((name, *(cell(each[column]) for column in columns[1:])), None) for name, each in found.items()])
+    rows = [((name, *(cell(each[column]) for column in columns[1:])), None) for name, each in found.items()]
+    print_table(columns, rows)

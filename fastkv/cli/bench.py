@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import re
+import signal
 import sys
+from collections.abc import Iterator
+from types import FrameType
 from typing import Any
 
 import click
 
+from fastkv.cli.client_factory import async_client, loadgen_options
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NumberRange, consistency_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, exit_on_error, fail, print_json
-from fastkv.cli.progress import progress_bar
+from fastkv.cli.output import Exit, ProgressCallback, exit_on_error, fail, print_json, progress_bar
+from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
 
 LEADER_TIMEOUT_S = 5.0
@@ -21,6 +27,10 @@ WORKLOADS = (
     "writes", "reads", "mixed", "transactions", "ycsb-a", "ycsb-b", "ycsb-c", "ycsb-d", "ycsb-e", "ycsb-f",
 )  # fmt: skip
 WRITES = {"put", "insert", "modify", "transact"}
+KEY_PREFIX = b"key-"
+KEY_PATTERN = re.compile(rb"key-[0-9]+")
+DELETE_BATCH = 1000
+CLEANUP_TIMEOUT_S = 30.0
 
 
 @click.command()
@@ -78,8 +88,6 @@ def bench(
     require_server()
     from fastkv._core.loadgen.redis_workload import RedisWorkload
     from fastkv._core.loadgen.workload import Workload
-    from fastkv.cli import litter
-    from fastkv.cli.client_factory import loadgen_options
     from fastkv.cli.node_status import leader_address
     from fastkv.client.marshalling import consistency_code
     from fastkv.loadgen import runner
@@ -97,7 +105,7 @@ def bench(
     with exit_on_error(as_json=as_json):
         leader = str(leader_address(endpoints, LEADER_TIMEOUT_S))
         writes = fill_first or not WRITES.isdisjoint(mix)
-        with litter.deleting_created_keys(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
+        with deleting_created_keys(endpoints, quiet=as_json) if writes and not keep else contextlib.nullcontext():
             try:
                 if fill_first:
                     with progress_bar("fill", quiet=as_json) as report:
@@ -161,3 +169,49 @@ def _show(result: dict[str, Any], keys: int, value_bytes: int) -> None:
 def _show_latency(latency: dict[str, float], indent: str = "") -> None:
     for name, text in (("p50", "p50"), ("p90", "p90"), ("p99", "p99"), ("p999", "p99.9"), ("max", "max")):
         click.echo(f"  {indent}{text:<5} {latency[name]:>12,.0f} µs")
+
+
+@contextlib.contextmanager
+def deleting_created_keys(endpoints: str, *, quiet: bool) -> Iterator[None]:
+    """On exit, delete the benchmark keys created inside the block, even after Ctrl-C or SIGTERM."""
+    since = asyncio.run(_current_revision(endpoints))
+    before = signal.signal(signal.SIGTERM, _exit_on_signal)
+    try:
+        yield
+    except (KeyboardInterrupt, SystemExit):     # after any other error, the cleanup would fail too
+        _clean_up(endpoints, since, quiet=quiet)
+        raise
+    finally:
+        signal.signal(signal.SIGTERM, before)
+    _clean_up(endpoints, since, quiet=quiet)
+
+
+def _exit_on_signal(number: int, _frame: FrameType | None) -> None:
+    sys.exit(128 + number)
+
+
+def _clean_up(endpoints: str, since: int, *, quiet: bool) -> None:
+    with progress_bar("remove the keys", quiet=quiet) as report:
+        asyncio.run(_delete_keys(endpoints, since, report))
+
+
+async def _current_revision(endpoints: str) -> int:
+    """Return the cluster's current revision. Keys created from now on have a higher one."""
+    async with async_client(endpoints, timeout=CLEANUP_TIMEOUT_S) as kv:
+        scan = kv.scan(limit=1, keys_only=True)
+        await scan.next_page()
+        return scan.revision or 0
+
+
+async def _delete_keys(endpoints: str, since: int, report: ProgressCallback) -> None:
+    async with async_client(endpoints, timeout=CLEANUP_TIMEOUT_S) as kv:
+        # Repeat until none is left: an interrupted run has writes in flight that can commit after the first scan.
+        while keys := await _keys_created_after(kv, since):
+            for begin in range(0, len(keys), DELETE_BATCH):
+                report(begin, len(keys))
+                await asyncio.gather(*map(kv.delete, keys[begin : begin + DELETE_BATCH]))
+
+
+async def _keys_created_after(kv: AsyncClient, since: int) -> list[bytes]:
+    items = [item async for item in kv.scan(KEY_PREFIX, keys_only=True) if item.create_revision > since]
+    return [item.key for item in items if KEY_PATTERN.fullmatch(item.key)]

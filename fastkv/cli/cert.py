@@ -134,11 +134,12 @@ def node(
 
     with exit_on_error(as_json=as_json):
         configured = load_file(config)[0].cluster
-    own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if name == node_id or node_id == "*"]
+    own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if node_id in (name, "*")]
     if config is not None and not own_hosts:
         raise click.BadParameter(f"{config} knows no node {node_id!r}", param_hint="NODE_ID")
     with _certificate_errors(as_json=as_json):
-        certificate = CertificateAuthority.open(directory).node(cluster or configured.name, node_id, [*hosts, *own_hosts], days)
+        authority = CertificateAuthority.open(directory)
+        certificate = authority.node(cluster or configured.name, node_id, [*hosts, *own_hosts], days)
     _print_created(certificate, as_json=as_json)
 
 

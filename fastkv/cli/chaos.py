@@ -2,18 +2,32 @@
 
 from __future__ import annotations
 
+import asyncio
+import itertools
+import random
+import signal
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from fastkv.cli.chaos_runs import COMMANDS, MODES
-from fastkv.cli.options import NonEmptyPath, json_option
-from fastkv.cli.output import Exit, fail, print_json
+from fastkv.cli.installation import require_server
+from fastkv.cli.options import NonEmptyPath, NumberRange, json_option
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 
 if TYPE_CHECKING:
     from fastkv.chaos.report import Report
+    from fastkv.chaos.run import Plan
+    from fastkv.chaos.run_checker import Judgement
+
+MODES = {
+    "random-failures": "Kill, pause, restart and replace nodes; slow, lossy and half-open links.",
+    "network-partition": "Cut links: one way, both ways, around the leader, into parts, again and again.",
+    "load-test-with-failures": "The faults of both others, more seldom, under many more clients and larger values.",
+}
+DEFAULT_OUTPUT = Path("data") / "chaos"
+SEED_LIMIT = 1 << 32
 
 
 class _Group(click.Group):
@@ -42,8 +56,119 @@ def chaos() -> None:
     """
 
 
-for command in COMMANDS:
-    chaos.add_command(command)
+def _mode_command(mode: str, text: str) -> click.Command:
+    @click.command(name=mode, help=f"{text}\n\n\b\nExample:\n  fastkv chaos {mode} --seconds 60 --seed 7 --json")
+    @click.option("--seconds", type=NumberRange(1, 86_400), default=120.0, show_default=True,
+                  help="How long clients and faults are at work; longer if a verdict needs it.")  # fmt: skip
+    @click.option("--seed", type=click.IntRange(0, SEED_LIMIT - 1), metavar="S",
+                  help="The same seed draws the same faults. [default: another one each time]")  # fmt: skip
+    @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
+    @click.option("--network", type=click.Choice(["proxies", "namespaces"]), default="proxies", show_default=True,
+                  help="How links are cut: proxies need no rights, namespaces drop packets and need root.")  # fmt: skip
+    @click.option("--output", type=NonEmptyPath(file_okay=False), metavar="DIR",
+                  help="Where history, verdict and chart go. [default: data/chaos/MODE-SEED]")  # fmt: skip
+    @json_option
+    def command(
+        seconds: float, seed: int | None, nodes: str, network: str, output: Path | None, as_json: bool
+    ) -> None:
+        _run_mode(mode, seconds, seed, int(nodes), network, output, as_json)
+
+    return command
+
+
+for _mode, _text in MODES.items():
+    chaos.add_command(_mode_command(_mode, _text))
+
+
+def _run_mode(
+    mode: str, seconds: float, seed: int | None, nodes: int, network: str, output: Path | None, as_json: bool
+) -> None:
+    require_server()
+    from fastkv.chaos import namespaces
+    from fastkv.chaos.network import MissingError
+    from fastkv.chaos.run import Plan
+
+    seed = random.randrange(SEED_LIMIT) if seed is None else seed
+    with exit_on_error(as_json=as_json):
+        try:
+            if network == "namespaces":
+                namespaces.check()
+                namespaces.enter()
+            directory = _output_directory(output, f"{mode}-{seed}")
+            verdict = _execute(Plan(mode, seconds, seed, nodes, network, directory))
+        except MissingError as missing:
+            fail(str(missing), missing.code, Exit.USAGE, as_json=as_json)
+        except OSError as error:
+            fail(f"cannot run: {error}", "FAILED", Exit.FAILED, as_json=as_json)
+        except KeyboardInterrupt:
+            fail("stopped before its end: nothing was judged", "INTERRUPTED", Exit.FAILED, as_json=as_json)
+    summary = {**verdict.as_dict(), "mode": mode, "seed": seed, "nodes": nodes, "network": network}
+    if as_json:
+        print_json({**summary, "directory": str(directory)})
+    else:
+        _print_summary(summary, directory)
+    sys.exit(Exit.DONE if verdict.passed else Exit.FAILED)
+
+
+def _output_directory(output: Path | None, name: str) -> Path:
+    """Return an empty output directory, creating it if needed, so that two runs never share one."""
+    if output is None:
+        names = itertools.chain((name,), (f"{name}-{number}" for number in itertools.count(2)))
+        output = next(DEFAULT_OUTPUT / each for each in names if not (DEFAULT_OUTPUT / each).exists())
+    output.mkdir(parents=True, exist_ok=True)
+    if any(output.iterdir()):
+        fail(f"{output} is not empty: choose another --output", "USAGE", Exit.USAGE)
+    return output.absolute()
+
+
+def _execute(plan: Plan) -> Judgement:
+    """Execute the run on a new event loop. Raises KeyboardInterrupt on Ctrl-C or SIGTERM."""
+    import uvloop
+
+    from fastkv.chaos.progress import Progress
+    from fastkv.chaos.run import run
+
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        # Background jobs of a shell ignore SIGINT, but the SIGTERM handler below relies on it.
+        if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+        before = signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
+        try:
+            return runner.run(run(plan, Progress()))
+        finally:
+            signal.signal(signal.SIGTERM, before)
+
+
+def _print_summary(summary: dict[str, Any], directory: Path) -> None:
+    """Print the human-readable result of a run."""
+    figures = summary["figures"]
+    gap = figures["median_gap_after_leader_kill_ms"]
+    faults = ", ".join(f"{kind} {count}" for kind, count in sorted(figures["faults"].items()))
+    lines = {
+        "operations": f"{figures['operations']:,}: {figures['ok']:,} ok, {figures['failed']:,} failed, "
+                      f"{figures['unknown']:,} unknown",
+        "acknowledged lost": f"{figures['acknowledged_lost']} of {figures['acknowledged_writes']:,} writes",
+        "linearizable": figures["linearizable"],
+        "watched": f"{figures['changes_told']:,} changes, {figures['past_reads']:,} reads of the past",
+        "availability": f"{figures['availability']:.2%} answered within a second, by clients that know all nodes",
+        "longest write gap": f"{figures['longest_write_gap_s']:.2f} s",
+        "after a leader kill": "none was killed" if gap is None else f"{gap:.0f} ms without a write (median of "
+                                                                   f"{figures['leader_kills']})",
+        "leader changes": str(figures["leader_changes"]),
+        "faults": f"{faults}; {figures['faults_without_effect']} without effect",
+        "left in": str(directory),
+    }  # fmt: skip
+    click.echo(f"{summary['mode']}, seed {summary['seed']}, {summary['nodes']} nodes, {figures['seconds']:.0f} s")
+    for name, text in lines.items():
+        click.echo(f"  {name:<20} {text}")
+    for text in summary["violations"]:
+        click.echo(click.style(f"  violation: {text}", fg="red"))
+    for text in summary["missing"]:
+        click.echo(click.style(f"  too little: {text}", fg="yellow"))
+    if summary["explanation"]:
+        click.echo(summary["explanation"])
+    colour = {"PASS": "green", "FAIL": "red"}.get(summary["outcome"], "yellow")
+    click.echo(click.style(summary["outcome"], fg=colour, bold=True))
 
 
 @chaos.command()

@@ -20,7 +20,7 @@ from fastkv.cli.local_cluster.plan import (
     clean_postgres,
     make_plan,
 )
-from fastkv.cli.local_cluster.running import running_nodes
+from fastkv.cli.local_cluster.processes import running_nodes
 from fastkv.cli.local_cluster.supervisor import supervise
 from fastkv.cli.options import (
     NonEmptyPath,
@@ -33,8 +33,7 @@ from fastkv.cli.options import (
     log_level_option,
     timeout_option,
 )
-from fastkv.cli.output import Exit, exit_on_error, fail, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json, print_table
 from fastkv.config import data_dir_override
 from fastkv.errors import FastKVError
 
@@ -123,7 +122,9 @@ def up(
                     _announce(f"removed {removed}")
         check_members(plan)
         if not detach:
-            status = supervise(plan, announce=_announce, ready=lambda leader: _print_addresses(plan, leader), deadline_s=deadline_s)
+            status = supervise(
+                plan, announce=_announce, ready=lambda leader: _print_addresses(plan, leader), deadline_s=deadline_s
+            )
             sys.exit(status)
         _up_detached(plan, deadline_s, as_json)
 

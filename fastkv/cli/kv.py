@@ -21,10 +21,10 @@ from fastkv.cli.output import (
     on_terminal,
     print_json,
 )
-from fastkv.cli.prefix import delete_prefix
 from fastkv.cli.raw_args import RawArgsCommand, read_all, value_bytes
 from fastkv.client import Item
 from fastkv.client.results import ConsistencyName
+from fastkv.wire.counter import HIGH, LOW
 
 if_revision_option = click.option(
     "--if-revision",
@@ -201,7 +201,7 @@ def delete(
         click.echo("warning: an empty --prefix matches every key; use --all if that is intended", err=True)
     if key is None:
         bounds = argument_bytes(prefix or "")
-        delete_prefix(bounds, confirmed=yes, endpoints=endpoints, timeout_s=timeout_s, as_json=as_json)
+        _delete_prefix(bounds, confirmed=yes, endpoints=endpoints, timeout_s=timeout_s, as_json=as_json)
         return
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         if prev:
@@ -269,6 +269,87 @@ def scan(
         print_items(items, TtlLookup(kv) if revision is None else None, as_json=as_json)
 
 
+@click.command(cls=RawArgsCommand)
+@click.argument("key")
+@click.argument("revision", type=click.IntRange(min=0, max=(1 << 64) - 1))
+@click.argument("value")
+@cluster_options
+def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Compare and set: store VALUE only if KEY is at REVISION.
+
+    A REVISION of 0 requires that KEY does not exist. `fastkv put` and `fastkv get --json` print a key's revision. A
+    VALUE of "-" is read from standard input, as with `put`. Prints the revision of the write.
+
+    Exit status: 0 stored, 1 KEY is at another revision (shown in the error) and is unchanged, 4 not done, 5 outcome
+    unknown.
+
+    \b
+    Example:
+      fastkv cas leader 0 node-a
+      fastkv cas leader 17 node-b
+    """
+    name, data = argument_bytes(key), value_bytes(value)
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+        stored = kv.put(name, data, if_revision=revision)
+    if as_json:
+        print_json({**as_fields("key", name), "revision": stored})
+    else:
+        click.echo(f"revision {stored}")
+
+
+@click.command(cls=RawArgsCommand)
+@click.argument("key")
+@click.option("--by", type=click.IntRange(LOW, HIGH), default=1, show_default=True, metavar="N",
+              help="How much to add; may be negative.")  # fmt: skip
+@ttl_option
+@cluster_options
+def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Increment the decimal integer stored at KEY. A missing key counts as 0.
+
+    Prints the new value. --ttl does not change the expiry of a key that already has one.
+
+    Exit status: 0 incremented once, 1 the value is not an integer, 4 not done, 5 outcome unknown.
+
+    \b
+    Example:
+      fastkv incr visits
+      fastkv incr stock:7 --by -3
+      fastkv incr logins:john --ttl 1h
+    """
+    name = argument_bytes(key)
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+        number = kv.incr(name, by, ttl=ttl_s)
+    if as_json:
+        print_json({**as_fields("key", name), "value": str(number), "number": number, "revision": number.revision})
+    else:
+        click.echo(str(number))
+
+
+@click.command(cls=RawArgsCommand)
+@click.argument("key")
+@click.argument("value")
+@ttl_option
+@cluster_options
+def append(key: str, value: str, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Append VALUE to the value of KEY, creating the key if it is missing.
+
+    Prints the new length in bytes. A VALUE of "-" is read from standard input, as with `put`. --ttl does not change the
+    expiry of a key that already has one.
+
+    \b
+    Example:
+      fastkv append notes "one more line\\n"
+      fastkv append journal - < today.txt
+    """
+    name, data = argument_bytes(key), value_bytes(value)
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
+        length = kv.append(name, data, ttl=ttl_s)
+    if as_json:
+        print_json({**as_fields("key", name), "value_bytes": length, "revision": length.revision})
+    else:
+        click.echo(f"{length} bytes")
+
+
 def _print_previous(previous: Item, as_json: bool) -> None:
     """Print a key's previous value. Without --json, print nothing if the key did not exist."""
     if as_json:
@@ -284,3 +365,21 @@ def _not_found(key: str, as_json: bool) -> None:
         f"key not found: {escape_bytes(data)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json,
         **as_fields("key", data),
     )  # fmt: skip
+
+
+def _delete_prefix(prefix: bytes, *, confirmed: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
+    """Delete the keys with `prefix` and print the count. On a terminal, prompt first unless `confirmed`."""
+    prompt = sys.stdin.isatty() and not confirmed
+    if not prefix and not confirmed and not prompt:
+        raise click.UsageError("this would delete every key; if that is intended, use --all and add --yes")
+    with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
+        if prompt:
+            count = sum(1 for _ in kv.scan(prefix, keys_only=True))
+            which = f"that begin with {escape_bytes(prefix)!r}" if prefix else "that there are"
+            if count and not click.confirm(f"Delete the {count:,} keys {which}?", err=True):
+                raise click.Abort
+        deleted = kv.delete_prefix(prefix) if prefix else kv.delete_all()
+    if as_json:
+        print_json({**as_fields("prefix", prefix), "deleted": deleted})
+    else:
+        click.echo(f"{deleted:,} deleted")

@@ -9,9 +9,8 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import LEASE_ID, Duration, cluster_options
-from fastkv.cli.output import as_fields, escape_bytes, exit_on_error, print_json
+from fastkv.cli.output import as_fields, escape_bytes, exit_on_error, print_json, print_table
 from fastkv.cli.subprocesses import until_stopped
-from fastkv.cli.tables import print_table
 from fastkv.client import Client
 from fastkv.errors import NotDone, OutcomeUnknown
 from fastkv.wire.watches import Lease

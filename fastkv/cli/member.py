@@ -8,8 +8,7 @@ import click
 
 from fastkv.cli.client_factory import connect
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import exit_on_error, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import exit_on_error, print_json, print_table
 from fastkv.wire.members import MemberStatus
 
 

@@ -13,7 +13,7 @@ from fastkv.client import AsyncClient
 from fastkv.client.addresses import Address, parse_endpoints
 from fastkv.errors import FastKVError, Unavailable
 
-Result = TypeVar("Answer")
+Result = TypeVar("Result")
 
 MIN_CONNECT_TIMEOUT_S = 2.0
 CONNECT_TIMEOUT_FRACTION = 0.2

@@ -98,8 +98,8 @@ def _store_in_context(context: click.Context, parameter: click.Parameter, value:
 _tls_options = (
     click.option(
         "--ca", "ca_file", metavar="FILE", envvar="FASTKV_CA", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help="Encrypt, and believe nodes whose certificates these authorities have signed; `system`: "
-        "those that the system believes.",
+        callback=_store_in_context, help="Use TLS and verify nodes against this CA bundle. Pass `system` to use the "
+        "system trust store.",
     ),
     click.option(
         "--cert", "cert_file", metavar="FILE", envvar="FASTKV_CERT", show_envvar=True, expose_value=False,

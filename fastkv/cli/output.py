@@ -7,7 +7,7 @@ import contextlib
 import enum
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NoReturn
 
 import click
@@ -18,6 +18,10 @@ from fastkv.codec import escape
 from fastkv.codec import escape_bytes as escape_bytes
 from fastkv.errors import ConfigError, FastKVError, OutcomeUnknown, Overloaded, RequestError, Timeout, Unavailable
 from fastkv.redaction import redact
+
+COLUMN_GAP = "  "
+ProgressCallback = Callable[[int, int | None], None]
+"""Takes the amount done and the total, which is None if unknown."""
 
 
 class Exit(enum.IntEnum):
@@ -105,3 +109,36 @@ def as_fields(name: str, data: bytes) -> dict[str, str]:
         return {name: data.decode()}
     except UnicodeDecodeError:
         return {f"{name}_base64": base64.b64encode(data).decode()}
+
+
+def print_table(headings: Sequence[str], rows: Iterable[tuple[Sequence[str], str | None]]) -> None:
+    """Print a table. Each row is a pair of its cells and its style, which may be None.
+
+    Cells are never truncated or interpreted as markup, because a truncated number would be misread. The terminal wraps
+    lines that are too wide.
+    """
+    from rich.cells import cell_len
+    from rich.console import Console
+    from rich.text import Text
+
+    lines = [(headings, "bold"), *rows]
+    widths = [max(map(cell_len, column)) for column in zip(*(cells for cells, _ in lines), strict=True)]
+    console = Console(highlight=False, soft_wrap=True)
+    for cells, style in lines:
+        padded = [cell + " " * (width - cell_len(cell)) for cell, width in zip(cells, widths, strict=True)]
+        console.print(Text(COLUMN_GAP.join(padded).rstrip(), style=style or ""))
+
+
+@contextlib.contextmanager
+def progress_bar(what: str, *, quiet: bool) -> Iterator[ProgressCallback]:
+    """Show a progress bar if stderr is a terminal, and yield a callback that sets its absolute position."""
+    if quiet or not sys.stderr.isatty():
+        yield lambda done, total: None
+        return
+    from rich.console import Console
+    from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeRemainingColumn
+
+    columns = (TextColumn("{task.description}"), BarColumn(), TaskProgressColumn(), TimeRemainingColumn())
+    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
+        task = bar.add_task(what, total=None)
+        yield lambda done, total: bar.update(task, completed=done, total=total)

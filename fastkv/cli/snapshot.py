@@ -15,8 +15,7 @@ import click
 
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, NumberRange, config_option, data_dir_option, endpoints_option, json_option
-from fastkv.cli.output import Exit, exit_on_error, fail, print_json
-from fastkv.cli.progress import progress_bar
+from fastkv.cli.output import Exit, exit_on_error, fail, print_json, progress_bar
 from fastkv.codec import COMPILED
 from fastkv.errors import BackupExists
 
@@ -276,7 +275,9 @@ def _confirm(survivor: SurvivingNode, *, yes: bool, as_json: bool) -> None:
     others = ", ".join(survivor.others) or "nobody else"
     uncommitted = survivor.last_index - survivor.committed
     for line in (
-        click.style(f"This gives up cluster {survivor.cluster!r}, and goes on with what {survivor.node} has.", bold=True),
+        click.style(
+            f"This gives up cluster {survivor.cluster!r}, and goes on with what {survivor.node} has.", bold=True
+        ),
         f"  lost:  what others ({others}) have acknowledged and {survivor.node} does not have. Its log ends with entry "
         f"{survivor.last_index} of term {survivor.last_term}",
         f"  kept:  all of its log, also its end, which a majority may or may not have had (entries: {uncommitted})",

@@ -16,9 +16,8 @@ from click.testing import CliRunner
 
 from fastkv.chaos.scenarios import MODES
 from fastkv.cli import cli
-from fastkv.cli.chaos import chaos
-from fastkv.cli.chaos_runs import MODES as COMMANDS
-from fastkv.cli.chaos_runs import _output_directory
+from fastkv.cli.chaos import MODES as COMMANDS
+from fastkv.cli.chaos import _output_directory, chaos
 
 LIMIT_S = 60.0
 

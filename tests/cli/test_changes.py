@@ -10,7 +10,7 @@ import click
 import pytest
 from click.testing import CliRunner, Result
 
-import fastkv.cli.changes
+import fastkv.cli.kv
 from fastkv import errors
 from fastkv.cli import cli
 from fastkv.cli.hints import HINTS
@@ -80,7 +80,7 @@ class OneKey:
 @pytest.fixture
 def store(monkeypatch: pytest.MonkeyPatch) -> OneKey:
     fake = OneKey()
-    monkeypatch.setattr(fastkv.cli.changes, "connect", fake.connect)
+    monkeypatch.setattr(fastkv.cli.kv, "connect", fake.connect)
     return fake
 
 

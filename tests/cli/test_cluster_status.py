@@ -33,7 +33,9 @@ def test_status_puts_together_what_each_node_says(
     answers: list[Any], leader: str | None, status: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        fastkv.cli.node_status, "ask_status", lambda endpoints, timeout_s: dict(zip(("x:1", "y:2"), answers, strict=True))
+        fastkv.cli.node_status,
+        "endpoint_statuses",
+        lambda endpoints, timeout_s: dict(zip(("x:1", "y:2"), answers, strict=True)),
     )
     result = run("cluster", "status", "--json")
     view = json.loads(result.stdout)

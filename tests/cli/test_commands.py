@@ -383,7 +383,6 @@ MEASURED = {
 
 @pytest.fixture
 def generator(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
-    import fastkv.cli.litter
     import fastkv.cli.node_status
     import fastkv.loadgen.runner
     from fastkv.client.addresses import Address
@@ -397,7 +396,7 @@ def generator(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
     monkeypatch.setattr(fastkv.loadgen.runner, "run", fake_run)
     monkeypatch.setattr(fastkv.loadgen.runner, "fill", fake_run)
     monkeypatch.setattr(fastkv.cli.node_status, "leader_address", lambda endpoints, timeout_s: Address("kv", 9002))
-    monkeypatch.setattr(fastkv.cli.litter, "deleting_created_keys", lambda endpoints, quiet: contextlib.nullcontext())
+    monkeypatch.setattr(fastkv.cli.bench, "deleting_created_keys", lambda endpoints, quiet: contextlib.nullcontext())
     return calls
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import print_table
 
 
 @pytest.mark.parametrize("columns", ["20", "80"])

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.cli.local_cluster.running import running_nodes
+from fastkv.cli.local_cluster.processes import running_nodes
 from tests.cli.conftest import free_range
 from tests.e2e.cluster import TOLERANT_ELECTION_MS, eventually
 from tests.e2e.shell import LIMIT_S, Shell

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from fastkv.cli.import_export.records import Entry, Refused, refused_key
-from fastkv.cli.progress import ProgressCallback
+from fastkv.cli.output import ProgressCallback
 from fastkv.client import AsyncClient, Item
 from fastkv.errors import RequestError
 from fastkv.wire.transactions import LONGEST_TTL_MS
@@ -76,7 +76,12 @@ class ImportSummary:
 
 
 async def store(
-    kv: AsyncClient, entries: Iterable[Entry | Refused], outcome: ImportSummary, report: ProgressCallback, total: int, policy: Policy
+    kv: AsyncClient,
+    entries: Iterable[Entry | Refused],
+    outcome: ImportSummary,
+    report: ProgressCallback,
+    total: int,
+    policy: Policy,
 ) -> None:
     """Store the entries in order, in batches, and count them in `outcome`.
 

@@ -17,8 +17,7 @@ from fastkv.cli.import_export import csv_format, expiry
 from fastkv.cli.import_export.records import from_base64
 from fastkv.cli.json_codec import dumps, loads
 from fastkv.cli.options import NonEmptyPath, cluster_options, consistency_option
-from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_json
-from fastkv.cli.progress import progress_bar
+from fastkv.cli.output import argument_bytes, as_fields, escape_bytes, exit_on_error, print_json, progress_bar
 from fastkv.client import Client, Item
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import NotDone, RequestError

@@ -25,8 +25,7 @@ from fastkv.cli.import_export.rdb import is_rdb, read_rdb
 from fastkv.cli.import_export.records import Entry, Refused
 from fastkv.cli.import_export.redis_source import RedisSource
 from fastkv.cli.options import Duration, NonEmptyPath, cluster_options
-from fastkv.cli.output import Exit, exit_on_error, print_json
-from fastkv.cli.progress import progress_bar
+from fastkv.cli.output import Exit, exit_on_error, print_json, progress_bar
 from fastkv.errors import FastKVError
 
 REDIS = ("redis://", "rediss://", "unix://")

@@ -172,7 +172,7 @@ def _skip_metadata(cursor: Cursor, kind: int) -> bool:
 
 def _entry(cursor: Cursor, kind: int, number: int, database: int, ttl_s: float | None) -> Entry | Refused:
     if kind != STRING and kind not in VALUES:
-        raise BadImportError(f"the file has a record of an unknown kind ({kind}). If it is not damaged, {IMPORT_VIA_REDIS}")
+        raise BadImportError(f"unknown RDB record type {kind}. If the file is not corrupt, {IMPORT_VIA_REDIS}")
     key = cursor.string()
     if kind != STRING:
         name, skipper = VALUES[kind]

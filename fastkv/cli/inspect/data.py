@@ -9,8 +9,7 @@ import click
 
 from fastkv.cli.inspect.formatting import run_or_repeat, shortened, text_of, watch_option
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import Exit, argument_bytes, as_fields, exit_on_error, print_json, print_table
 from fastkv.errors import FastKVError
 
 if TYPE_CHECKING:

@@ -10,8 +10,7 @@ import click
 from fastkv.cli.inspect.formatting import run_or_repeat, text_of, watch_option
 from fastkv.cli.installation import require_server
 from fastkv.cli.options import NonEmptyPath, endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, exit_on_error, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
 from fastkv.errors import FastKVError
 from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES
 

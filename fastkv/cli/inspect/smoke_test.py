@@ -12,8 +12,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from fastkv.cli.options import cluster_options
-from fastkv.cli.output import Exit, exit_on_error, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
 from fastkv.errors import FastKVError, OutcomeUnknown
 
 if TYPE_CHECKING:

@@ -8,8 +8,7 @@ import click
 
 from fastkv.cli.inspect.formatting import run_or_repeat, watch_option
 from fastkv.cli.options import endpoints_option, json_option, timeout_option
-from fastkv.cli.output import Exit, exit_on_error, print_json
-from fastkv.cli.tables import print_table
+from fastkv.cli.output import Exit, exit_on_error, print_json, print_table
 from fastkv.errors import FastKVError
 
 HEADINGS = ("node", "address", "state", "term", "commit", "applied", "revision", "keys", "log", "engine", "health")

@@ -15,9 +15,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from fastkv.cli.local_cluster.plan import CannotStartError, ClusterPlan, node_environment
-from fastkv.cli.local_cluster.processes import ProcessHandle, ProcessRecord, stop_all, wait_any
+from fastkv.cli.local_cluster.processes import ProcessHandle, ProcessRecord, running_nodes, stop_all, wait_any
 from fastkv.cli.local_cluster.readiness import PROBE_INTERVAL_S, agreed_leader, fetch_all
-from fastkv.cli.local_cluster.running import running_nodes
 from fastkv.config import HostPort, parse_host_port
 from fastkv.errors import FastKVError
 

@@ -31,7 +31,15 @@ class Supervisor:
     `write` receives the nodes' log lines, and `announce` receives the supervisor's own messages.
     """
 
-    def __init__(self, plan: ClusterPlan, *, write: LineWriter, announce: LineWriter, ready: Callable[[str], None], deadline_s: float) -> None:
+    def __init__(
+        self,
+        plan: ClusterPlan,
+        *,
+        write: LineWriter,
+        announce: LineWriter,
+        ready: Callable[[str], None],
+        deadline_s: float,
+    ) -> None:
         self._plan = plan
         self._write = write
         self._announce = announce
@@ -147,7 +155,9 @@ class Supervisor:
             self._announce(f"{name} did not stop in time and is killed")
             _signal(self._processes[name], signal.SIGKILL)
         await all_exited
-        failed = [name for name in alive if name not in late and self._processes[name].returncode not in CLEAN_RETURN_CODES]
+        failed = [
+            name for name in alive if name not in late and self._processes[name].returncode not in CLEAN_RETURN_CODES
+        ]
         for name in failed:
             self._announce(f"{name} {describe_exit(self._processes[name].returncode or 0)} while it was stopped")
         if alive and not late and not failed:
