@@ -113,7 +113,9 @@ def _consensus(stats: NodeStats) -> Iterator[Metric]:
     yield _gauge("server_has_leader", "1 while a leader is known.", bool(node.leader))
     yield _gauge("server_is_leader", "1 while this node leads.", node.role == LEADER)
     yield _counter("server_leader_changes", "Leaderships that this node has seen begin.", stats.leader_changes)
-    leaderships = CounterMetricFamily(f"{PREFIX}_server_leaderships", "Times this node came to lead.", labels=("reason",))
+    leaderships = CounterMetricFamily(
+        f"{PREFIX}_server_leaderships", "Times this node came to lead.", labels=("reason",)
+    )
     for reason in _REASONS:
         leaderships.add_metric((reason,), stats.leads_because.get(reason, 0))
     yield leaderships

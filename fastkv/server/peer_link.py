@@ -442,7 +442,9 @@ class PeerLinks:
         try:
             second = await self._dialer.connect(
                 [link.remote_address],
-                lambda _: PeerLink(hello, lambda link, reply: reply.node_id == name and self._has_certificate(link, name)),
+                lambda _: PeerLink(
+                    hello, lambda link, reply: reply.node_id == name and self._has_certificate(link, name)
+                ),
             )
         except OSError as error:
             log.debug("no second connection to %s at %s: %s", name, link.remote_address, error)

@@ -40,7 +40,9 @@ class Scheduler:
         self._loop = asyncio.get_running_loop()
         self._log, self._archive = log, archive
         self._on_leadership, self._on_alarm, self._on_fatal = on_leadership, on_alarm, on_fatal
-        self.ticker = Ticker(self._loop, tick_s, self._tick, max_catch_up=TICKS_PER_HEARTBEAT, idle_ticks=self._idle_ticks)
+        self.ticker = Ticker(
+            self._loop, tick_s, self._tick, max_catch_up=TICKS_PER_HEARTBEAT, idle_ticks=self._idle_ticks
+        )
         self.closed = False
         """Whether log and store are closed: what the loop has still scheduled must not reach them."""
         self._scheduled = False

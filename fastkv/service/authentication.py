@@ -102,7 +102,8 @@ class Authenticator:
             self._node.watches.close()      # as at a change of the rules: whoever may still have one goes on
             self._node.ingress.request_wake()
         if left_s := [(token.ends_ms - now_ms) / 1000 for token in self._token_callers if token.ends_ms > 0]:
-            self._expiry_timer = asyncio.get_running_loop().call_later(min(TOKEN_RECHECK_S, *left_s), self._expire_tokens)
+            delay_s = min(TOKEN_RECHECK_S, *left_s)
+            self._expiry_timer = asyncio.get_running_loop().call_later(delay_s, self._expire_tokens)
 
     def caller_for(self, name: str) -> Caller | None:
         """The caller of that name; None where there is no such user."""
@@ -114,7 +115,9 @@ class Authenticator:
             _apply_role(caller, self.access.effective_role(name))
         return caller
 
-    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False) -> None:
+    def authenticate(
+        self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
+    ) -> None:
         """Find out who asks, by their credentials or else by whom their certificate names."""
         if not self.enabled:
             on_result(UNRESTRICTED, "")

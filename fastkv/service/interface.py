@@ -48,7 +48,9 @@ class Service(Protocol):
     def addresses(self) -> RateLimiterRegistry:
         """How much may be asked for from each address. Faces count their requests there, and in the caller's."""
 
-    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False) -> None:
+    def authenticate(
+        self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
+    ) -> None:
         """Find out who asks: by what HTTP has in `Authorization`, or else by whom their certificate names.
 
         `on_result(caller, why)` gets None and the reason where nobody may ask so. It may be called before this returns.

@@ -73,7 +73,9 @@ class NodeService:
         self._held = HeldMessages(self.confirm_permissions, lambda *published: self.on_published(*published))
         self.scan_forwarder = ScanForwarder(config.cluster.name, encryption)
         limits, stats = config.limits, node.outbox.stats
-        self.users = RateLimiterRegistry(stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight)
+        self.users = RateLimiterRegistry(
+            stats, per_s=limits.user_requests_per_s, in_flight=limits.user_requests_in_flight
+        )
         self.addresses = RateLimiterRegistry(
             stats, per_s=limits.address_requests_per_s, in_flight=limits.address_requests_in_flight
         )
@@ -86,7 +88,9 @@ class NodeService:
         """Whether clients have to say who they are, or to show a certificate."""
         return self.authenticator.enabled or self.config.tls.verify_clients
 
-    def authenticate(self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False) -> None:
+    def authenticate(
+        self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
+    ) -> None:
         """Find out who asks; see `service.Service.authenticate`."""
         self.authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
 
@@ -172,7 +176,9 @@ class NodeService:
                 listed = leases.list_leases()
 
                 def encoded(some: Sequence[tuple[int, int, int, int]]) -> bytes:
-                    return encode_lease_list([Lease(one, ttl, max(0, due - now_ms), count) for one, ttl, due, count in some])
+                    return encode_lease_list(
+                        [Lease(one, ttl, max(0, deadline - now_ms), count) for one, ttl, deadline, count in some]
+                    )
 
                 head = encode_leases_header(now_ms, len(listed), 0)
                 map_in_chunks(listed, encoded, lambda chunks: deliver(Status.OK, 0, 0, b"".join([head, *chunks])))

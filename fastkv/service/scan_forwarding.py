@@ -74,7 +74,9 @@ class ScanForwarder:
         host, _, port = address.rpartition(":")
         found = await self._names.addresses(host.strip("[]"), TIMEOUT_S)
         try:
-            reader, writer = await race([partial(self._connect, node_id, numeric, int(port)) for numeric in found], _drop)
+            reader, writer = await race(
+                [partial(self._connect, node_id, numeric, int(port)) for numeric in found], _drop
+            )
         except AllFailed as failed:
             raise OSError(str(failed)) from None
         try:

@@ -1,6 +1,6 @@
 """Lives of the storage half of a node, each in a process of its own that may be killed at any moment.
 
-Directory, log, store and state machine are the production ones, opened as `NodeBuilder` opens them; consensus is left out,
+Directory, log, store and state machine are the real ones, opened as `NodeBuilder` opens them; consensus is left out,
 as if this node were a cluster of its own: what its log has is committed. Entry i puts key i, so that the state at any
 index is known. Whatever a life promises (an entry acknowledged, a vote, the number of its disk, that it founds no
 cluster) it says on a pipe, after it has become durable; a later life has to keep it.

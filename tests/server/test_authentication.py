@@ -43,7 +43,9 @@ def made(access: AuthDocument, now_ms: int = 0) -> Authenticator:
     return Authenticator(node, RateLimiterRegistry(RequestStats()), enabled=True)
 
 
-async def ask(of: Authenticator, credentials: str = "", certificate_name: str = "", **more: bool) -> tuple[Caller | None, str]:
+async def ask(
+    of: Authenticator, credentials: str = "", certificate_name: str = "", **more: bool
+) -> tuple[Caller | None, str]:
     heard: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
     of.authenticate(credentials, certificate_name, lambda caller, why: heard.set_result((caller, why)), **more)
     return await heard
@@ -68,7 +70,9 @@ def test_a_right_password_is_checked_once_and_a_wrong_one_each_time(monkeypatch:
     checked: list[str] = []
     monkeypatch.setattr(authentication, "FAILURE_DELAY_S", 0)
     real = authentication.verify_password
-    monkeypatch.setattr(authentication, "verify_password", lambda stored, given: checked.append(given) or real(stored, given))
+    monkeypatch.setattr(
+        authentication, "verify_password", lambda stored, given: checked.append(given) or real(stored, given)
+    )
 
     async def scenario() -> None:
         users = made(known_users())

@@ -9,7 +9,10 @@ import sys
 
 import pytest
 
-ASK = "from fastkv.server.signals import *; ignore_sighup_without_terminal(); print(*(one.name for one in stop_signals()))"
+ASK = (
+    "from fastkv.server.signals import *; ignore_sighup_without_terminal(); "
+    "print(*(one.name for one in stop_signals()))"
+)
 
 
 @pytest.mark.parametrize(

@@ -96,8 +96,9 @@ class Resting:
         self.counted: list[tuple[int, int]] = []
         self.loop = loop
         self.ticker = Ticker(
-            loop, 0.005, lambda passed: self.counted.append((loop.now_ms, passed)), max_catch_up=5, idle_ticks=lambda: self.rest
-        )
+            loop, 0.005, lambda passed: self.counted.append((loop.now_ms, passed)),
+            max_catch_up=5, idle_ticks=lambda: self.rest,
+        )  # fmt: skip
         self.ticker.start()
 
     @property

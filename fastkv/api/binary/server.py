@@ -111,7 +111,8 @@ class BinaryServer:
         encryption = self._encryption
         self._server = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
-            plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None, refusal=_tls_required_error,
+            plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
+            refusal=_tls_required_error,
         )  # fmt: skip
 
     def drop_removed(self) -> None:
@@ -223,7 +224,8 @@ class BinaryServer:
         elif hello.role in PEER_ROLES:
             self._accept_peer(connection, request_id, hello, version)
         elif self._encryption is not None and self._encryption.is_any_node(connection.ssl_object):
-            self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)       # it asks for a client of its own
+            # Another node, which forwards a request that it has already authorized.
+            self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)
         else:
             secured = connection.ssl_object
             certificate_name = common_name(secured.getpeercert()) if secured else ""
@@ -237,7 +239,8 @@ class BinaryServer:
                     self._accept_hello(connection, request_id, hello, version, caller)
 
             is_local = is_local_client(connection.get_extra_info)
-            self._service.authenticate(hello.credentials.decode(errors="replace"), certificate_name, on_result, is_local=is_local)
+            credentials = hello.credentials.decode(errors="replace")
+            self._service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
 
     def _accept_peer(self, connection: BinaryConnection, request_id: int, hello: Hello, version: int) -> None:
         if hello.role == PEER_ROLE:

@@ -116,7 +116,9 @@ COMMANDS = (
     Command("expireat", -3, _expire("expireat", 1000, from_now=False), keys=ONE_KEY, reads=True, writes=True),
     Command("pexpireat", -3, _expire("pexpireat", 1, from_now=False), keys=ONE_KEY, reads=True, writes=True),
     Command("persist", 2, persist, keys=ONE_KEY, reads=True, writes=True),
-    Command("ttl", 2, _ttl_command(lambda deadline, now: (max(0, deadline - now) + 500) // 1000), keys=ONE_KEY, reads=True),
+    Command(
+        "ttl", 2, _ttl_command(lambda deadline, now: (max(0, deadline - now) + 500) // 1000), keys=ONE_KEY, reads=True
+    ),
     Command("pttl", 2, _ttl_command(lambda deadline, now: max(0, deadline - now)), keys=ONE_KEY, reads=True),
     Command("expiretime", 2, _ttl_command(lambda deadline, now: (deadline + 500) // 1000), keys=ONE_KEY, reads=True),
     Command("pexpiretime", 2, _ttl_command(lambda deadline, now: deadline), keys=ONE_KEY, reads=True),

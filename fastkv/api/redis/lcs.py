@@ -37,7 +37,8 @@ def lcs(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
         return total_length
     if b"idx" not in options:
         return b"".join(first[at : at + length] for at, _, length in reversed(matches))
-    shown = [_format_match(match, with_length=b"withmatchlen" in options) for match in matches if match[2] >= min_length]
+    with_length = b"withmatchlen" in options
+    shown = [_format_match(match, with_length=with_length) for match in matches if match[2] >= min_length]
     return {b"matches": shown, b"len": total_length}
 
 

@@ -65,10 +65,14 @@ class Interpreter:
     def compile(self, text: bytes) -> Any:
         """What `run` takes. Refused if it is no Lua."""
         if text.startswith(b"\x1b"):       # compiled code could do anything
-            raise CommandError("ERR Error compiling script (new function): user_script:1: unexpected symbol near 'char(27)'")
+            raise CommandError(
+                "ERR Error compiling script (new function): user_script:1: unexpected symbol near 'char(27)'"
+            )
         compiled = self._load(text, b"@user_script")
         if isinstance(compiled, tuple):
-            raise CommandError(f"ERR Error compiling script (new function): {compiled[1].decode(errors='surrogateescape')}")
+            raise CommandError(
+                f"ERR Error compiling script (new function): {compiled[1].decode(errors='surrogateescape')}"
+            )
         return compiled
 
     def run(

@@ -75,7 +75,8 @@ class RedisServer:
         encryption = self._encryption
         self._listening = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
-            plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None, refusal=lambda _: TLS_REQUIRED_REPLY,
+            plaintext=self._create_connection if encryption is not None and encryption.allow_plaintext else None,
+            refusal=lambda _: TLS_REQUIRED_REPLY,
         )  # fmt: skip
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:

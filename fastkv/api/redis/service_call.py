@@ -19,7 +19,9 @@ class ServiceReply(NamedTuple):
     payload: bytes
 
 
-async def call_service(begin: Callable[[Deliver], None], *, accept: frozenset[int] = frozenset({Status.OK})) -> ServiceReply:
+async def call_service(
+    begin: Callable[[Deliver], None], *, accept: frozenset[int] = frozenset({Status.OK})
+) -> ServiceReply:
     """Begin a request, which is given where to deliver to, and wait for its answer.
 
     Refused if its status is none that is `accept`. Nothing was done then, unless it says UNCERTAIN.

@@ -233,7 +233,9 @@ class Session:
         limit_bytes = MAX_PATTERNS_BYTES if by_pattern else MAX_CHANNELS_BYTES
         if self._subscribed_bytes[by_pattern] + sum(len(name) + SUBSCRIPTION_BYTES for name in names) > limit_bytes:
             kind = "patterns" if by_pattern else "channels"
-            raise CommandError(f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first")
+            raise CommandError(
+                f"ERR the {kind} of this connection would exceed {limit_bytes >> 10} KiB; unsubscribe first"
+            )
         if by_pattern:
             for name in names:
                 check_pattern(name)
@@ -277,8 +279,9 @@ class Session:
 
     def identify(self, credentials: str, on_result: AuthCallback) -> None:
         """Tell `on_result` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
-        certified = common_name(self.certificate) if self.certificate else ""
-        self.service.authenticate(credentials, certified, on_result, is_local=is_local_client(self.connection.get_extra_info))
+        certificate_name = common_name(self.certificate) if self.certificate else ""
+        is_local = is_local_client(self.connection.get_extra_info)
+        self.service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
 
     async def authenticate(self, credentials: str = "") -> str:
         """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""

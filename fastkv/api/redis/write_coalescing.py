@@ -42,7 +42,9 @@ class WriteCoalescer:
         self._waiting: dict[tuple[Caller, frozenset[bytes]], list[QueuedCommand]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def execute(self, runner: OptimisticTxnRunner, function: Callable[[TxnBuffer], T], keys: Iterable[bytes]) -> T:
+    async def execute(
+        self, runner: OptimisticTxnRunner, function: Callable[[TxnBuffer], T], keys: Iterable[bytes]
+    ) -> T:
         """The same as `OptimisticTxnRunner.execute`, in line with all of the same caller that name the same keys."""
         loop = asyncio.get_running_loop()
         command = QueuedCommand(function, loop.create_future())
@@ -65,7 +67,9 @@ class WriteCoalescer:
         del self._waiting[name]
 
 
-async def _run_batch(runner: OptimisticTxnRunner, commands: list[QueuedCommand], keys: frozenset[bytes]) -> list[QueuedCommand]:
+async def _run_batch(
+    runner: OptimisticTxnRunner, commands: list[QueuedCommand], keys: frozenset[bytes]
+) -> list[QueuedCommand]:
     """Do these, and answer them. Those for which there was no time are left."""
 
     def run_all(buffer: TxnBuffer) -> list[Any]:

@@ -55,7 +55,9 @@ class Client:
 
     async def ask(self, ask: BackupRequest) -> tuple[int, bytes]:
         answer: asyncio.Future[tuple[int, bytes]] = asyncio.get_running_loop().create_future()
-        self.server.handle_request(self, encode_backup_request(ask), lambda status, body: answer.set_result((status, body)))
+        self.server.handle_request(
+            self, encode_backup_request(ask), lambda status, body: answer.set_result((status, body))
+        )
         return await asyncio.wait_for(answer, 60)
 
     async def begin(self) -> BackupOffer:
@@ -261,7 +263,9 @@ def test_a_client_that_asks_anew_has_the_new_one(run: Callable[..., Any]) -> Non
     async def work(served: Served) -> None:
         client = served.client()
         answered: list[int] = []
-        served.server.handle_request(client, encode_backup_request(BackupRequest(0, 0)), lambda status, body: answered.append(status))
+        served.server.handle_request(
+            client, encode_backup_request(BackupRequest(0, 0)), lambda status, body: answered.append(status)
+        )
         offer = await client.begin()
         await client.have_sent(offer)
         assert len(await client.take()) == offer.nbytes

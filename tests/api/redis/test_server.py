@@ -213,7 +213,9 @@ def test_strangers_are_dropped(monkeypatch):
 
     async def scenario():
         async with serving() as served:
-            monkeypatch.setattr(served.service, "authenticate", lambda _, __, known, **___: known(None, "say who you are"))
+            monkeypatch.setattr(
+                served.service, "authenticate", lambda _, __, known, **___: known(None, "say who you are")
+            )
             silent = await served.connect()
             assert await silent.ended()
 
