@@ -84,7 +84,7 @@ class NodeBuilder:
         pending = pending_install(directory.store_path, storage.verify_bytes)
         if pending is not None:
             # A crash has interrupted the installation of a snapshot. The log restarts behind it first, then the store.
-            log.info("completing the installation of a snapshot that ends with entry %d", pending[0])
+            log.info("completing the interrupted installation of a snapshot at index %d", pending[0])
             self._open_log(pending[0], lambda: storage.checkpoint_wal_bytes, restart_at=pending).close()
         copy = postgres.create_mirror(config, directory.disk) if storage.engine == "postgres" else None
         self.store = LmdbStore(

@@ -87,16 +87,18 @@ class _Handshakes(Generic[L]):
             link = await self._send_hello(partial(self._factory, address), connected)
         except ssl.SSLError as error:
             if self._encryption is None or not self._encryption.allow_plaintext:
-                raise ConnectionError(f"{address}: no encrypted connection: {error.reason or error}") from None
-            link = await self._send_hello(partial(self._factory, address), await _connect_socket(numeric, port), clear=True)
+                raise ConnectionError(f"{address}: TLS handshake failed: {error.reason or error}") from None
+            link = await self._send_hello(
+                partial(self._factory, address), await _connect_socket(numeric, port), plaintext=True
+            )
         finally:
             if link is None:
                 self._lock.release()
         return link
 
-    async def _send_hello(self, factory: Callable[[], L], connected: socket.socket, *, clear: bool = False) -> L:
+    async def _send_hello(self, factory: Callable[[], L], connected: socket.socket, *, plaintext: bool = False) -> L:
         loop, protocol = asyncio.get_running_loop(), cast(Callable[[], asyncio.BaseProtocol], factory)
-        if self._encryption is None or clear:
+        if self._encryption is None or plaintext:
             _, made = await loop.create_connection(protocol, sock=connected)
         else:
             await self._encryption.nodes.reload_if_changed()
@@ -114,7 +116,7 @@ class _Handshakes(Generic[L]):
             raise
         link.abort()
         self.refused = link
-        raise ConnectionRefusedError("whoever is there accepts no link")
+        raise ConnectionRefusedError("the peer did not accept the HELLO")
 
 
 async def _connect_socket(numeric: str, port: int) -> socket.socket:

@@ -27,7 +27,7 @@ def raise_limit(connections: int) -> int:
         return connections
     possible = max((limit - RESERVED) // PORTS, 1)
     log.warning(
-        "this process may have %d files open, so at most %d connections on each port instead of limits.connections = "
+        "the open file limit is %d, which allows at most %d connections on each port instead of limits.connections = "
         "%d: raise the hard limit (ulimit -Hn, LimitNOFILE) to %d",
         hard, possible, connections, needed,
     )  # fmt: skip

@@ -103,7 +103,7 @@ class NodeMetrics(Collector):
         yield from _expiry_and_history(stats.node)
         yield from _apis(stats, self._requests)
         labels = ("version", "python")
-        build = GaugeMetricFamily(f"{PREFIX}_build_info", "What is running; the value is 1.", labels=labels)
+        build = GaugeMetricFamily(f"{PREFIX}_build_info", "fastkv and Python versions; always 1.", labels=labels)
         build.add_metric((__version__, platform.python_version()), 1)
         yield build
 
@@ -111,27 +111,27 @@ class NodeMetrics(Collector):
 def _consensus(stats: NodeStats) -> Iterator[Metric]:
     node = stats.node
     yield _gauge("server_has_leader", "1 while a leader is known.", bool(node.leader))
-    yield _gauge("server_is_leader", "1 while this node leads.", node.role == LEADER)
-    yield _counter("server_leader_changes", "Leaderships that this node has seen begin.", stats.leader_changes)
+    yield _gauge("server_is_leader", "1 while this node is the leader.", node.role == LEADER)
+    yield _counter("server_leader_changes", "Leader changes seen by this node.", stats.leader_changes)
     leaderships = CounterMetricFamily(
-        f"{PREFIX}_server_leaderships", "Times this node came to lead.", labels=("reason",)
+        f"{PREFIX}_server_leaderships", "Times this node became the leader.", labels=("reason",)
     )
     for reason in _REASONS:
         leaderships.add_metric((reason,), stats.leads_because.get(reason, 0))
     yield leaderships
     timeout_s = stats.election_timeout_s
     yield _gauge("raft_election_timeout_seconds", "The setting raft.election_timeout_ms.", timeout_s)
-    yield _gauge("server_refuses_writes", "1 while every write is refused, as on a full disk.", node.refuses_writes)
+    yield _gauge("server_refuses_writes", "1 while all writes are refused (e.g. disk full).", node.refuses_writes)
     yield _gauge("raft_term", "The current Raft term.", node.term)
     yield _gauge("raft_commit_index", "The highest log index known to be committed.", node.commit_index)
     yield _gauge("raft_applied_index", "The highest log index applied to the state machine.", node.applied_index)
     yield _counter("raft_proposals_committed", "Log entries committed.", node.commit_index)
     yield _counter("raft_proposals_applied", "Log entries applied.", node.applied_index)
     failed = node.proposals_failed
-    yield _counter("raft_proposals_failed", "Writes refused, or given up with an unknown outcome.", failed)
-    yield _gauge("raft_proposals_pending", "Writes neither applied nor given up yet.", node.proposals_pending)
+    yield _counter("raft_proposals_failed", "Writes refused, or failed with an unknown outcome.", failed)
+    yield _gauge("raft_proposals_pending", "Writes in flight.", node.proposals_pending)
     round_trips = GaugeMetricFamily(
-        f"{PREFIX}_peer_round_trip_seconds", "The latest round trip to a peer.", labels=("peer",)
+        f"{PREFIX}_peer_round_trip_seconds", "The latest round-trip time to a peer.", labels=("peer",)
     )
     for peer, seconds in stats.peer_round_trip_seconds.items():
         round_trips.add_metric((peer,), seconds)
@@ -140,37 +140,37 @@ def _consensus(stats: NodeStats) -> Iterator[Metric]:
 
 def _storage(stats: NodeStats) -> Iterator[Metric]:
     node = stats.node
-    yield _histogram("wal_fsync_duration_seconds", "One fdatasync of the write-ahead log.", stats.fsync_seconds)
-    yield _histogram("wal_batch_entries", "Log entries in one write of the write-ahead log.", stats.batch_entries)
-    yield _histogram("checkpoint_duration_seconds", "One checkpoint of the store.", stats.checkpoint_seconds)
-    yield _gauge("store_away", "1 while checkpoints do not reach PostgreSQL.", bool(node.store_away))
+    yield _histogram("wal_fsync_duration_seconds", "Duration of WAL fdatasync calls.", stats.fsync_seconds)
+    yield _histogram("wal_batch_entries", "Log entries per WAL write.", stats.batch_entries)
+    yield _histogram("checkpoint_duration_seconds", "Duration of store checkpoints.", stats.checkpoint_seconds)
+    yield _gauge("store_away", "1 while checkpoints cannot be written to PostgreSQL.", bool(node.store_away))
     yield _gauge("keys", "Keys in the store.", node.keys)
     yield _gauge("store_bytes", "Bytes of the store on disk.", stats.store_bytes)
     yield _gauge("wal_bytes", "Bytes of the write-ahead log on disk.", node.log_bytes)
-    yield _gauge("disk_bytes", "Bytes of the data directory's file system.", stats.disk_bytes)
-    yield _gauge("disk_free_bytes", "Bytes of it that are free.", stats.disk_free_bytes)
+    yield _gauge("disk_bytes", "Size of the data directory's file system.", stats.disk_bytes)
+    yield _gauge("disk_free_bytes", "Free space in the data directory's file system.", stats.disk_free_bytes)
     yield _gauge("snapshot_open", "Consistent views held open for scans.", node.views_open)
     installed = node.snapshots_installed
-    yield _counter("snapshots_installed", "Snapshots that took the place of this node's state.", installed)
+    yield _counter("snapshots_installed", "Raft snapshots installed on this node.", installed)
     yield _counter("snapshot_sent_bytes", "Bytes of snapshots sent to other nodes.", node.snapshot_bytes_sent)
-    yield _counter("snapshot_received_bytes", "Bytes of snapshots fetched.", node.snapshot_bytes_received)
-    yield _gauge("state_alarm", "1 while this node's state differs from the others'.", bool(node.alarm))
-    yield _counter("log_lines_lost", "Lines of the node's log that nobody took in time.", stats.log_lines_lost)
+    yield _counter("snapshot_received_bytes", "Bytes of snapshots received.", node.snapshot_bytes_received)
+    yield _gauge("state_alarm", "1 while this node's state has diverged or is corrupt.", bool(node.alarm))
+    yield _counter("log_lines_lost", "Log lines dropped because the reader was too slow.", stats.log_lines_lost)
     expires_at = stats.certificate_expires_at
-    yield _gauge("certificate_expiry_timestamp_seconds", "When the certificate ends; 0 without TLS.", expires_at)
+    yield _gauge("certificate_expiry_timestamp_seconds", "Certificate expiry time; 0 without TLS.", expires_at)
 
 
 def _expiry_and_history(node: NodeStatus) -> Iterator[Metric]:
-    yield _gauge("leases", "Leases that have not ended.", node.leases)
-    yield _gauge("keys_expiring", "Keys that end, at a time of their own or with a lease.", node.keys_expiring)
-    yield _counter("keys_expired", "Keys deleted because their time was over.", node.keys_expired)
-    yield _gauge("cluster_time_known", "1 if this node knows the cluster's time.", node.time_known)
-    yield _gauge("watchers", "Watches under way.", node.watchers)
+    yield _gauge("leases", "Active leases.", node.leases)
+    yield _gauge("keys_expiring", "Keys with a TTL or a lease.", node.keys_expiring)
+    yield _counter("keys_expired", "Keys deleted because they expired.", node.keys_expired)
+    yield _gauge("cluster_time_known", "1 if this node knows the cluster time.", node.time_known)
+    yield _gauge("watchers", "Active watches.", node.watchers)
     dropped = node.watchers_dropped
-    yield _counter("watchers_dropped", "Watches ended because nobody read what they were told.", dropped)
+    yield _counter("watchers_dropped", "Watches cancelled because the client was too slow.", dropped)
     yield _gauge("revision", "The revision of the newest change.", node.revision)
-    yield _gauge("history_oldest_revision", "The past is known from this revision on.", node.oldest_revision)
-    yield _gauge("history_bytes", "Bytes of the changes that are kept in memory.", node.history_bytes)
+    yield _gauge("history_oldest_revision", "The oldest readable revision.", node.oldest_revision)
+    yield _gauge("history_bytes", "Bytes of change history kept in memory.", node.history_bytes)
 
 
 def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
@@ -185,17 +185,17 @@ def _apis(stats: NodeStats, requests: tuple[Requests, ...]) -> Iterator[Metric]:
         totals.update(api.totals)
         for op, duration in api.durations.items():
             durations.setdefault(op, Distribution(duration.bounds)).add(duration)
-    counted = CounterMetricFamily(f"{PREFIX}_requests", "Requests answered.", labels=("op", "code"))
+    counted = CounterMetricFamily(f"{PREFIX}_requests", "Requests completed.", labels=("op", "code"))
     for (op, code), count in sorted(totals.items()):
         counted.add_metric((op, code), count)
     yield counted
-    text = "Requests refused because a user or an address asked for too much."
+    text = "Requests rejected by a per-user or per-address limit."
     limited = CounterMetricFamily(f"{PREFIX}_requests_limited", text, labels=("by",))
     for by in ("user", "address"):
         limited.add_metric((by,), stats.rate_limited.get(by, 0))
     yield limited
     latency = HistogramMetricFamily(
-        f"{PREFIX}_request_duration_seconds", "From a request's arrival to its answer.", labels=("op",)
+        f"{PREFIX}_request_duration_seconds", "Time from request to response.", labels=("op",)
     )
     for op, duration in sorted(durations.items()):
         latency.add_metric((op,), duration.buckets(), duration.total)

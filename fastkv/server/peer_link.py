@@ -150,7 +150,7 @@ class PeerLink(asyncio.Protocol):
 
     def has_capacity(self, offered_bytes: int) -> bool:
         """Whether there is room for so much more, without which the peer can do: consensus goes first."""
-        assert self._transport is not None, "a link is ready"
+        assert self._transport is not None, "called only on a ready link"
         self._offered_bytes += offered_bytes
         return self._offered_bytes + self._transport.get_write_buffer_size() <= OFFERED_BYTES
 
@@ -391,7 +391,7 @@ class PeerLinks:
                     status, text = link.refusal
                     if text != last_logged:
                         last_logged = text
-                        log.error("%s refuses our link: %s", name, text)
+                        log.error("peer %s refused the connection: %s", name, text)
                     self._on_refused(name, status, text)
                 self._on_lost(name)
             await self._pause(peer, backoff * (0.5 + self._jitter.random()))
@@ -413,13 +413,13 @@ class PeerLinks:
 
         def answered(address: str, link: PeerLink, reply: HelloReply) -> bool:
             if reply.version < self._cluster_version():
-                log.warning("%s speaks version %d of the protocol, and the cluster a later one", name, reply.version)
+                log.warning("peer %s supports protocol version %d, older than the cluster's", name, reply.version)
                 return False
             if not self._has_certificate(link, name):
-                log.error("whoever answers for %s at %s has no certificate of that node", name, address)
+                log.error("peer %s at %s presented no certificate for that node ID", name, address)
                 return False
             if reply.node_id != name or not self._on_linked(name, reply.disk):
-                log.warning("%s at %s is another node than the member", reply.node_id, address)
+                log.warning("node %s at %s is not the expected cluster member", reply.node_id, address)
                 return False
             peer.link = link        # what the node says now already goes there
             peer.connected_address, peer.tried = address, candidates
@@ -447,7 +447,7 @@ class PeerLinks:
                 ),
             )
         except OSError as error:
-            log.debug("no second connection to %s at %s: %s", name, link.remote_address, error)
+            log.debug("cannot open the second connection to %s at %s: %s", name, link.remote_address, error)
             link.abort()
             return
         link.closed.add_done_callback(lambda _: second.abort())

@@ -40,12 +40,12 @@ class ProcessMetrics(Collector):
             return
         cpu_s = (int(fields[11]) + int(fields[12])) * _TICK_S
         yield CounterMetricFamily(f"{self._prefix}_cpu_seconds", "CPU time, in user and system mode.", value=cpu_s)
-        yield self._gauge("virtual_memory_bytes", "Virtual memory.", int(fields[20]))
-        yield self._gauge("resident_memory_bytes", "Resident memory.", int(fields[21]) * _PAGE_BYTES)
+        yield self._gauge("virtual_memory_bytes", "Virtual memory size in bytes.", int(fields[20]))
+        yield self._gauge("resident_memory_bytes", "Resident memory size in bytes.", int(fields[21]) * _PAGE_BYTES)
         started_s = self._booted_s + int(fields[19]) * _TICK_S
-        yield self._gauge("start_time_seconds", "When the process began, in seconds since 1970.", started_s)
+        yield self._gauge("start_time_seconds", "Process start time, in seconds since the Unix epoch.", started_s)
         yield self._gauge("open_fds", "Open files and sockets.", open_files)
-        yield self._gauge("max_fds", "How many may be open.", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
+        yield self._gauge("max_fds", "The limit on open files.", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
 
     def _gauge(self, name: str, text: str, value: float) -> Metric:
         return GaugeMetricFamily(f"{self._prefix}_{name}", text, value=value)

@@ -90,7 +90,7 @@ async def _serve(config: NodeConfig) -> int:
             await runtime.start()
             await asyncio.to_thread(systemd.notify, systemd.READY, "STATUS=serving")
             status = await runtime.stopped
-            await asyncio.to_thread(systemd.notify, systemd.STOPPING, "STATUS=handing over")
+            await asyncio.to_thread(systemd.notify, systemd.STOPPING, "STATUS=draining")
             await runtime.drain()
             return status
         finally:
@@ -102,7 +102,7 @@ def _traced(config: NodeConfig, links: PeerLinks) -> tuple[Tracing, Transport]:
     try:
         from fastkv.server.tracing import TracedLinks, Tracing, otlp_provider
     except ImportError as error:
-        missing = f"tracing.enabled needs more than there is: pip install 'fastkv-raft[otel]' ({error})"
+        missing = f"tracing.enabled requires OpenTelemetry: pip install 'fastkv-raft[otel]' ({error})"
         raise ConfigError(missing) from None
     tracing = Tracing(otlp_provider(config.node_id, config.cluster.name))
     return tracing, TracedLinks(links, tracing)
@@ -205,7 +205,7 @@ class Runtime:
         config = self.config
         for number in signals.stop_signals():
             self._loop.add_signal_handler(number, self._stop, 0)
-        await self._listen("raw TCP", self.binary.start, config.server.host, config.server.raft_port)
+        await self._listen("the binary protocol", self.binary.start, config.server.host, config.server.raft_port)
         await self._listen("HTTP", self.http.start, config.server.host, config.server.http_port)
         if config.server.redis_port:
             await self._listen("Redis clients", self.redis.start, config.server.host, config.server.redis_port)
@@ -213,7 +213,7 @@ class Runtime:
         self._bootstrap_if_linked()
         self._scheduler.start()
         log.info(
-            "fastkv %s serves raw TCP on %s and HTTP on %s, data in %s",
+            "fastkv %s serves the binary protocol on %s and HTTP on %s, data in %s",
             __version__,
             HostPort(config.server.host, config.server.raft_port),
             HostPort(config.server.host, config.server.http_port),
@@ -263,10 +263,10 @@ class Runtime:
 
     def _log_auth_mode(self) -> None:
         if self.config.auth.enabled:
-            log.info("clients sign in, as in: %s", login_example(self.config))
+            log.info("authentication is enabled; example: %s", login_example(self.config))
         elif self.config.security.insecure and not is_loopback(self.config.server.host):
             log.warning(
-                "security.insecure is set: everybody who reaches %s can read and write everything, in clear text",
+                "security.insecure is set: anyone who can reach %s can read and write all data, unencrypted",
                 self.config.server.host,
             )
 
@@ -281,7 +281,7 @@ class Runtime:
     def _removed(self, text: str) -> None:
         """Stop, because the cluster has removed this node. That is no failure."""
         if not self.stopped.done():
-            log.warning("stopping: %s. To use this machine again, empty %s and add it", text, self.config.data_dir)
+            log.warning("stopping: %s. To rejoin, empty %s and add the node again", text, self.config.data_dir)
             self._stop(0)
 
     async def drain(self) -> None:
@@ -376,10 +376,10 @@ class Runtime:
         if node.role == LEADER:
             self.service.authenticator.bootstrap_admin(self.config.auth.admin_file)
         extra = {"reason": node.election_reason} if node.role == LEADER else None
-        log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "not known", extra=extra)
+        log.info("%s in term %d, leader %s", ROLE_NAMES[node.role], node.term, node.leader or "unknown", extra=extra)
 
     def _on_alarm_change(self) -> None:
         if self.node.alarm:
-            log.critical("serving nothing from now on: %s", self.node.alarm)
+            log.critical("state alarm, refusing all requests: %s", self.node.alarm)
         else:
-            log.warning("serving again: the state was replaced by a snapshot")
+            log.warning("state alarm cleared, serving requests again: the state was replaced by a snapshot")

@@ -35,6 +35,6 @@ def notify(*lines: str) -> bool:
             sender.settimeout(TIMEOUT_S)
             sender.sendto("\n".join(lines).encode(), address)
     except OSError as error:
-        log.warning("cannot tell the service manager at %s=%s: %s", VARIABLE, path, error)
+        log.warning("cannot notify the service manager at %s=%s: %s", VARIABLE, path, error)
         return False
     return True

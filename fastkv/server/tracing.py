@@ -136,7 +136,7 @@ class Tracing:
         """Look at a peer's frame before the node takes it. ValueError for an invalid TRACE."""
         if opcode == Opcode.TRACE:
             if len(body) % CONTEXT_BYTES or len(body) > CONTEXT_BYTES * CONTEXTS_LIMIT:
-                raise ValueError(f"a TRACE body has {CONTEXT_BYTES} bytes for each context, not {len(body)} in all")
+                raise ValueError(f"invalid TRACE body of {len(body)} bytes: each context has {CONTEXT_BYTES}")
             text = body.decode("ascii")
             contexts = [text[at : at + CONTEXT_BYTES] for at in range(0, len(text), CONTEXT_BYTES)]
             _remember(self._announced, (node_id, request_id), contexts)

@@ -23,7 +23,7 @@ def audited(caller: Caller, request: Mapping[str, Any], deliver: Deliver) -> Del
 
     def log_and_deliver(status: int, response: dict[str, Any]) -> None:
         outcome = Status(status).name
-        log.info("%s asked for %s: %s", caller.name or "somebody", summary, outcome, extra={"caller": caller.name})
+        log.info("%s requested %s: %s", caller.name or "anonymous", summary, outcome, extra={"caller": caller.name})
         deliver(status, response)
 
     return log_and_deliver

@@ -34,11 +34,11 @@ T = TypeVar("T")
 AuthCallback = Callable[[Caller | None, str], None]
 """Gets who it is, or None and what is wrong."""
 
-NO_USERS = "this cluster has no users yet: `fastkv user init NAME` makes the first, on one of its machines"
-USERS_NOT_LOADED = "this node has not found its cluster yet, and knows no users; try again"
-BAD_PASSWORD = "there is no such user, or the password is another one"
-BAD_TOKEN = "that token is not known, or has ended"
-BUSY = "too many passwords are being checked; try again"
+NO_USERS = "this cluster has no users yet: run `fastkv user init NAME` on one of its machines to create the first"
+USERS_NOT_LOADED = "this node has not loaded the cluster's users yet; try again"
+BAD_PASSWORD = "invalid user name or password"
+BAD_TOKEN = "invalid or expired token"
+BUSY = "too many password checks in progress; try again"
 MAX_PENDING_CHECKS = 64
 """Passwords that wait to be checked. Each wrong one keeps its place for a while, which limits the guesses."""
 FAILURE_DELAY_S = 0.25
@@ -132,14 +132,14 @@ class Authenticator:
         scheme, _, credential = credentials.partition(" ")
         if not credentials:
             caller = self.caller_for(certificate_name) if certificate_name else None
-            on_result(caller, "" if caller else "this node has to know who asks: give a user and a password, or a token")
+            on_result(caller, "" if caller else "authentication required: pass a user and password, or a token")
         elif scheme.lower() == "bearer":
             caller = self._by_token(credential.strip())
             on_result(caller, "" if caller else BAD_TOKEN)
         elif scheme.lower() == "basic":
             self._by_password(credential.strip(), on_result)
         else:
-            on_result(None, "credentials are `Basic` or `Bearer`")
+            on_result(None, "unsupported authentication scheme: expected `Basic` or `Bearer`")
 
     def _by_token(self, credential: str) -> Caller | None:
         name, _, secret = credential.partition(".")
@@ -157,7 +157,7 @@ class Authenticator:
     def _by_password(self, credential: str, on_result: AuthCallback) -> None:
         given = decode_basic_credentials(credential)
         if given is None:
-            on_result(None, "`Basic` is followed by the Base64 of NAME:PASSWORD")
+            on_result(None, "invalid `Basic` credentials: expected the Base64 encoding of NAME:PASSWORD")
             return
         name, password = given
         user = self.access.users.get(name)
@@ -190,7 +190,7 @@ class Authenticator:
         """Have a change of the rules carried out, with the hash of a password in the place of the password."""
         first = request.pop("first", None)
         if first and self.access.users:
-            deliver(Status.CHANGE_REFUSED, {"error": "the cluster has users already: an administrator adds others"})
+            deliver(Status.CHANGE_REFUSED, {"error": "the cluster already has users; only an admin can add more"})
             return
         password = request.get("password")
         if not password or not isinstance(password, str):
@@ -199,7 +199,7 @@ class Authenticator:
 
         def hashed(done: asyncio.Future[str]) -> None:
             if done.cancelled():
-                deliver(Status.SHUTTING_DOWN, {"error": "this node stops; nothing was done"})
+                deliver(Status.SHUTTING_DOWN, {"error": "the node is shutting down; nothing was done"})
             elif not caller.has_permission("users"):       # the rules have changed during the hashing
                 deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
             else:
@@ -223,9 +223,9 @@ class Authenticator:
 
         def done(status: int, answer: dict[str, Any]) -> None:
             if status == Status.OK:
-                log.info("made the user of %s the administrator", path)
+                log.info("created the initial administrator from %s", path)
             elif status == Status.INVALID_REQUEST:
-                log.error("auth.admin_file: the user of %s cannot be made: %s", path, answer["error"])
+                log.error("auth.admin_file %s: cannot create the user: %s", path, answer["error"])
             else:
                 retry()
 
@@ -235,14 +235,14 @@ class Authenticator:
             if isinstance(reading.exception(), FileNotFoundError):
                 log.warning("%s", NO_USERS)
             elif reading.exception() is not None:
-                log.error("auth.admin_file cannot be read, so that nobody can sign in: %s", reading.exception())
+                log.error("cannot read auth.admin_file, so no client can authenticate: %s", reading.exception())
             else:
                 name, _, password = reading.result().partition(":")
                 if password:
                     user = {"set": "user", "name": name, "password": password, "roles": [ADMIN]}
                     self.admin(self._bootstrap_caller, {"do": "rules", **user}, done)
                 else:
-                    log.error("auth.admin_file: the first line of %s has to be NAME:PASSWORD", path)
+                    log.error("auth.admin_file: the first line of %s must be NAME:PASSWORD", path)
 
         if path == OFF:
             log.warning("%s", NO_USERS)
@@ -262,7 +262,7 @@ class Authenticator:
 
 
 def _apply_role(caller: Caller, role: Role) -> None:
-    assert caller.grants is not None, "a user has grants"
+    assert caller.grants is not None, "every user has key permissions"
     caller.grants.replace(role.reads, role.writes)
     caller.rights = role.rights
 

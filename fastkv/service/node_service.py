@@ -278,7 +278,7 @@ class NodeService:
     def _forward_scan(self, owner: str, body: bytes, deliver: Deliver) -> None:
         member = self._node.member(owner)
         if member is None or not member.raft:
-            deliver(Status.CURSOR_EXPIRED, 0, 0, b"no member of this cluster keeps the listing's snapshot; start again")
+            deliver(Status.CURSOR_EXPIRED, 0, 0, b"the cursor's node is not in this cluster; restart the scan")
             return
         self.scan_forwarder.fetch(owner, member.raft, body, deliver)
 
@@ -308,7 +308,7 @@ class NodeService:
             deliver(Status.OK, 0, 0, encode_scan_page(page.revision, page.count, cursor, page.items))
 
     def _callback_failed(self, error: BaseException) -> None:
-        log.error("an answer could not be delivered", exc_info=error)
+        log.error("a response callback raised an exception", exc_info=error)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """Ask for other members, another leader, or other rules; see `fastkv.node.admin`."""
@@ -436,7 +436,7 @@ class NodeService:
         if node.leader:
             return []
         return [
-            f"there is no leader, and {node_id} is not found at {' or '.join(addresses) or 'any address'}"
+            f"no leader, and {node_id} is unreachable at {' or '.join(addresses) or 'any address'}"
             for node_id, addresses in self._missing().items()
         ]
 

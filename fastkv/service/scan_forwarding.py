@@ -62,12 +62,12 @@ class ScanForwarder:
             async with asyncio.timeout(TIMEOUT_S):
                 status, payload = await self._request(node_id, address, body)
         except asyncio.CancelledError:
-            deliver(Status.SHUTTING_DOWN, 0, 0, b"this node stops")
+            deliver(Status.SHUTTING_DOWN, 0, 0, b"the node is shutting down")
             raise
         except (OSError, EOFError, ValueError) as error:
             reason = str(error) or type(error).__name__
             status = Status.CURSOR_EXPIRED
-            payload = f"{node_id}, which keeps the listing's snapshot, cannot be reached: {reason}".encode()
+            payload = f"cannot reach {node_id}, which holds the view of this scan: {reason}".encode()
         deliver(status, 0, 0, payload)
 
     async def _request(self, node_id: str, address: str, body: bytes) -> tuple[int, bytes]:
@@ -94,7 +94,7 @@ class ScanForwarder:
             if status != Status.OK:
                 raise ConnectionRefusedError(payload.decode(errors="replace"))
             if (found := decode_hello_reply(payload).node_id) != node_id:
-                raise ConnectionRefusedError(f"{found} is there")
+                raise ConnectionRefusedError(f"expected node {node_id} at this address, found {found}")
         except BaseException:
             writer.close()
             raise
@@ -116,7 +116,7 @@ class ScanForwarder:
     async def _read_response(self, reader: asyncio.StreamReader) -> tuple[int, bytes]:
         length, _, _, status, _ = _HEADER.unpack(await reader.readexactly(FRAME_HEADER_BYTES))
         if length > ANSWER_LIMIT_BYTES:
-            raise ValueError(f"an answer of {length} bytes")
+            raise ValueError(f"response too large: {length} bytes")
         return status, await reader.readexactly(length)
 
     async def close(self) -> None:

@@ -22,7 +22,7 @@ from tests.e2e.cluster import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.xdist_group("docker")]
 
-SERVING = re.compile(r"sign in, as in: (.*)")
+SERVING = re.compile(r"authentication is enabled; example: (.*)")
 
 
 def typed(
@@ -83,7 +83,7 @@ def test_one_container_without_a_password(engine: Engine, image: str, network: s
     eventually(made, within_s=WITHIN_S, what="there is a first user")
     engine.docker("exec", "--env", f"FASTKV_PASSWORD={PASSWORD}", kv, "fastkv", "put", "a", "1")
     refused = engine.run("docker", "exec", "--env", "FASTKV_PASSWORD=guessed", kv, "fastkv", "get", "a", check=False)
-    assert "the password is another one" in refused.stderr
+    assert "invalid user name or password" in refused.stderr
 
 
 def test_compose(engine: Engine, image: str, tmp_path: Path) -> None:

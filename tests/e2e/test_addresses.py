@@ -109,7 +109,7 @@ def test_a_node_that_finds_nobody_says_where_it_looks(tmp_path: Path) -> None:
         assert status == 503
         for name in ("node-2", "node-3"):
             old, new = before.nodes[name].endpoint, after.nodes[name].endpoint
-            assert f"there is no leader, and {name} is not found at {old} or {new}" in health["problems"]
+            assert f"no leader, and {name} is unreachable at {old} or {new}" in health["problems"]
         after.nodes["node-2"].start()
         after.leader()
         assert lonely.request("GET", "/health")[1]["problems"] == []
@@ -140,7 +140,7 @@ def test_a_name_server_that_does_not_answer_holds_up_no_node(tmp_path: Path) -> 
         with first.log_path.open("wb") as log:
             first.process = subprocess.Popen([*command, "node-1"], stdout=log, stderr=log)
         eventually(first.status, within_s=60, what="an answer")
-        missing = f"there is no leader, and node-3 is not found at kv.test:{third.raft_port}"
+        missing = f"no leader, and node-3 is unreachable at kv.test:{third.raft_port}"
         assert missing in first.request("GET", "/health")[1]["problems"]
         with second.log_path.open("wb") as log:
             second.process = subprocess.Popen([*command, "node-2"], stdout=log, stderr=log)

@@ -226,7 +226,7 @@ def test_http_at_the_wrong_port_is_told_an_error_and_closed(single: Node) -> Non
         while part := connection.recv(1000):
             answer += part
     assert answer.startswith(b"HTTP/1.1 400 ")
-    assert answer.endswith(b"this node's port for that is %d\n" % single.http_port)
+    assert answer.endswith(b"this node's HTTP port is %d\n" % single.http_port)
     assert single.get("http")[0] == 404
 
 

@@ -86,8 +86,8 @@ def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, ce
     assert item["key"] == "large:1", "node-2 has it from node-1, which keeps the listing"
 
     for options, says in (
-        ({}, "encrypted connections only"),
-        ({"tls": certs / "ca.crt"}, "only clients that have a certificate"),
+        ({}, "this node requires TLS"),
+        ({"tls": certs / "ca.crt"}, "client certificate required"),
         ({"tls": True}, "its certificate is not to be believed"),
     ):
         with pytest.raises(fastkv.FastKVError, match=says):
@@ -162,9 +162,9 @@ def test_an_open_cluster_is_closed_without_a_failed_write(tmp_path: Path, certs:
         assert in_clear_text.failures == encrypted.failures == []
         assert encrypted.writes > 0
         assert encrypted.lost() == []
-        with pytest.raises(fastkv.FastKVError, match="encrypted connections only"):
+        with pytest.raises(fastkv.FastKVError, match="this node requires TLS"):
             fastkv.connect(cluster.endpoints, timeout=5)
-        with pytest.raises(fastkv.Unauthenticated, match="has to know who asks"):
+        with pytest.raises(fastkv.Unauthenticated, match="authentication required: pass a user"):
             fastkv.connect(cluster.endpoints, timeout=5, tls=certs / "ca.crt")
     finally:
         cluster.close()

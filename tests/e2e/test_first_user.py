@@ -35,7 +35,7 @@ def test_the_log_says_how_to_make_the_first_user_and_how_to_sign_in(tmp_path: Pa
         ((first, name),) = re.findall(r"`(fastkv user init) (NAME)`", node.log_text())
         made = shell.type(f"{first} {name.replace('NAME', 'alice')}", then="correct horse\n")
         assert made.returncode == 0, made.stderr
-        (example,) = re.findall(r"sign in, as in: (.*)", node.log_text())
+        (example,) = re.findall(r"authentication is enabled; example: (.*)", node.log_text())
         shell.environ |= {"FASTKV_PASSWORD": "correct horse"}
         asked = shell.type(example.replace("NAME", "alice"))
         assert asked.returncode == 0, asked.stderr
@@ -51,7 +51,7 @@ def test_the_log_says_how_to_make_the_first_user_and_how_to_sign_in(tmp_path: Pa
 
 @pytest.mark.parametrize(
     ("content", "said"),
-    [("admin\n", "has to be NAME:PASSWORD"), ("no good:secret\n", 'cannot be made: "name" must be')],
+    [("admin\n", "must be NAME:PASSWORD"), ("no good:secret\n", 'cannot create the user: "name" must be')],
 )
 def test_a_file_that_names_no_user_is_reported_once(tmp_path: Path, content: str, said: str) -> None:
     (tmp_path / "first").write_text(content)

@@ -69,6 +69,6 @@ def test_the_encrypted_port_speaks_it_too(tmp_path: Path) -> None:
         said = ask(port, f"SET k {value}", "GET k", "STRLEN k", "PING", context=context)
         assert said == [b"OK", value.encode(), len(value), b"PONG"]
         (refused,) = ask(port, "GET k")
-        assert "encrypted connections only" in str(refused)
+        assert "this node requires TLS" in str(refused)
     finally:
         cluster.close()

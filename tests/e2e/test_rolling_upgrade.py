@@ -179,7 +179,7 @@ def _there_is_no_way_back(cluster: Cluster, node: Node, former: dict[str, str]) 
     refusing = next(other for other in cluster if other.running)
     answer = hello(refusing, node_of(cluster.directory, OLDEST_PROTOCOL_VERSION, 0))
     assert (answer.opcode, answer.code) == (Opcode.ERROR, Status.UNSUPPORTED_VERSION)
-    assert f"this cluster speaks version {PROTOCOL_VERSION} of the protocol".encode() in answer.body
+    assert f"this cluster uses protocol version {PROTOCOL_VERSION},".encode() in answer.body
     node.start(environment=former)
     assert node.process is not None
     assert node.process.wait(timeout=60) == 1
@@ -261,7 +261,7 @@ def test_the_next_release_and_this_one(tmp_path: Path) -> None:
             answer = hello(node, body)
             assert (answer.opcode, answer.code) == (Opcode.ERROR, Status.UNSUPPORTED_VERSION)
             known = f"versions {OLDEST_PROTOCOL_VERSION} to {ours}"
-            assert answer.body.decode() == f"this node speaks {known} of the protocol, not version {later}"
+            assert answer.body.decode() == f"this node supports protocol {known}, not version {later}"
         with Talk(node.raft_port) as talk:      # and a client of the former version, as all are so far
             assert talk.hello is not None
             assert struct.unpack_from("<HH", talk.hello.body) == (1, ours)

@@ -46,7 +46,7 @@ def test_from_nothing_to_a_closed_cluster(tmp_path: Path) -> None:
         assert "web" in done.stdout
         shell.environ["FASTKV_PASSWORD"] = "guessed"
         refused = shell.type("fastkv get greeting")
-        assert "there is no such user, or the password is another one" in refused.stderr
+        assert "invalid user name or password" in refused.stderr
     finally:
         cluster.close()
 

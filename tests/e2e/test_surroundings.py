@@ -85,4 +85,4 @@ def test_an_address_or_a_name_that_is_not_there_yet_may_be_tried_again(
     node.start(wrap=within, environment={"KV_CONFIG": str(config)})
     assert node.process is not None
     assert node.process.wait(START_TIMEOUT_S) == EXIT_TEMPFAIL
-    assert f"cannot listen for raw TCP on {host}" in node.log_text()
+    assert f"cannot listen for the binary protocol on {host}" in node.log_text()

@@ -17,7 +17,8 @@ CONNECT = """
 import socket, subprocess, sys
 node = subprocess.Popen([sys.executable, "-m", "fastkv", "serve", "--config", sys.argv[1]], stderr=subprocess.PIPE)
 try:
-    assert any(b"serves raw TCP on [::]:9001 and HTTP on [::]:8081" in line for line in node.stderr), "it has ended"
+    expected = b"serves the binary protocol on [::]:9001 and HTTP on [::]:8081"
+    assert any(expected in line for line in node.stderr), "it has ended"
     for address in ("127.0.0.1", "::1"):
         for port in (9001, 8081):
             socket.create_connection((address, port), timeout=30).close()

@@ -52,7 +52,7 @@ def test_a_manager_that_is_gone_is_said_and_stops_nothing(
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "nobody"))
     with caplog.at_level(logging.WARNING):
         assert not systemd.notify(systemd.READY)
-    assert "cannot tell the service manager at NOTIFY_SOCKET=" in caplog.text
+    assert "cannot notify the service manager at NOTIFY_SOCKET=" in caplog.text
 
 
 @pytest.fixture
@@ -74,7 +74,7 @@ def test_a_node_is_ready_once_it_listens_and_says_when_it_stops(
     assert manager.recv(1000) == b"READY=1\nSTATUS=serving"
     assert node.request("GET", "/livez")[0] == 200, "it listens already"
     assert node.stop() == 0
-    assert manager.recv(1000) == b"STOPPING=1\nSTATUS=handing over"
+    assert manager.recv(1000) == b"STOPPING=1\nSTATUS=draining"
 
 
 @pytest.mark.e2e

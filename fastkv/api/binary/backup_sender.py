@@ -35,8 +35,8 @@ MAX_BACKUPS = 4
 """How many backups there may be at a time. Each holds old pages of the store."""
 STALLED_S = 60
 """A client that takes nothing for this long loses its backup."""
-BACKUP_GONE = b"that snapshot is gone; begin again"
-CLIENT_GONE = "whoever asked for it is gone"
+BACKUP_GONE = b"the requested snapshot is no longer available; restart the backup"
+CLIENT_GONE = "the client disconnected"
 SO_MAX_PACING_RATE = 47
 """From asm-generic/socket.h; Python has no name for it."""
 
@@ -96,7 +96,7 @@ class BackupServer:
     def _prepare(self, client: Client, request: BackupRequest, deliver: Deliver) -> None:
         self.on_disconnect(client)
         if len(self._pending) + len(self._sending) >= MAX_BACKUPS:
-            deliver(Status.OVERLOADED, f"{MAX_BACKUPS} backups are being taken from this node already".encode())
+            deliver(Status.OVERLOADED, f"too many backups in progress on this node (limit {MAX_BACKUPS})".encode())
             return
         pending = self._pending[client] = _PendingBackup()
 
@@ -140,7 +140,7 @@ class BackupServer:
         if isinstance(error, StreamAborted):
             return Status.KEY_NOT_FOUND, str(error).encode()
         status = Status.NO_SPACE if isinstance(error, StoreFull) else Status.UNSUPPORTED
-        return status, f"this node cannot make a snapshot: {error}".encode()
+        return status, f"cannot create a snapshot: {error}".encode()
 
     def _send(self, client: Client, stream: LmdbStream, deliver: Deliver) -> None:
         del self._pending[client]
@@ -152,7 +152,7 @@ class BackupServer:
             relay = transport and TlsRelay(transport)
             receiver, paced = (relay.writer, relay.paced) if relay else (None, None)
         if receiver is None or paced is None:
-            stream.close("the client takes no answers")
+            stream.close("the client disconnected or is not reading responses")
             return
         receiver.setblocking(True)
         # Not SO_SNDTIMEO: with that, a process that is stopped and continued gets EINTR, and LMDB gives up (signal(7)).
@@ -168,9 +168,9 @@ class BackupServer:
         if self._sending.pop(stream, None) is not None:
             self._share_bandwidth()
         if error is None:
-            log.info("a backup was sent, as of entry %d: %d bytes", stream.info.applied_index, stream.info.nbytes)
+            log.info("sent a backup at index %d: %d bytes", stream.info.applied_index, stream.info.nbytes)
         else:
-            log.warning("a backup was not sent to its end: %s", error)
+            log.warning("backup transfer aborted: %s", error)
 
     def _share_bandwidth(self) -> None:
         for receiver in self._sending.values():
@@ -179,7 +179,7 @@ class BackupServer:
                     socket.SOL_SOCKET, SO_MAX_PACING_RATE, struct.pack("@L", self._bytes_per_s // len(self._sending))
                 )
             except OSError as error:        # a sandbox with a network of its own, say
-                log.warning("this system paces no connection, so that backups go as fast as they can: %s", error)
+                log.warning("cannot set SO_MAX_PACING_RATE, so backup.max_bytes_per_s is not enforced: %s", error)
 
 
 def _offer(info: StreamInfo) -> bytes:

@@ -21,11 +21,11 @@ def negotiate_version(hello: Hello, newest: int, cluster: int) -> tuple[int, str
     supports_ranges = newest >= HELLO_RANGE_MIN_VERSION
     if version < max(hello.oldest, OLDEST_PROTOCOL_VERSION) or (hello.version > newest and not supports_ranges):
         ours = _versions(OLDEST_PROTOCOL_VERSION, newest)
-        return 0, f"this node speaks {ours} of the protocol, not {_versions(hello.oldest, hello.version)}"
+        return 0, f"this node supports protocol {ours}, not {_versions(hello.oldest, hello.version)}"
     if hello.role == PEER_ROLE and cluster and not hello.oldest <= cluster <= hello.version:
         return 0, (
-            f"this cluster speaks version {cluster} of the protocol, and the node that dialled "
-            f"{_versions(hello.oldest, hello.version)}: start it with a release that speaks version {cluster}"
+            f"this cluster uses protocol version {cluster}, but the connecting node supports "
+            f"{_versions(hello.oldest, hello.version)}: start it with a release that supports version {cluster}"
         )
     return version, ""
 

@@ -52,7 +52,7 @@ REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backu
 """What callers need for requests that concern no key of theirs. `NodeService.admin` knows its own."""
 TLS_REQUIRED_FRAME = encode_frame(
     Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
-    b"this node takes encrypted connections only: give the client the cluster's authority, as `tls` or --ca",
+    b"this node requires TLS: pass the cluster's CA certificate as `tls` or --ca",
 )  # fmt: skip
 
 
@@ -167,7 +167,7 @@ class BinaryServer:
             return
         if len(self.connections) + len(self._redis.connections) > self._config.limits.connections:
             connection.close_with_error(
-                Status.OVERLOADED, "this node has as many connections as it may (limits.connections)"
+                Status.OVERLOADED, "too many connections to this node (limits.connections)"
             )
             return
         loop = asyncio.get_running_loop()
@@ -196,7 +196,7 @@ class BinaryServer:
         try:
             hello = decode_hello(body)
         except ValueError as error:
-            connection.close_with_error(Status.INVALID_REQUEST, f"not a HELLO: {error}")
+            connection.close_with_error(Status.INVALID_REQUEST, f"invalid HELLO: {error}")
             return
         cluster = self._config.cluster.name
         version, refusal = negotiate_version(hello, self._node.versions.newest, self._node.versions.in_log)
@@ -207,19 +207,19 @@ class BinaryServer:
             connection.close_with_error(Status.WRONG_CLUSTER, text)
         elif hello.restored and self._restored and hello.restored != self._restored:
             text = (
-                f"{hello.id} was restored from another backup than this node, or to another moment: restore every node "
-                "of a cluster from the same file, in the same way"
+                f"{hello.id} was restored from a different backup or to a different point in time than this node: "
+                "restore every node of a cluster from the same file with the same options"
             )
             connection.close_with_error(Status.WRONG_CLUSTER, text)
         elif hello.role != CLIENT_ROLE and hello.role not in PEER_ROLES:
             connection.close_with_error(
-                Status.INVALID_REQUEST, f"role {hello.role} is neither client (1) nor peer (2, 3)"
+                Status.INVALID_REQUEST, f"invalid role {hello.role}: expected 1, 2 or 3"
             )
         elif problem := self._certificate_error(connection, hello):
             connection.close_with_error(Status.UNAUTHENTICATED, problem)
         elif hello.role == URGENT_PEER_ROLE and not self._is_linked(hello):
             connection.close_with_error(
-                Status.INVALID_REQUEST, f"{hello.id} has no first connection to add a second one to"
+                Status.INVALID_REQUEST, f"{hello.id} must open its main connection first"
             )
         elif hello.role in PEER_ROLES:
             self._accept_peer(connection, request_id, hello, version)
@@ -286,9 +286,9 @@ class BinaryServer:
         if hello.role in PEER_ROLES:
             if encryption is None or encryption.is_node(secured, hello.id):
                 return ""
-            return f"this connection has no certificate of {hello.id} in cluster {self._config.cluster.name!r}"
+            return f"no valid certificate presented for node {hello.id} in cluster {self._config.cluster.name!r}"
         if self._config.tls.verify_clients and not (secured and secured.getpeercert()):
-            return "this node serves only clients that have a certificate: give the client one, as `cert` or --cert"
+            return "client certificate required: pass one as `cert` or --cert"
         return ""
 
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
@@ -333,7 +333,7 @@ class BinaryServer:
         if isinstance(request, dict):
             self._service.admin(connection.caller, request, deliver)
         else:
-            deliver(Status.INVALID_REQUEST, {"error": "an ADMIN body is a JSON object"})
+            deliver(Status.INVALID_REQUEST, {"error": "invalid ADMIN body: expected a JSON object"})
 
     def _leases(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         received_us = self._node.outbox.stats.now_us
@@ -344,7 +344,7 @@ class BinaryServer:
         if len(body) == 8:
             self._service.leases(connection.caller, int.from_bytes(body, "little"), deliver)
         else:
-            deliver(Status.INVALID_REQUEST, 0, 0, b"a LEASES body is a u64")
+            deliver(Status.INVALID_REQUEST, 0, 0, b"invalid LEASES body: expected a u64 lease ID")
 
     def _log(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
         try:

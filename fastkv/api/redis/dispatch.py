@@ -77,7 +77,7 @@ async def _execute(session: Session, arguments: Sequence[bytes], over_limit: Com
     if bound.on_session is not None:
         reply = await bound.on_session()
     else:
-        assert bound.on_keys is not None, "a command is about the connection or about keys"
+        assert bound.on_keys is not None, "every command has a session handler or a key handler"
         if bound.writes:
             return await session.execute(bound.on_keys, bound.keys, writes=True)
         reply = await session.execute_read(bound.on_keys, bound.keys)
@@ -104,6 +104,6 @@ def _bind(session: Session, command: Command, arguments: Sequence[bytes]) -> Bou
     rest = arguments[1 + command.name.count("|") :]
     if on_session is not None:
         return BoundCommand(on_session=lambda: on_session(session, rest))
-    assert on_keys is not None, "a command is about the connection or about keys"
+    assert on_keys is not None, "every command has a session handler or a key handler"
     read_keys = command.keys.of(arguments) if command.reads else ()
     return BoundCommand(lambda keys: on_keys(keys, rest), keys=read_keys, writes=command.writes)

@@ -16,7 +16,7 @@ from fastkv.api.redis.replies import CommandError
 def check_pattern(pattern: bytes) -> None:
     """Raise Refused if a pattern is too long to compile."""
     if len(pattern) > MAX_PATTERN_BYTES:
-        raise CommandError(f"ERR a pattern has at most {MAX_PATTERN_BYTES} bytes, not {len(pattern)}")
+        raise CommandError(f"ERR pattern too long: {len(pattern)} bytes, the maximum is {MAX_PATTERN_BYTES}")
 
 
 def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
@@ -33,7 +33,7 @@ def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
 def literal_prefix(pattern: bytes) -> bytes:
     """What every text that is like the pattern begins with."""
     found = re.match(rb"[^*?\[\\]*", pattern)
-    assert found is not None, "nothing is enough"
+    assert found is not None, "the expression also matches an empty prefix"
     return found[0]
 
 

@@ -50,7 +50,7 @@ class Interpreter:
         host_api = {
             b"call": self._call_command,
             b"is_late": lambda: time.thread_time() > self._until_s,
-            b"too_long": f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms, and was ended".encode(),
+            b"too_long": f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms and was aborted".encode(),
             b"max_arguments_bytes": 2 * MEMORY_BYTES,
             b"sha1hex": lambda text: hashlib.sha1(text).hexdigest().encode(),
             b"log": _log,
@@ -115,7 +115,7 @@ class Interpreter:
                 return b"err", str(refusal).encode(errors="surrogateescape")
             except Exception as error:
                 self._fatal_error = error     # the script cannot catch this one, because all it does from now on is dropped
-        return b"err", b"ERR the script has ended"
+        return b"err", b"ERR the script was aborted"
 
     # -- cjson -------------------------------------------------------------------------------------------------------
 
@@ -141,7 +141,7 @@ class Interpreter:
         if kind != "table":
             raise ValueError(f"{kind}: type not supported")
         if time.thread_time() > self._until_s:      # tables that share tables can take exponential time
-            raise ValueError("table: the script has no time left")
+            raise ValueError("table: the script timed out")
         items = {}
         for name, item in value.items():            # each use of a Lua string becomes a copy here
             budget.spend(sum(len(part) for part in (name, item) if isinstance(part, bytes)))
@@ -196,7 +196,7 @@ def _to_reply(value: Any, budget: ReplyBudget) -> Reply:
 
 
 def _no_attributes(of: object, name: object, setting: bool) -> Any:
-    raise AttributeError("scripts have nothing to do with Python's objects")
+    raise AttributeError("scripts cannot access attributes of Python objects")
 
 
 def _no_call(arguments: Sequence[bytes]) -> Reply:
@@ -207,5 +207,5 @@ def _log(level: float, text: bytes) -> bool:
     """Write a line into the node's log. False if there is no such level."""
     if level not in LEVELS:
         return False
-    log.log(LEVELS[level], "a script says: %s", text.decode(errors="replace"))
+    log.log(LEVELS[level], "Lua script: %s", text.decode(errors="replace"))
     return True

@@ -39,11 +39,11 @@ async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 def queue(session: Session, bound: BoundCommand, arguments: Sequence[bytes]) -> Reply:
     """Take a command between MULTI and EXEC."""
-    assert session.queue is not None, "there was MULTI"
+    assert session.queue is not None, "called only after MULTI"
     session.queued_bytes += sum(map(len, arguments))
     session.queued_arguments += len(arguments)
     if session.queued_bytes > session.service.config.limits.client_frame_bytes:
-        raise CommandError("ERR the transaction is longer than limits.client_frame_bytes")
+        raise CommandError("ERR the transaction exceeds limits.client_frame_bytes")
     if len(session.queue) >= limits.MAX_QUEUED_COMMANDS or session.queued_arguments > limits.MAX_QUEUED_ARGUMENTS:
         raise CommandError(
             f"ERR the transaction exceeds {limits.MAX_QUEUED_COMMANDS} commands or {limits.MAX_QUEUED_ARGUMENTS} "
@@ -192,7 +192,7 @@ def _run_on_keys(keys: TxnBuffer, queue: Sequence[BoundCommand], budget: ReplyBu
 async def _run_on_session(queue: Sequence[BoundCommand], replies: list[Reply], budget: ReplyBudget) -> None:
     """Run the other commands, after the transaction has committed, and put their replies into `replies`."""
     yield_at_s = time.monotonic() + YIELD_AFTER_S
-    dropped = CommandError("ERR the command was executed, but its reply does not fit into that of EXEC")
+    dropped = CommandError("ERR the command was executed, but its reply exceeds the size limit of the EXEC reply")
     for index, bound in enumerate(queue):
         if bound.on_session is None:
             continue

@@ -70,7 +70,7 @@ class OptimisticTxnRunner:
                 command_error = error
             if buffer.changes and not stale and (changed := await self._commit(buffer, found)) is not None:
                 if time.monotonic() > until_s:
-                    raise CommandError("LOADING others have always changed these keys first")
+                    raise CommandError("LOADING too many conflicts with concurrent writes to these keys")
                 found = changed
             elif command_error is not None:
                 raise command_error

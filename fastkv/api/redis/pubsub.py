@@ -72,7 +72,7 @@ async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool
             else:
                 _check_permission(session, KeyAccess.READS, name, name + b"\0")
         if session.id not in session.clients.sessions:
-            raise CommandError("ERR the connection was closed meanwhile")
+            raise CommandError("ERR the connection was closed while subscribing")
         undo.pop_all()
     return prepared
 

@@ -110,7 +110,7 @@ class ScriptCache:
             return self._call(keys, words, may_write=may_write)
 
         compiled = self._compile(name, text)
-        assert self._interpreter is not None, "it has just compiled this"
+        assert self._interpreter is not None, "_compile creates the interpreter"
         with keys.rolled_back_if_too_large():
             reply, line = self._interpreter.run(compiled, arguments[1 : 1 + count], arguments[1 + count :], call)
         if line is None or not isinstance(reply, CommandError):
@@ -157,14 +157,14 @@ def build_commands(scripts: ScriptCache) -> Sequence[Command]:
             _parse_numkeys(arguments[1:])
             return scripts.run(scripts.load(arguments[0]), keys, arguments[1:], may_write=may_write)
 
-        run.__doc__ = f"{name} script count key … argument …: what the script answers."
+        run.__doc__ = f"{name} script count key … argument …: run a Lua script and return its result."
         return run
 
     def evaluate_sha(name: str, *, may_write: bool) -> KeyHandler:
         def run(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
             return scripts.run(arguments[0], keys, arguments[1:], may_write=may_write)
 
-        run.__doc__ = f"{name} sha1 count key … argument …: the same with a script that is known."
+        run.__doc__ = f"{name} sha1 count key … argument …: run a cached Lua script and return its result."
         return run
 
     async def load(session: Session, arguments: Sequence[bytes]) -> Reply:

@@ -27,11 +27,9 @@ log = logging.getLogger(__name__)
 AUTH_TIMEOUT_S = 5.0
 """How long a connection may be open without having signed in, where that is asked for."""
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
-NO_CERTIFICATE = "NOAUTH this node serves only clients that have a certificate"
-INTERNAL_ERROR = "UNCERTAIN this node could not answer; the command may or may not have been done"
-TLS_REQUIRED_REPLY = (
-    b"-ERR this node takes encrypted connections only: give the client the cluster's authority, as --tls --cacert\r\n"
-)
+NO_CERTIFICATE = "NOAUTH client certificate required"
+INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
+TLS_REQUIRED_REPLY = b"-ERR this node requires TLS: connect with the cluster's CA certificate (--tls --cacert)\r\n"
 
 OPS = {name: f"redis_{name.decode()}" for name in COMMANDS if b"|" not in name}
 """The `op` metric label of each command, such as `redis_mget`: a small fixed set, whatever clients send.
@@ -169,10 +167,10 @@ class RedisServer:
 
     def protocol_error(self, connection: RedisConnection, text: str) -> bytes:
         """The last answer to whoever has sent what is no request."""
-        log.info("closing a connection: %s", text)
+        log.info("closing a Redis connection after a protocol error: %s", text)
         self.requests.observe(OTHER, "INVALID_REQUEST", 0.0)
         if text == HTTP_NOT_SUPPORTED:
-            return _bad_request(f"{text}; this node's port for that is {self._config.server.http_port}\n")
+            return _bad_request(f"{text}; this node's HTTP port is {self._config.server.http_port}\n")
         return encode(CommandError(f"ERR Protocol error: {text}"), 2)
 
     # -- helpers -----------------------------------------------------------------------------------------------------
@@ -188,7 +186,7 @@ class RedisServer:
             if isinstance(result, CommandError):
                 code = result.code
         except Exception:
-            log.exception("a command of a Redis client failed")
+            log.exception("internal error while executing a Redis command")
             session.transaction_failed = session.queue is not None
             reply, code = encode(CommandError(INTERNAL_ERROR), session.protocol), "INTERNAL_ERROR"
         self.requests.observe(OPS.get(arguments[0].lower(), OTHER), code, loop.time() - began)

@@ -37,7 +37,7 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
             await _delete_in_batches(session, FIRST_KEY, b"", MAX_KEYS_PER_ENTRY)
         except CommandError as error:
             reason = str(error).partition(" ")[2]
-            raise CommandError(f"UNCERTAIN only some keys may have been deleted: {reason}", error.code) from None
+            raise CommandError(f"UNCERTAIN the flush may have deleted only some keys: {reason}", error.code) from None
     return OK
 
 

@@ -65,7 +65,7 @@ async def _read_individually(service: Service, caller: Caller, keys: Sequence[by
             found[key] = decode_record(reply.payload) if reply.status == Status.OK else None
             nbytes += len(reply.payload)
         if nbytes > MAX_READ_BYTES:
-            raise CommandError(f"ERR these keys hold more than {MAX_READ_BYTES >> 20} MiB together")
+            raise CommandError(f"ERR the values of these keys exceed {MAX_READ_BYTES >> 20} MiB in total")
     return found
 
 

@@ -56,7 +56,7 @@ def encode_deadline(deadline_ms: int) -> int:
 def check_key(key: bytes) -> None:
     """Refused if no key can be called so."""
     if not 1 <= len(key) <= MAX_KEY_BYTES:
-        raise StorageLimitError(f"ERR a key has 1 to {MAX_KEY_BYTES} bytes, not {len(key)}")
+        raise StorageLimitError(f"ERR key length must be 1 to {MAX_KEY_BYTES} bytes, got {len(key)}")
 
 
 class TxnBuffer:

@@ -182,7 +182,7 @@ def test_a_client_that_the_store_ends_finds_the_end_and_may_begin_again(
 
     with caplog.at_level(logging.WARNING):
         run(work)
-    assert "not sent to its end: make room" in caplog.text
+    assert "backup transfer aborted: make room" in caplog.text
 
 
 def test_a_client_that_goes_leaves_nothing(run: Callable[..., Any]) -> None:
@@ -225,7 +225,7 @@ def test_a_client_that_takes_nothing_for_too_long_is_given_up(
 
     with caplog.at_level(logging.WARNING):
         run(work)
-    assert "a backup was not sent to its end" in caplog.text
+    assert "backup transfer aborted" in caplog.text
 
 
 def test_so_many_at_a_time_and_no_more(run: Callable[..., Any]) -> None:
@@ -250,7 +250,9 @@ def test_no_other_backup_than_the_one_that_was_made_is_there(run: Callable[..., 
             (client, BackupRequest(offer.index, offer.state_hash ^ 1)),
             (other, BackupRequest(offer.index, offer.state_hash)),
         ):
-            assert await who.ask(ask) == (Status.KEY_NOT_FOUND, b"that snapshot is gone; begin again")
+            assert await who.ask(ask) == (
+                Status.KEY_NOT_FOUND, b"the requested snapshot is no longer available; restart the backup"
+            )  # fmt: skip
         await client.have_sent(offer)
         assert len(await client.take()) == offer.nbytes
 

@@ -33,12 +33,12 @@ def test_the_newest_version_that_both_know(who: Hello, newest: int, cluster: int
 @pytest.mark.parametrize(
     ("who", "newest", "cluster", "says"),
     [
-        (hello(1, 2), 1, 1, "this node speaks version 1 of the protocol, not versions 1 to 2"),
-        (hello(3, 4), 2, 1, "this node speaks versions 1 to 2 of the protocol, not versions 3 to 4"),
-        (hello(0, 0), 2, 1, "this node speaks versions 1 to 2 of the protocol, not version 0"),
-        (hello(7, 7, CLIENT_ROLE), 2, 1, "this node speaks versions 1 to 2 of the protocol, not version 7"),
-        (hello(1, 1), 2, 2, "this cluster speaks version 2 of the protocol, and the node that dialled version 1: "),
-        (hello(2, 3), 2, 1, "this cluster speaks version 1 of the protocol, and the node that dialled versions 2 to 3"),
+        (hello(1, 2), 1, 1, "this node supports protocol version 1, not versions 1 to 2"),
+        (hello(3, 4), 2, 1, "this node supports protocol versions 1 to 2, not versions 3 to 4"),
+        (hello(0, 0), 2, 1, "this node supports protocol versions 1 to 2, not version 0"),
+        (hello(7, 7, CLIENT_ROLE), 2, 1, "this node supports protocol versions 1 to 2, not version 7"),
+        (hello(1, 1), 2, 2, "this cluster uses protocol version 2, but the connecting node supports version 1: "),
+        (hello(2, 3), 2, 1, "this cluster uses protocol version 1, but the connecting node supports versions 2 to 3"),
     ],
 )
 def test_none_that_both_know(who: Hello, newest: int, cluster: int, says: str) -> None:

@@ -98,7 +98,7 @@ def test_another_client_is_faster(say):
 def test_it_cannot_grow_without_end(say):
     say("MULTI")
     answers = [say("SET", "k", "x" * (1 << 20)) for _ in range(5)]
-    assert str(answers[-1]) == "ERR the transaction is longer than limits.client_frame_bytes"
+    assert str(answers[-1]) == "ERR the transaction exceeds limits.client_frame_bytes"
     assert str(say("EXEC")).startswith("EXECABORT")
     assert say("EXISTS k") == 0
 

@@ -17,7 +17,7 @@ YEAR_10000_S = 253_402_300_800
 @pytest.mark.parametrize("command", ["GET", "SETNX {} 1", "SET {} 1", "MSET a 1 {} 1", "INCR", "DEL a {}", "TTL"])
 def test_a_key_that_is_too_long_is_an_error_that_says_so(say, command):
     text = command if "{}" in command else f"{command} {{}}"
-    assert str(say(text.format("k" * 512))) == "ERR a key has 1 to 511 bytes, not 512"
+    assert str(say(text.format("k" * 512))) == "ERR key length must be 1 to 511 bytes, got 512"
     assert not isinstance(say(text.format("k" * 511)), CommandError)
     assert say("GET a") in (None, b"1")
 
