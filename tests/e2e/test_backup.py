@@ -213,7 +213,7 @@ def test_nodes_of_different_restores_do_not_mix(old: Cluster, backup: Path, tmp_
         for node in new:
             node.start()
         new.leader(among=[new.nodes["node-1"], new.nodes["node-2"]])
-        eventually(lambda: "another backup" in problems(new, "node-3"), within_s=60, what="node-3 to be refused")
+        eventually(lambda: "different backup" in problems(new, "node-3"), within_s=60, what="node-3 to be refused")
         with fastkv.connect(new.nodes["node-1"].endpoint, timeout=60) as kv:
             kv.put("written", "1")
             assert kv.get("since").value is None
