@@ -16,7 +16,7 @@ from fastkv.codec import Status
 
 
 class FastKVError(Exception):
-    """Base of everything fastkv raises on purpose. `code` is stable across releases and equals the HTTP face's code."""
+    """Base class of all fastkv errors. `code` is stable across releases and equals the HTTP API's error code."""
 
     code = "ERROR"
 
@@ -25,7 +25,7 @@ class FastKVError(Exception):
 
 
 class ConfigError(FastKVError):
-    """The configuration has an unknown key or a bad value."""
+    """The configuration has an unknown key or an invalid value."""
 
     code = "INVALID_CONFIG"
 
@@ -43,121 +43,121 @@ class WrongDirectory(StorageError):
 
 
 class NewerVersion(StorageError):
-    """The data was written by a newer release, or is of a cluster that speaks a newer protocol than this node."""
+    """The data was written by a newer release, or its cluster uses a newer protocol version than this node."""
 
     code = "NEWER_VERSION"
 
 
 class DirectoryInUse(StorageError):
-    """Another process uses the data directory."""
+    """The data directory is in use by another process."""
 
     code = "DIRECTORY_IN_USE"
 
 
 class NoDataDirectory(StorageError):
-    """The directory is no node's data directory."""
+    """The directory is not a fastkv data directory."""
 
     code = "NO_DATA_DIRECTORY"
 
 
 class NotReadable(StorageError):
-    """A file of the data directory may not be read, so nobody knows whether it is whole."""
+    """Permission denied for a file in the data directory, so it cannot be verified."""
 
     code = "NOT_READABLE"
 
 
 class DataElsewhere(StorageError):
-    """The node has no data where it looks for it, and there is some nearby."""
+    """The data directory is empty, but a nearby directory contains node data."""
 
     code = "DATA_ELSEWHERE"
 
 
 class DamagedLog(StorageError):
-    """The write-ahead log is damaged in a place that had been durable."""
+    """The write-ahead log is corrupt in a part that was already durable."""
 
     code = "DAMAGED_LOG"
 
 
 class DamagedStore(StorageError):
-    """The state machine's store is damaged: it is not what was written."""
+    """The state machine's store is corrupt."""
 
     code = "DAMAGED_STORE"
 
 
 class BadBackup(StorageError):
-    """The file is no backup, or has been cut or altered since it was made. Use another one."""
+    """The file is not a backup, or is truncated or corrupt. Use another backup."""
 
     code = "BAD_BACKUP"
 
 
 class BackupExists(StorageError):
-    """There is a file of that name already, and it is left as it is. Give another name."""
+    """A file with that name already exists and was not overwritten. Choose another name."""
 
     code = "BACKUP_EXISTS"
 
 
 class BadArchive(StorageError):
-    """The archived log does not have the entries that are asked for, or not as they were written."""
+    """The archived log lacks the requested entries, or they are corrupt."""
 
     code = "BAD_ARCHIVE"
 
 
 class RestoreRefused(StorageError):
-    """The backup cannot be restored in this way; the message says why. Nothing has changed."""
+    """The backup cannot be restored as requested; nothing was changed."""
 
     code = "RESTORE_REFUSED"
 
 
 class RequestError(FastKVError):
-    """The request itself is at fault; the same request will fail again."""
+    """The request is invalid; retrying it will fail again."""
 
     code = "INVALID_REQUEST"
 
 
 class InvalidKey(RequestError):
-    """A key has 1 to 511 bytes."""
+    """Invalid key: a key must be 1 to 511 bytes."""
 
     code = "INVALID_KEY"
 
 
 class TooLarge(RequestError):
-    """The key, value or frame is over its limit."""
+    """The key, value or frame exceeds its size limit."""
 
     code = "TOO_LARGE"
 
 
 class KeyTooLarge(TooLarge):
-    """A key has at most 511 bytes."""
+    """The key is too large: the limit is 511 bytes."""
 
     code = "KEY_TOO_LARGE"
 
 
 class ValueTooLarge(TooLarge):
-    """The value is over limits.value_bytes."""
+    """The value is too large: it exceeds limits.value_bytes."""
 
     code = "VALUE_TOO_LARGE"
 
 
 class Unsupported(RequestError):
-    """This server does not know that request."""
+    """The server does not support this request."""
 
     code = "UNSUPPORTED"
 
 
 class Unauthenticated(FastKVError):
-    """The credentials were refused."""
+    """Authentication failed: the credentials are missing or invalid."""
 
     code = "UNAUTHENTICATED"
 
 
 class WrongCluster(FastKVError):
-    """The server belongs to another cluster than the one asked for."""
+    """The server belongs to a different cluster than the one requested."""
 
     code = "WRONG_CLUSTER"
 
 
 class PreconditionFailed(FastKVError):
-    """The key's revision is not the one that the write asked for; nothing was changed."""
+    """The condition of the write or transaction failed; nothing was changed."""
 
     code = "PRECONDITION_FAILED"
 
@@ -168,7 +168,7 @@ class PreconditionFailed(FastKVError):
 
 
 class PartlyDone(FastKVError):
-    """Some writes of a call that makes many were carried out, and some were not; it names those that were not."""
+    """A bulk call applied only some of its writes; `not_done` and `unknown` list the others."""
 
     code = "PARTLY_DONE"
 
@@ -193,7 +193,7 @@ class PartlyDone(FastKVError):
 
 
 class NotANumber(FastKVError):
-    """What is stored is not a whole number of 64 bits, or would not be one any more; nothing was changed."""
+    """The stored value is not a 64-bit integer, or the result would overflow; nothing was changed."""
 
     code = "NOT_A_NUMBER"
 
@@ -205,43 +205,43 @@ class WrittenTwice(RequestError):
 
 
 class TransactionTooLarge(TooLarge):
-    """The transaction has more steps, levels or answers than one may have; nothing was changed."""
+    """The transaction exceeds the limit on steps, nesting or result size; nothing was changed."""
 
     code = "TRANSACTION_TOO_LARGE"
 
 
 class TooManyKeys(TooLarge):
-    """The range has more keys than can be dealt with at once; nothing was changed. Take it in parts."""
+    """The range has too many keys for one operation; nothing was changed. Split the range."""
 
     code = "TOO_MANY_KEYS"
 
 
 class InvalidTTL(RequestError):
-    """A time to live is more than 0 and at most a hundred years."""
+    """Invalid TTL: it must be greater than 0 and at most 100 years."""
 
     code = "INVALID_TTL"
 
 
 class LeaseNotFound(FastKVError):
-    """There is no such lease, or it has ended; nothing was changed."""
+    """Lease not found: it never existed, has expired or was revoked; nothing was changed."""
 
     code = "LEASE_NOT_FOUND"
 
 
 class LockLost(FastKVError):
-    """The lock is not held any more, and somebody else may have it."""
+    """The lock is no longer held; another client may have acquired it."""
 
     code = "LOCK_LOST"
 
 
 class TooManyLeases(FastKVError):
-    """The cluster has as many leases as it may; nothing was changed."""
+    """The cluster has reached its limit on leases; nothing was changed."""
 
     code = "TOO_MANY_LEASES"
 
 
 class OutOfHistory(FastKVError):
-    """Base of the errors of a revision that cannot be looked back to. `revision` says how far it is possible."""
+    """The requested revision is outside the retained history; `revision` is the nearest available one."""
 
     code = "OUT_OF_HISTORY"
 
@@ -251,106 +251,106 @@ class OutOfHistory(FastKVError):
 
 
 class Compacted(OutOfHistory):
-    """The changes since that revision are not kept any more; `revision` is the oldest one to go back to."""
+    """The requested revision has been compacted; `revision` is the oldest available one."""
 
     code = "COMPACTED"
 
 
 class FutureRevision(OutOfHistory):
-    """The cluster has not come to that revision yet; `revision` is the newest one."""
+    """The cluster has not reached the requested revision yet; `revision` is the latest one."""
 
     code = "FUTURE_REVISION"
 
 
 class AnswerLost(FastKVError):
-    """The write was done, once; what it answered was too long to be kept for a second request."""
+    """The write was applied exactly once, but its response was lost and was too large to keep for a retry."""
 
     code = "ANSWER_LOST"
 
 
 class ChangeRefused(FastKVError):
-    """The change of members or leadership is not possible now; the message says why. Nothing has changed."""
+    """The membership or leadership change was refused; nothing was changed."""
 
     code = "CHANGE_REFUSED"
 
 
 class Removed(FastKVError):
-    """The node was removed from the cluster; under the same data directory it cannot come back."""
+    """The node was removed from the cluster and cannot rejoin with the same data directory."""
 
     code = "REMOVED"
 
 
 class WrongDisk(FastKVError):
-    """The cluster knows the node with another disk: its data directory was wiped, or two nodes use one id.
+    """The cluster knows this node with a different disk: its data directory was wiped, or two nodes share an ID.
 
-    Remove the member and add it anew: without what it has acknowledged it must not vote.
+    Remove the member and add it again: a node that has lost acknowledged entries must not vote.
     """
 
     code = "WRONG_DISK"
 
 
 class WrongAddress(FastKVError):
-    """The cluster knows another node under this id, at another address: two nodes use it; stop one of them."""
+    """Another node at a different address uses this node ID; stop one of the two."""
 
     code = "WRONG_ADDRESS"
 
 
 class SessionExpired(FastKVError):
-    """The session of the write is not known any more: this attempt was not done, an earlier one may have been."""
+    """The write's session has expired: this attempt was not applied, but an earlier one may have been."""
 
     code = "SESSION_EXPIRED"
 
 
 class NotDone(FastKVError):
-    """The request was not carried out and never will be; trying again is safe."""
+    """The request was not executed and never will be; it is safe to retry."""
 
     code = "NOT_DONE"
 
 
 class Unavailable(NotDone):
-    """No node could take the request in time."""
+    """The cluster is unavailable: no node could accept the request in time."""
 
     code = "NO_LEADER"
 
 
 class Overloaded(NotDone):
-    """The cluster has more work than it may queue; try again a little later."""
+    """The cluster is overloaded; retry later."""
 
     code = "OVERLOADED"
 
 
 class NoSpace(NotDone):
-    """The node's disk is full: writes are refused, reads go on. Free some space."""
+    """The node's disk is full: writes are rejected, reads still work. Free some disk space."""
 
     code = "NO_SPACE"
 
 
 class CorruptState(NotDone):
-    """The node's state differs from the others': it serves nothing. Wipe it and let it join anew; ask another node."""
+    """The node's state differs from the other nodes', so it serves no requests. Use another node; replace this one."""
 
     code = "CORRUPT_STATE"
 
 
 class Timeout(NotDone):
-    """A read, or a write that was never sent, found no answer within its deadline."""
+    """A read, or a write that was never sent, timed out."""
 
     code = "TIMEOUT"
 
 
 class PermissionDenied(RequestError):
-    """Whoever asks may not do that. Nothing was done."""
+    """Permission denied; nothing was done."""
 
     code = "PERMISSION_DENIED"
 
 
 class TooManyWatches(NotDone):
-    """The node has as many watches as it may; try another one."""
+    """The node has reached its limit on watches; try another node."""
 
     code = "TOO_MANY_WATCHES"
 
 
 class WatchEnded(NotDone):
-    """The node cannot go on with the watch; begin it again behind `revision`, at any node."""
+    """The node cannot continue the watch; resume it after `revision` on any node."""
 
     code = "WATCH_ENDED"
 
@@ -360,19 +360,19 @@ class WatchEnded(NotDone):
 
 
 class CursorExpired(NotDone):
-    """The scan's snapshot is gone; start the scan again."""
+    """The scan's cursor has expired; restart the scan."""
 
     code = "CURSOR_EXPIRED"
 
 
 class OutcomeUnknown(FastKVError):
-    """The write may or may not have been applied; read before trying again."""
+    """The write may or may not have been applied; read the key before retrying."""
 
     code = "OUTCOME_UNKNOWN"
 
 
 class ProtocolError(FastKVError):
-    """The other side sent bytes that do not follow the protocol."""
+    """The peer sent data that violates the protocol."""
 
     code = "PROTOCOL_ERROR"
 
@@ -422,5 +422,5 @@ def error_for(status: int, message: str = "") -> FastKVError:
     """The error for a response's status. `status` is a `Status` other than OK and KEY_NOT_FOUND."""
     kind = _BY_STATUS.get(status)
     if kind is None:
-        return ProtocolError(message or f"the server answered with the unknown status {status}")
+        return ProtocolError(message or f"the server responded with unknown status {status}")
     return kind(message)

@@ -64,7 +64,7 @@ def setup_logging(settings: LoggingSettings, node_id: str, stream: IO[str] | Non
 
 def _nonblocking_stderr(formatter: logging.Formatter) -> TextIO:
     def notice(lines: int) -> str:
-        text = "%d lines of this log are missing here: they were not taken in time, or could not be written"
+        text = "%d log lines were dropped here: the reader was too slow, or the write failed"
         return formatter.format(logging.LogRecord(__name__, logging.WARNING, __file__, 0, text, (lines,), None)) + "\n"
 
     background = NonblockingStream(sys.stderr, notice)
@@ -85,7 +85,7 @@ def flush_logs() -> None:
 
 def _log_uncaught(kind: type[BaseException], error: BaseException | None, traceback: TracebackType | None) -> None:
     if error is not None and not issubclass(kind, KeyboardInterrupt | SystemExit):
-        logging.getLogger(__name__).critical("an error that nobody has caught", exc_info=(kind, error, traceback))
+        logging.getLogger(__name__).critical("uncaught exception", exc_info=(kind, error, traceback))
 
 
 def set_node_context(*, term: int, role: str) -> None:

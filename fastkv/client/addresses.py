@@ -37,10 +37,10 @@ class Address(NamedTuple):
             host, colon, port = text.partition(":")
             well_formed = not colon or bool(port)
         if not (well_formed and host and not host.isdigit() and (not port or (port.isascii() and port.isdigit()))):
-            raise ValueError(f"an endpoint is written host:port, not {text!r}")
+            raise ValueError(f"invalid endpoint {text!r}: expected host:port")
         number = int(port) if port else DEFAULT_PORT
         if not 0 < number < 65536:
-            raise ValueError(f"a port is from 1 to 65535, not {number} as in {text!r}")
+            raise ValueError(f"invalid endpoint {text!r}: the port must be from 1 to 65535")
         return cls(host, number)
 
 
@@ -51,7 +51,7 @@ def parse_endpoints(endpoints: str | Iterable[str]) -> list[Address]:
         _reject_credentials(text)       # before the split: a password may contain a comma
     parts = [part for text in texts for part in _unquoted(text).split(",") if part.strip()]
     if not parts:
-        raise ValueError("at least one endpoint is needed, for instance 'localhost:9001'")
+        raise ValueError("at least one endpoint is required, for example 'localhost:9001'")
     return list(dict.fromkeys(Address.parse(part) for part in parts))
 
 

@@ -36,7 +36,7 @@ class AdminMixin:
         if reply.status != Status.OK:
             raise error_for(reply.status, str(answer.get("error", "")))
         if not isinstance(answer, dict):
-            raise ProtocolError("the server's answer is no JSON object")
+            raise ProtocolError("invalid response from the server: not a JSON object")
         return answer
 
     async def status(self, *, timeout: float | None = None) -> dict[str, Any]:  # noqa: ASYNC109
@@ -52,7 +52,7 @@ class AdminMixin:
         node that was asked for.
         """
         if not 0 <= first < 1 << 64 or not 1 <= limit <= MAX_LOG_ENTRIES:
-            raise ValueError(f"first is an index, and limit 1 to {MAX_LOG_ENTRIES}, not {first} and {limit}")
+            raise ValueError(f"first must be a log index and limit 1 to {MAX_LOG_ENTRIES}, got {first} and {limit}")
         return await self._request_json(Opcode.LOG, encode_log_request(first, limit), timeout)
 
     async def _request_json(self, opcode: int, body: bytes, timeout_s: float | None) -> dict[str, Any]:
@@ -63,7 +63,7 @@ class AdminMixin:
         try:
             answer = json.loads(reply.body)
         except ValueError as error:
-            raise ProtocolError(f"the server's answer cannot be read: {error}") from None
+            raise ProtocolError(f"invalid response from the server: {error}") from None
         if not isinstance(answer, dict):
-            raise ProtocolError("the server's answer is no JSON object")
+            raise ProtocolError("invalid response from the server: not a JSON object")
         return answer

@@ -416,10 +416,10 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
             raise error_from_reply(reply)
         if reply.flags & FrameFlag.RESULT_DROPPED:
             transaction.done(revision_of(reply))
-            raise AnswerLost(f"the transaction was done at revision {transaction.revision}, and its answer is lost")
+            raise AnswerLost(f"the transaction committed at revision {transaction.revision}, but its results were lost")
         transaction.committed(*decode_write_result(reply.body))
         if not transaction.succeeded and not transaction.decides:
-            raise PreconditionFailed("something that the transaction requires is not so; nothing was changed")
+            raise PreconditionFailed("a condition of the transaction failed; nothing was changed")
         return transaction
 
     def watch(

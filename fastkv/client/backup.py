@@ -57,16 +57,16 @@ class Download:
                 connection.lose(ClientClosed())
                 await connection.closed
         except ConnectionLostError as lost:
-            raise Unavailable(f"{address} is gone: {lost}") from None
+            raise Unavailable(f"connection to {address} lost: {lost}") from None
         except OSError as error:
-            raise Unavailable(f"{address} cannot be reached: {str(error) or type(error).__name__}") from None
+            raise Unavailable(f"cannot connect to {address}: {str(error) or type(error).__name__}") from None
         download = cls(address, connection.hello.node_id, taken)
         try:
             download._set_timeout(timeout_s)
             download.offer = await asyncio.to_thread(download._request_offer, stale)
         except Timeout:
             taken.close()
-            raise Timeout(f"{address} has not answered within {timeout_s:g} s") from None
+            raise Timeout(f"timed out after {timeout_s:g} s waiting for {address} to create a backup") from None
         except BaseException:
             with contextlib.suppress(OSError):
                 taken.shutdown(socket.SHUT_RDWR)        # a thread that still waits for the answer ends
@@ -81,7 +81,7 @@ class Download:
         """
         try:
             if self._send_request(BackupRequest(self.offer.index, self.offer.state_hash)):
-                raise ProtocolError(f"{self._address} says something else before its snapshot")
+                raise ProtocolError(f"{self._address} sent unexpected data before the backup")
             left = self.offer.nbytes
             while left:
                 got = self._receive(buffer()[: min(left, RECEIVE_BYTES)])
@@ -89,8 +89,8 @@ class Download:
                 yield got
         except _ConnectionClosed:
             raise Unavailable(
-                f"{self.node_id} ended the connection before the last byte of its snapshot: it stops, or it needed the "
-                "room that the snapshot held (its log says so). Begin again; a faster disk or network helps"
+                f"{self.node_id} closed the connection before the backup was complete: it is stopping, or it needed "
+                "the disk space that the backup held (see its log). Retry; a faster disk or network helps"
             ) from None
 
     def close(self) -> None:
@@ -101,9 +101,9 @@ class Download:
         try:
             return decode_backup_offer(self._send_request(BackupRequest(0, 0, stale)))
         except _ConnectionClosed:
-            raise Unavailable(f"{self._address} is gone: it closed the connection") from None
+            raise Unavailable(f"{self._address} closed the connection") from None
         except ValueError as error:
-            raise ProtocolError(f"{self._address} offers something else than a snapshot: {error}") from None
+            raise ProtocolError(f"invalid backup offer from {self._address}: {error}") from None
 
     def _send_request(self, request: BackupRequest) -> bytes:
         """Ask for a backup, or for its bytes; the body of the answer."""
@@ -119,7 +119,7 @@ class Download:
             raise _ConnectionClosed
         _check(status, body)
         if opcode != Opcode.BACKUP:
-            raise ProtocolError(f"{self._address} answers something else than was asked: opcode {opcode:#x}")
+            raise ProtocolError(f"unexpected response from {self._address}: opcode {opcode:#x}")
         return body
 
     def _set_timeout(self, timeout_s: float) -> None:
@@ -133,7 +133,7 @@ class Download:
         try:
             self._socket.sendall(frame)
         except OSError as error:
-            raise Unavailable(f"{self._address} is gone: {error}") from None
+            raise Unavailable(f"connection to {self._address} lost: {error}") from None
 
     def _receive_all(self, nbytes: int) -> bytes:
         received = bytearray(nbytes)
@@ -149,9 +149,9 @@ class Download:
             flags = socket.MSG_WAITALL if self._socket.gettimeout() is None else 0
             got = self._socket.recv_into(buffer, 0, flags)
         except (BlockingIOError, TimeoutError):
-            raise Timeout(f"{self._address} has sent nothing more in time") from None
+            raise Timeout(f"timed out waiting for backup data from {self._address}") from None
         except OSError as error:
-            raise Unavailable(f"{self._address} is gone: {error}") from None
+            raise Unavailable(f"connection to {self._address} lost: {error}") from None
         if not got:
             raise _ConnectionClosed
         return got
@@ -182,7 +182,7 @@ def _reconnect_with_tls(peer_address: tuple[str, int], host: str, settings: Sett
         reader = FrameReader(ANSWER_LIMIT_BYTES)
         while not reader.feed(received := encrypted.recv(ANSWER_LIMIT_BYTES)):
             if not received:
-                raise ConnectionError("it closed the connection during HELLO")
+                raise ConnectionError("the node closed the connection during HELLO")
     except BaseException:
         connected.close()
         raise

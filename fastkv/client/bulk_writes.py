@@ -107,7 +107,7 @@ class BulkWriter:
             for _ in range(min(WORKERS, -(-len(left) // batch_size))):
                 workers.create_task(self._work(left, batch_size, remaining_s, tally))
         for key, _ in left.take(len(left)):
-            tally.failed[key] = NotDone(f"not begun, because another write failed: {self._stopped}")
+            tally.failed[key] = NotDone(f"not sent, because another write failed: {self._stopped}")
 
     async def _work(
         self, left: _UnsentWrites, batch_size: int, remaining_s: RemainingTimeout, tally: WriteTally
@@ -192,7 +192,7 @@ async def delete_individually(
         except FastKVError as error:
             if not tally.done:
                 raise
-            raise PartlyDone(f"{tally.done} deleted, the rest not: {error}", done=tally.done) from error
+            raise PartlyDone(f"{tally.done} deleted before an error: {error}", done=tally.done) from error
         if not items:
             return tally.done
         if began_at is None:

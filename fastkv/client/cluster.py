@@ -109,7 +109,7 @@ class Cluster:
                 asyncio.get_running_loop().call_later(FOLLOW_UP_LINGER_S, connection.retire)
             return await connection.request(opcode, body, deadline)
         except (OSError, ConnectionLostError) as error:
-            raise Unavailable(f"{before.address} is gone: {error}") from None
+            raise Unavailable(f"connection to {before.address} lost: {error}") from None
         except DeadlinePassedError:
             raise Timeout from None
         finally:
@@ -151,7 +151,7 @@ class Cluster:
             raise ClientClosed
         timeout_s = self._settings.timeout_s if timeout_s is None else timeout_s
         if not timeout_s > 0:
-            raise ValueError(f"a timeout is a number of seconds above 0, not {timeout_s}")
+            raise ValueError(f"timeout must be greater than 0 seconds, got {timeout_s}")
         loop = asyncio.get_running_loop()
         if loop is not self._loop:
             self._bind_to_loop(loop)
@@ -161,8 +161,8 @@ class Cluster:
         """Bind the client to the event loop of its first request."""
         if self._loop is not None:
             raise RuntimeError(
-                "this AsyncClient lives on another event loop: make one for each loop, in a forked process too; "
-                "a fastkv.Client may be used anywhere"
+                "this AsyncClient is bound to another event loop: create one per loop and per forked process, "
+                "or use fastkv.Client, which works anywhere"
             )
         self._loop = loop
 
@@ -189,7 +189,7 @@ class Cluster:
                     attempt = failed
             if isinstance(attempt, DeadlinePassedError):
                 retry.record_no_response(sent=attempt.sent)
-                raise retry.outcome(Timeout("no answer within the deadline")) from None
+                raise retry.outcome(Timeout("timed out waiting for a response")) from None
             if isinstance(attempt, ConnectionLostError):
                 retry.record_no_response(sent=attempt.sent)
                 if self._closed or (retry.may_be_applied and not retry.idempotent):
@@ -307,7 +307,7 @@ class Cluster:
                     raise failure
             elif left_s <= 0:
                 silent = self._dialer.pending_attempts
-                raise failure or self._unreachable or Unavailable(f"no node answered in time: {silent}")
+                raise failure or self._unreachable or Unavailable(f"timed out connecting to the cluster: {silent}")
 
     async def _dial(self) -> FastKVError | None:
         """Try every known node once. If none accepts, pause and return the error."""

@@ -115,7 +115,7 @@ class RequestCoalescer:
 
         while group.requests:
             futures, response_count = [], self._cluster.response_count
-            failure: FastKVError = Timeout("other requests were in flight all the time")
+            failure: FastKVError = Timeout("timed out waiting for other in-flight requests to finish")
             try:
                 async with self._sender.permit(None) as permit:
                     requests, futures = group.take(permit.max_count)

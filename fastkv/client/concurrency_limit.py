@@ -109,4 +109,4 @@ class ConcurrencyLimiter:
 
     def _expire(self, slot: asyncio.Future[float]) -> None:
         if not slot.done():
-            slot.set_exception(Timeout(f"{self._limit} other requests were in flight all the time"))
+            slot.set_exception(Timeout(f"timed out waiting for one of {self._limit} in-flight requests to finish"))

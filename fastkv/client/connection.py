@@ -130,9 +130,9 @@ class Connection(asyncio.BufferedProtocol):
             raise ConnectionError(describe_tls_error(error)) from None
         except BaseException as error:
             if connection is not None:
-                connection.lose(ConnectionError("the connection was given up during HELLO"))
+                connection.lose(ConnectionError("the connection was aborted during HELLO"))
             if isinstance(error, TimeoutError):
-                raise TimeoutError(f"did not answer within {limit_s:g} s") from None
+                raise TimeoutError(f"timed out after {limit_s:g} s") from None
             raise
         return connection
 
@@ -162,7 +162,7 @@ class Connection(asyncio.BufferedProtocol):
         try:
             self.hello = decode_hello_reply(reply.body)
         except ValueError as error:
-            raise ProtocolError(f"{self.address} answered HELLO with something else: {error}") from None
+            raise ProtocolError(f"invalid HELLO response from {self.address}: {error}") from None
         self._handshake_done = True
         self._frame_limit_bytes = self.hello.max_frame_bytes
         self._reader.limit_bytes = ANSWER_LIMIT_BYTES
@@ -221,7 +221,7 @@ class Connection(asyncio.BufferedProtocol):
         if self._reason is not None:
             raise ConnectionLostError(self._reason, sent=False)
         if body_bytes > self._frame_limit_bytes:
-            raise TooLarge(f"the request has {body_bytes} bytes; {self.address} takes {self._frame_limit_bytes}")
+            raise TooLarge(f"request too large: {body_bytes} bytes; {self.address} accepts {self._frame_limit_bytes}")
 
     def _begin(self, request_id: int, pending: PendingRequest) -> PendingRequest:
         self._pending[request_id] = pending
@@ -316,12 +316,12 @@ class Connection(asyncio.BufferedProtocol):
 
         ConnectionLostError if the connection has ended already.
         """
-        assert not self._pending, "answers are due on this connection"
+        assert not self._pending, "requests are in flight on this connection"
         if self._transport is None or self._reason is not None:
             raise ConnectionLostError(self._reason or ClientClosed(), sent=False)
         # A duplicate: the loop closes its own.
         taken = socket.socket(fileno=socket.dup(self._transport.get_extra_info("socket").fileno()))
-        self.lose(ClientClosed("its socket was handed over"))
+        self.lose(ClientClosed("the connection's socket was detached"))
         taken.setblocking(True)
         return taken
 
@@ -351,7 +351,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.write(encode_frame(Opcode.PING, 0, 0, 0, b""))
 
     def _gone(self, silent_s: float) -> None:
-        self.lose(ConnectionError(f"{self.address} said nothing for {silent_s:.1f} s, not even to a PING"))
+        self.lose(ConnectionError(f"no response from {self.address} for {silent_s:.1f} s, not even to a PING"))
 
     def _oldest(self) -> float | None:
         """When the request began that has waited longest; None if none waits."""
@@ -415,7 +415,7 @@ class Connection(asyncio.BufferedProtocol):
     def _describe_bad_frame(self, error: FrameTooLarge) -> str:
         """What the other side is, judging by bytes that make no frame."""
         if HTTP_RESPONSE_MARKER in str(error):
-            return f"{self.address} speaks HTTP: name a node's raw-TCP port (by default 9001), not its HTTP port (8081)"
+            return f"{self.address} speaks HTTP: use the node's binary protocol port (default 9001), not its HTTP port"
         return f"{self.address}: {error}"
 
     def _handle_frame(self, opcode: int, flags: int, status: int, request_id: int, body: bytes) -> None:
@@ -428,7 +428,7 @@ class Connection(asyncio.BufferedProtocol):
         if opcode == Opcode.GOODBYE:
             for open_request in self._pending.values():
                 open_request.sent = False       # it says so: what is not answered was not done
-            self.lose(ConnectionError(f"{self.address} stops"))
+            self.lose(ConnectionError(f"{self.address} is shutting down"))
             return
         on_reply = self._subscriptions.get(request_id)
         if on_reply is not None:
@@ -439,7 +439,7 @@ class Connection(asyncio.BufferedProtocol):
             pending = next((asked for batch, asked in self._batches if batch.covers(request_id)), None)
         if pending is None:
             if not 0 < request_id <= self._last_id:
-                raise ProtocolError(f"{self.address} answered request {request_id}, which was never made")
+                raise ProtocolError(f"{self.address} answered request {request_id}, which was never sent")
             return  # cancelled or too late: ids are not used twice, so it can be nobody else's
         if pending.opcode != opcode:
             raise ProtocolError(f"{self.address} answered opcode {pending.opcode:#x} with {opcode:#x}")

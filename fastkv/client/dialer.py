@@ -47,7 +47,7 @@ class Dialer:
     async def open(self, address: Address) -> Connection:
         """A connection to the node at an address. Errors as of `Connection.open`."""
         timeout_s = self._settings.connect_timeout_s
-        with self._waiting_for(f"the name server has not answered for {address.host}"):
+        with self._waiting_for(f"no DNS response for {address.host}"):
             found = await self._names.addresses(address.host, timeout_s)
         try:
             return await race([partial(self._open_at, address, numeric) for numeric in found], _close_loser)
@@ -60,7 +60,7 @@ class Dialer:
 
     async def _open_at(self, address: Address, numeric: str) -> Connection:
         where = f" at {numeric}" if numeric != address.host else ""
-        with self._waiting_for(f"{address}{where} has not answered"):
+        with self._waiting_for(f"no response from {address}{where}"):
             return await Connection.open(address, self._settings, self._on_lost, self._on_silent, numeric=numeric)
 
     @contextlib.contextmanager
@@ -73,4 +73,4 @@ class Dialer:
 
 
 def _close_loser(connection: Connection) -> None:
-    connection.lose(ClientClosed("another address has answered first"))
+    connection.lose(ClientClosed("another address responded first"))

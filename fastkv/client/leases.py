@@ -41,7 +41,7 @@ class Lease:
     def id(self) -> int:
         """The lease's number, by which others can find it."""
         if self._keeper is None:
-            raise RuntimeError("a lease is granted at the beginning of its block")
+            raise RuntimeError("the lease has no ID yet: it is granted when its `with` block is entered")
         return self._keeper.id
 
     def __index__(self) -> int:
@@ -55,7 +55,7 @@ class Lease:
     def check(self) -> None:
         """LeaseNotFound if it is lost, or has ended."""
         if not self.left:
-            raise LeaseNotFound(f"lease {self.id} has ended, and its keys with it")
+            raise LeaseNotFound(f"lease {self.id} has expired or was revoked")
 
     async def lost(self) -> None:
         """Wait until it is lost, or has ended."""
@@ -67,7 +67,7 @@ class Lease:
 
     async def __aenter__(self) -> Self:
         if self._keeper is not None:
-            raise RuntimeError("this lease had its block: make another one")
+            raise RuntimeError("this lease was already used in a `with` block: create a new one")
         self._keeper = await LeaseKeeper.grant(self._store, self._ttl_s)
         self._keeper.on_change = self._changed.set
         return self
@@ -80,7 +80,7 @@ class Lease:
         self._ended = True
         self._changed.set()
         if not lasted and error is None:
-            raise LeaseNotFound(f"lease {self.id} was lost before the end of its block; its keys ended with it")
+            raise LeaseNotFound(f"lease {self.id} was lost before the end of its block; its keys expire with it")
 
 
 class Writer(Protocol):

@@ -145,6 +145,6 @@ def _reject_green_threads() -> None:
     package = type(threading.Lock()).__module__.partition(".")[0]
     if package != "_thread":
         raise RuntimeError(
-            f"fastkv's client needs real threads, and {package} has replaced them: have it leave them alone "
-            f"(thread=False where it patches), or run fastkv in a process without it"
+            f"fastkv's client needs real threads, but {package} has monkey-patched them: "
+            f"patch with thread=False, or run fastkv in a process without {package}"
         )

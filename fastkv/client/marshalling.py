@@ -45,30 +45,30 @@ def text_bytes(text: Text, what: str) -> bytes:
         return text.encode()
     if isinstance(text, bytes):
         return text
-    raise TypeError(f"{what} is str or bytes, not {type(text).__name__}")
+    raise TypeError(f"{what} must be str or bytes, not {type(text).__name__}")
 
 
 def key_bytes(key: Text, *, bound: bool = False) -> bytes:
     """A key's bytes. InvalidKey if it is empty, unless it bounds a range; KeyTooLarge above MAX_KEY_BYTES."""
     encoded = text_bytes(key, "a key")
     if not encoded and not bound:
-        raise InvalidKey("a key has at least one byte")
+        raise InvalidKey("invalid key: a key must not be empty")
     if len(encoded) > MAX_KEY_BYTES:
-        raise KeyTooLarge(f"a key has at most {MAX_KEY_BYTES} bytes, not {len(encoded)}")
+        raise KeyTooLarge(f"key too large: a key may have at most {MAX_KEY_BYTES} bytes, got {len(encoded)}")
     return encoded
 
 
 def check_if_revision(if_revision: int | None) -> int | None:
     """The revision that a conditional write asks for. ValueError if it cannot be a revision."""
     if if_revision is not None and not 0 <= if_revision < 1 << 64:
-        raise ValueError(f"if_revision is 0 (must not exist) or a revision, not {if_revision}")
+        raise ValueError(f"if_revision must be a revision, or 0 for a key that must not exist, got {if_revision}")
     return if_revision
 
 
 def past_revision(revision: int | None, name: str = "revision") -> int | None:
     """The revision that a read or a watch looks back to. ValueError if it cannot be one."""
     if revision is not None and not 0 <= revision < 1 << 64:
-        raise ValueError(f"{name} is a revision of the cluster, not {revision}")
+        raise ValueError(f"{name} must be a revision from 0 to 2**64 - 1, got {revision}")
     return revision
 
 
@@ -77,7 +77,7 @@ def consistency_code(name: ConsistencyName) -> Consistency:
     try:
         return _CONSISTENCY[name]
     except KeyError:
-        raise ValueError(f"consistency is one of {', '.join(_CONSISTENCY)}, not {name!r}") from None
+        raise ValueError(f"consistency must be one of {', '.join(_CONSISTENCY)}, got {name!r}") from None
 
 
 def revision_of(reply: Reply) -> int:
@@ -85,7 +85,7 @@ def revision_of(reply: Reply) -> int:
     try:
         return decode_revision(reply.body)
     except ValueError as error:
-        raise ProtocolError(f"the server's answer to a write cannot be read: {error}") from None
+        raise ProtocolError(f"invalid write response from the server: {error}") from None
 
 
 def number_of(reply: Reply) -> Number:
@@ -94,7 +94,7 @@ def number_of(reply: Reply) -> Number:
         revision, answer = decode_write_result(reply.body)
         number = Number(decode_number(answer))
     except ValueError as error:
-        raise ProtocolError(f"the server's answer to a write cannot be read: {error}") from None
+        raise ProtocolError(f"invalid write response from the server: {error}") from None
     number.revision = revision
     return number
 
@@ -115,12 +115,12 @@ def item_of(key: bytes, record: Record, *, with_value: bool = True) -> Item:
 def previous_item(key: bytes, reply: Reply) -> Item:
     """The former item, from the answer to a write that tells it. AnswerLost if the node has not kept it."""
     if reply.flags & FrameFlag.RESULT_DROPPED:
-        raise AnswerLost(f"the write was done at revision {revision_of(reply)}, and what was there before is not known")
+        raise AnswerLost(f"the write was applied at revision {revision_of(reply)}, but the previous value was lost")
     try:
         revision, record = decode_write_result(reply.body)
         item = item_of(key, decode_record(record)) if record else Item(key, None)
     except ValueError as error:
-        raise ProtocolError(f"the server's answer to a write cannot be read: {error}") from None
+        raise ProtocolError(f"invalid write response from the server: {error}") from None
     return replace(item, replaced_at=revision)
 
 
@@ -135,7 +135,7 @@ def _decode_item(key: bytes, reply: Reply) -> Item:
         item = ITEMS.from_record(key, record) if reply.status == Status.OK else Item(key, None)
         return replace(item, applied_index=applied_index, age_ms=age_ms)
     except ValueError as error:
-        raise ProtocolError(f"the server's record cannot be read: {error}") from None
+        raise ProtocolError(f"invalid record from the server: {error}") from None
 
 
 def item_from_reply(key: bytes, reply: Reply) -> Item:
@@ -153,8 +153,8 @@ def error_from_reply(reply: Reply) -> FastKVError:
         return PreconditionFailed(f"the key {found}; nothing was changed", revision=revision)
     if reply.status == Status.COMPACTED:
         revision = revision_of(reply)
-        return Compacted(f"the changes up to revision {revision} are not kept any more", revision=revision)
+        return Compacted(f"the history up to revision {revision} has been compacted", revision=revision)
     if reply.status == Status.FUTURE_REVISION:
         revision = revision_of(reply)
-        return FutureRevision(f"the cluster has only come to revision {revision}", revision=revision)
+        return FutureRevision(f"future revision: the cluster is only at revision {revision}", revision=revision)
     return error_for(reply.status, reply.body.decode(errors="replace"))

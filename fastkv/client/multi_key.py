@@ -45,7 +45,7 @@ async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: fl
             for key, record in zip(keys, records, strict=True)
         ]
     except ValueError as error:
-        raise ProtocolError(f"the server's answer to a transaction cannot be read: {error}") from None
+        raise ProtocolError(f"invalid transaction response from the server: {error}") from None
 
 
 async def delete_range(
@@ -70,7 +70,7 @@ async def delete_range(
         deleted += error.done if isinstance(error, PartlyDone) else 0
         if not deleted:
             raise
-        raise PartlyDone(f"{deleted} deleted, and then: {error}", done=deleted) from error
+        raise PartlyDone(f"{deleted} deleted before an error: {error}", done=deleted) from error
     total = Number(deleted)
     total.revision = revision
     return total

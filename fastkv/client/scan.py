@@ -92,7 +92,7 @@ class Scan:
         try:
             page = read(*self._fetched, self._request.keys_only)
         except ValueError as error:
-            raise ProtocolError(f"the server's page cannot be read: {error}") from None
+            raise ProtocolError(f"invalid scan page from the server: {error}") from None
         self._fetched = None
         return page
 
@@ -116,9 +116,9 @@ class Scan:
         try:
             self.revision, count, cursor = decode_scan_head(reply.body)
         except ValueError as error:
-            raise ProtocolError(f"the server's page cannot be read: {error}") from None
+            raise ProtocolError(f"invalid scan page from the server: {error}") from None
         if not count and cursor:
-            raise ProtocolError("the server's page is empty and yet not the last")
+            raise ProtocolError("invalid scan page from the server: empty but not the last")
         self._request = replace(self._request, cursor=cursor)
         if self._left is not None:
             count = min(count, self._left)
@@ -150,9 +150,9 @@ def scan_request(
 ) -> ScanRequest:
     """The first page's request. ValueError if the parameters contradict each other."""
     if limit is not None and limit < 0:
-        raise ValueError(f"limit is not below 0, as {limit} is")
+        raise ValueError(f"limit must not be negative, got {limit}")
     if prefix is not None and not (start is None and end is None):
-        raise ValueError("a scan takes a prefix, or start and end")
+        raise ValueError("a scan takes either a prefix or start and end, not both")
     if prefix is not None:
         first = key_bytes(prefix, bound=True)
         last = prefix_end(first)

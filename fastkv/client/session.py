@@ -116,7 +116,8 @@ class Sessions:
                 return session, session.begin(capacity), capacity
             else:
                 self._window_opened = self._window_opened or asyncio.Event()
-                await self._until(self._window_opened.wait(), deadline, "an earlier write took all the time there was")
+                message = "timed out waiting for an earlier write in this session"
+                await self._until(self._window_opened.wait(), deadline, message)
 
     def end(self, session: Session, first: int) -> None:
         """The writes that began with this sequence have ended."""
@@ -138,7 +139,7 @@ class Sessions:
         if session in self._open:
             self._open.remove(session)
         if retry.may_be_applied:
-            raise OutcomeUnknown("the client's session was dropped before the write was answered")
+            raise OutcomeUnknown("the client's session expired before the write was acknowledged")
         return None
 
     async def _open_another(self, deadline: float) -> None:
@@ -147,7 +148,7 @@ class Sessions:
             self._opening = asyncio.create_task(self._request_session(deadline))
             self._opening_deadline = deadline
         opening, its_deadline = self._opening, self._opening_deadline
-        await self._until(asyncio.wait((opening,)), deadline, "no session was opened in time")
+        await self._until(asyncio.wait((opening,)), deadline, "timed out opening a session")
         if opening.cancelled():
             raise ClientClosed
         failure = opening.result()

@@ -42,6 +42,6 @@ class Settings:
     def __post_init__(self) -> None:
         for name in ("timeout_s", "connect_timeout_s", "max_in_flight", "ping_after_s", "answer_limit_s"):
             if not getattr(self, name) > 0:
-                raise ValueError(f"{name} is above 0, not {getattr(self, name)!r}")
+                raise ValueError(f"{name} must be greater than 0, got {getattr(self, name)!r}")
         if self.silence_limit_s <= self.ping_after_s:
-            raise ValueError("silence_limit_s is above ping_after_s, so that a PING has time to be answered")
+            raise ValueError("silence_limit_s must be greater than ping_after_s, to leave time for a PING response")

@@ -22,4 +22,4 @@ def parse_status(reply: Reply) -> tuple[str, Address | None, list[Address]]:
             return "", None, nodes
         return leader["id"], Address.parse(leader["address"]), nodes
     except (ValueError, LookupError, TypeError, AttributeError) as error:
-        raise ProtocolError(f"the server's status cannot be read: {error!r}") from None
+        raise ProtocolError(f"invalid status response from the server: {error!r}") from None

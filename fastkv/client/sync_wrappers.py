@@ -73,7 +73,7 @@ class SyncTransaction(Transaction):
             self._commit(self)
 
     async def __aenter__(self) -> NoReturn:
-        raise TypeError("this is the transaction of a synchronous Client: write `with`")
+        raise TypeError("this transaction belongs to a synchronous Client: use `with`")
 
     async def __aexit__(self, *error: object) -> None:
         """There is only for Python to call `__aenter__`, which explains."""

@@ -16,11 +16,11 @@ def create_tls_context(tls: TlsOption, cert: ClientCert | None) -> ssl.SSLContex
     """The context for `tls` and `cert`; None for clear text. OSError where a file cannot be used."""
     if isinstance(tls, ssl.SSLContext):
         if cert is not None:
-            raise ValueError("a context has its own certificate: give `cert` only with a file as `tls`, or with True")
+            raise ValueError("`cert` cannot be combined with an SSLContext: load the certificate into the context")
         return tls
     if tls is False:
         if cert is not None:
-            raise ValueError("`cert` needs `tls`: whom to believe, or True")
+            raise ValueError("`cert` requires `tls`: pass a CA bundle, or True for the system trust store")
         return None
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -39,20 +39,20 @@ def create_tls_context(tls: TlsOption, cert: ClientCert | None) -> ssl.SSLContex
 def encode_credentials(user: str, password: str, token: str) -> bytes:
     """What a HELLO says of who asks, as HTTP does in `Authorization`; nothing where there is no user and no token."""
     if token and (user or password):
-        raise ValueError("a token stands for its user: give it alone")
+        raise ValueError("`token` cannot be combined with `user` or `password`")
     if any("\ud800" <= character <= "\udfff" for character in f"{user}{password}{token}"):
         raise ValueError("the user, password or token is not valid UTF-8")      # UnicodeEncodeError would contain it
     if token:
         return f"Bearer {token}".encode()
     if user and not password:
-        raise ValueError("`user` needs `password`")
+        raise ValueError("`user` requires `password`")
     return b"Basic " + b64encode(f"{user}:{password}".encode()) if user else b""
 
 
 def describe_tls_error(error: ssl.SSLError) -> str:
     """What went wrong between two ends, for people."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not to be believed: {error.verify_message}"
+        return f"certificate verification failed: {error.verify_message}"
     if error.reason == "WRONG_VERSION_NUMBER":
-        return "it does not speak TLS"
-    return f"no encrypted connection: {(error.reason or str(error)).lower().replace('_', ' ')}"
+        return "the server does not use TLS"
+    return f"TLS handshake failed: {(error.reason or str(error)).lower().replace('_', ' ')}"

@@ -38,7 +38,7 @@ _RELATIONS: dict[str, Relation] = {
 def lease_field(ttl: float | None, lease: SupportsIndex | None) -> int | None:
     """What a write says of when its key ends; None if it stays. ValueError for both at once."""
     if ttl is not None and lease is not None:
-        raise ValueError("a key has a ttl of its own or a lease, not both")
+        raise ValueError("specify either ttl or lease, not both")
     if ttl is not None:
         return TTL_FLAG | ttl_to_ms(ttl)
     return None if lease is None else lease_id(lease) or None
@@ -48,14 +48,14 @@ def lease_id(lease: SupportsIndex) -> int:
     """The number of a lease. ValueError if it cannot be one."""
     number = index(lease)
     if not 0 <= number < TTL_FLAG:
-        raise ValueError(f"a lease is a number that `grant` has returned, not {number}")
+        raise ValueError(f"invalid lease ID {number}: use an ID that `grant` returned")
     return number
 
 
 def ttl_to_ms(ttl: float) -> int:
     """A time to live as the wire has it: whole milliseconds, at least one. ValueError if it cannot be one."""
     if not 0 < ttl < 1e10:
-        raise ValueError(f"a ttl is a number of seconds above 0, not {ttl}")
+        raise ValueError(f"ttl must be greater than 0 and less than 1e10 seconds, got {ttl}")
     return max(1, round(ttl * 1000))
 
 
@@ -70,7 +70,7 @@ class Deferred(Generic[T]):
     def result(self) -> T:
         """The answer. RuntimeError if the step was not done, or not yet."""
         if not self._results:
-            raise RuntimeError("this step was not done: its transaction is not committed, or took the other way")
+            raise RuntimeError("this step has no result: its transaction is not committed, or took the other branch")
         return self._results[0]
 
     def settle(self, result: StepResult) -> T:
@@ -79,7 +79,7 @@ class Deferred(Generic[T]):
         return self._results[0]
 
     def __await__(self) -> Generator[None, None, NoReturn]:
-        raise TypeError("a step of a transaction is not awaited: all are done together, at the end of the block")
+        raise TypeError("a transaction step cannot be awaited: all steps run together at the end of the block")
 
 
 class Steps:
@@ -93,7 +93,7 @@ class Steps:
 
     def _add(self, step: Step, read: Callable[[StepResult], T]) -> Deferred[T]:
         if self._done:
-            raise RuntimeError("this transaction was committed already: make another one")
+            raise RuntimeError("this transaction is already committed: create a new one")
         deferred = Deferred(read)
         self._steps.append(step)
         self._deferred.append(deferred)
@@ -111,7 +111,7 @@ class Steps:
         encoded = key_bytes(key)
         step = write_step(opcode, encoded, argument, lease_field(ttl, lease))
         if encoded in self._written:
-            raise WrittenTwice(f"a transaction writes a key only once, and this is the second time for {encoded!r}")
+            raise WrittenTwice(f"duplicate write of key {encoded!r}: a transaction may write a key only once")
         deferred = self._add(step, read)
         self._written.add(encoded)
         return deferred
@@ -183,7 +183,7 @@ class Steps:
     ) -> Deferred[list[Item]]:
         """Read the first keys that begin with `prefix`, or lie in [`start`, `end`). The result is a list of items."""
         if prefix and not (start is None and end is None):
-            raise ValueError("a scan takes a prefix, or start and end")
+            raise ValueError("a scan takes either a prefix or start and end, not both")
         first = key_bytes(prefix if start is None else start, bound=True)
         last = prefix_end(first) if start is None and end is None else key_bytes(end or b"", bound=True)
         request = ScanRequest(first, last, limit, reverse=reverse, keys_only=keys_only)
@@ -201,7 +201,7 @@ class Steps:
 
     def _set_results(self, results: list[StepResult]) -> list[Any]:
         if len(self._deferred) != len(results):
-            raise ProtocolError(f"{len(results)} results for {len(self._deferred)} steps")
+            raise ProtocolError(f"invalid transaction response: {len(results)} results for {len(self._deferred)} steps")
         return [deferred.settle(result) for deferred, result in zip(self._deferred, results, strict=True)]
 
 
@@ -241,16 +241,16 @@ class Transaction(Steps):
         begins so. Of a key that does not exist all numbers are 0, and nothing that is required of its value holds.
         """
         if (key is None) == (prefix is None):
-            raise ValueError("a requirement is of a key or of a prefix")
+            raise ValueError("require() takes exactly one of key and prefix")
         if op not in _RELATIONS:
-            raise ValueError(f"op is one of {', '.join(_RELATIONS)}, not {op!r}")
+            raise ValueError(f"op must be one of {', '.join(_RELATIONS)}, got {op!r}")
         relation = _RELATIONS[op]
         wanted: list[tuple[CompareTarget, Relation, bytes | int]] = []
         if value is not None:
             wanted.append((CompareTarget.VALUE_OF, relation, text_bytes(value, "a value")))
         if exists is not None:
             if relation != Relation.EQUAL:
-                raise ValueError("a key exists or not: exists=False is the opposite of exists=True")
+                raise ValueError("exists supports only op '=': use exists=True or exists=False")
             wanted.append((CompareTarget.VERSION_OF, Relation.GREATER if exists else Relation.EQUAL, 0))
         numbers = {
             CompareTarget.MOD_REVISION_OF: revision, CompareTarget.VERSION_OF: version,
@@ -259,10 +259,10 @@ class Transaction(Steps):
         for what, number in numbers.items():
             if number is not None:
                 if not 0 <= number < 1 << 64:
-                    raise ValueError(f"a revision, a version or a lease is not below 0, as {number} is")
+                    raise ValueError(f"a revision, version or lease must be from 0 to 2**64 - 1, got {number}")
                 wanted.append((what, relation, number))
         if not wanted:
-            raise ValueError("a requirement names a revision, a value, a version, a lease or whether the key exists")
+            raise ValueError("require() needs one of revision, value, exists, version, create_revision or lease")
         first, last = prefix_range(prefix) if key is None and prefix is not None else (key_bytes(key or b""), None)
         for each in wanted:
             self.compare(Compare(first, *each, last))
@@ -270,7 +270,7 @@ class Transaction(Steps):
     def compare(self, compare: Compare) -> None:
         """Require anything else that the protocol can say."""
         if self._done:
-            raise RuntimeError("this transaction was committed already: make another one")
+            raise RuntimeError("this transaction is already committed: create a new one")
         self._compares.append(compare)
 
     @property
@@ -286,7 +286,7 @@ class Transaction(Steps):
     def encode(self) -> bytes:
         """The argument of TXN. RuntimeError if it was done already."""
         if self._done:
-            raise RuntimeError(f"this transaction was committed already, at revision {self.revision}: make another one")
+            raise RuntimeError(f"this transaction is already committed at revision {self.revision}: create a new one")
         return encode_transaction(self._compares, self._steps, self.otherwise._steps)
 
     def _read(self, answer: bytes) -> tuple[bool, list[Any]]:
@@ -305,7 +305,7 @@ class Transaction(Steps):
         try:
             self._read(answer)
         except ValueError as error:
-            raise ProtocolError(f"the server's answer to a transaction cannot be read: {error}") from None
+            raise ProtocolError(f"invalid transaction response from the server: {error}") from None
         self.revision = revision
         if self.succeeded or self.decides:
             self.done(revision)
@@ -328,7 +328,7 @@ class AsyncTransaction(Transaction):
             await self._commit(self)
 
     def __enter__(self) -> NoReturn:
-        raise TypeError("this is the transaction of an AsyncClient: write `async with`")
+        raise TypeError("this transaction belongs to an AsyncClient: use `async with`")
 
     def __exit__(self, *error: object) -> None:
         """There is only for Python to call `__enter__`, which explains."""
@@ -353,7 +353,7 @@ def warn_if_empty(prefix: Text) -> bool:
 def encode_increment(by: int) -> bytes:
     """What INCR adds. ValueError if it has more than 64 bits."""
     if not LOW <= by <= HIGH:
-        raise ValueError(f"`by` is a whole number of 64 bits, not {by}")
+        raise ValueError(f"`by` must be a signed 64-bit integer, got {by}")
     return encode_number(by)
 
 

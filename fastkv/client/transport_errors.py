@@ -27,5 +27,5 @@ class DeadlinePassedError(Exception):
     """The deadline came before the answer. `sent`: whether the request may have reached the server."""
 
     def __init__(self, *, sent: bool) -> None:
-        super().__init__("no answer within the deadline")
+        super().__init__("timed out waiting for a response")
         self.sent = sent

@@ -104,7 +104,7 @@ def _end(feed: ChangeFeed, feeds: set[ChangeFeed]) -> None:
 def watch_request(key: Text | None, prefix: Text | None, after: int | None, prev: bool) -> WatchRequest:
     """What to watch. ValueError if the parameters contradict each other."""
     if key is not None and prefix is not None:
-        raise ValueError("a watch has a key or a prefix, not both")
+        raise ValueError("a watch takes either a key or a prefix, not both")
     past_revision(after, "after")
     if key is not None:
         return WatchRequest(key_bytes(key), None, after, prev)

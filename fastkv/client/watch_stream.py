@@ -116,7 +116,7 @@ class ChangeFeed:
                     self._news.clear()
                     await self._news.wait()
         except TimeoutError:
-            raise Timeout("no node has begun the watch in time") from None
+            raise Timeout("timed out establishing the watch") from None
         if self._failure is not None:
             raise self._failure
 
@@ -219,7 +219,7 @@ class ChangeFeed:
                 try:
                     keep_listening = self._enqueue(reply.body)
                 except ValueError as error:
-                    ended.set_result(ProtocolError(f"the server's changes cannot be read: {error}"))
+                    ended.set_result(ProtocolError(f"invalid watch events from the server: {error}"))
                 else:
                     received = self._received_revision
                     if not keep_listening or (until is not None and received is not None and received >= until):

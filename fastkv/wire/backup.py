@@ -47,10 +47,10 @@ def encode_backup_request(request: BackupRequest) -> bytes:
 def decode_backup_request(body: bytes) -> BackupRequest:
     """Read the body of BACKUP. ValueError if it is none."""
     if len(body) != _REQUEST.size:
-        raise ValueError(f"a BACKUP body has {_REQUEST.size} bytes, not {len(body)}")
+        raise ValueError(f"invalid BACKUP body: expected {_REQUEST.size} bytes, got {len(body)}")
     index, state_hash, flags = _REQUEST.unpack(body)
     if flags & ~STALE_FLAG or (index and flags) or (state_hash and not index):
-        raise ValueError("a BACKUP body that asks for nothing that there can be")
+        raise ValueError("invalid BACKUP body: unknown flags or contradictory fields")
     return BackupRequest(index, state_hash, bool(flags & STALE_FLAG))
 
 
@@ -62,6 +62,6 @@ def encode_backup_offer(offer: BackupOffer) -> bytes:
 def decode_backup_offer(body: bytes) -> BackupOffer:
     """Read that answer. ValueError if the body is none."""
     if len(body) < _OFFER.size:
-        raise ValueError(f"an answer to BACKUP has {_OFFER.size} bytes and more, not {len(body)}")
+        raise ValueError(f"truncated BACKUP response: expected at least {_OFFER.size} bytes, got {len(body)}")
     index, term, nbytes, state_hash = _OFFER.unpack_from(body)
     return BackupOffer(index, term, nbytes, state_hash, body[_OFFER.size :].decode())

@@ -137,7 +137,7 @@ class _Reader:
     def _pass(self, nbytes: int) -> int:
         start, end = self._at, self._at + nbytes
         if end > len(self._body):
-            raise ValueError(f"the body of {len(self._body)} bytes ends too soon")
+            raise ValueError(f"truncated body of {len(self._body)} bytes")
         self._at = end
         return start
 
@@ -149,12 +149,12 @@ class _Reader:
 
     def finish(self) -> None:
         if self._at != len(self._body):
-            raise ValueError(f"{len(self._body) - self._at} bytes too many")
+            raise ValueError(f"{len(self._body) - self._at} unexpected trailing bytes")
 
 
 def _length(value: bytes) -> int:
     if len(value) > 0xFFFF:
-        raise ValueError(f"a byte string of the wire has at most 65535 bytes, not {len(value)}")
+        raise ValueError(f"string too long: the protocol allows at most 65535 bytes, got {len(value)}")
     return len(value)
 
 
@@ -246,7 +246,7 @@ def encode_get_as_of(key: bytes, revision: int) -> bytes:
 def decode_stale_prefix(body: bytes) -> tuple[int, int]:
     """(applied index, age in milliseconds) in front of an answer flagged STALE. ValueError if they are missing."""
     if len(body) < _STALE.size:
-        raise ValueError(f"a stale answer has at least {_STALE.size} bytes, not {len(body)}")
+        raise ValueError(f"truncated stale-read response: expected at least {_STALE.size} bytes, got {len(body)}")
     applied_index, age_ms, _ = _STALE.unpack_from(body)
     return applied_index, age_ms
 
@@ -254,7 +254,7 @@ def decode_stale_prefix(body: bytes) -> tuple[int, int]:
 def decode_revision(body: bytes) -> int:
     """The revision that a write's answer carries. ValueError if the body is no such answer."""
     if len(body) != _REVISION.size:
-        raise ValueError(f"a revision has 8 bytes, not {len(body)}")
+        raise ValueError(f"invalid revision: expected 8 bytes, got {len(body)}")
     revision: int = _REVISION.unpack(body)[0]
     return revision
 
@@ -347,8 +347,8 @@ def encode_log_request(first: int, limit: int) -> bytes:
 def decode_log_request(body: bytes) -> tuple[int, int]:
     """Read the body of LOG: the first entry, and how many. ValueError if it is none."""
     if len(body) != _LOG.size:
-        raise ValueError(f"a LOG body has {_LOG.size} bytes, not {len(body)}")
+        raise ValueError(f"invalid LOG body: expected {_LOG.size} bytes, got {len(body)}")
     first, limit = _LOG.unpack(body)
     if not 1 <= limit <= MAX_LOG_ENTRIES:
-        raise ValueError(f"LOG asks for 1 to {MAX_LOG_ENTRIES} entries, not {limit}")
+        raise ValueError(f"the LOG limit must be 1 to {MAX_LOG_ENTRIES} entries, got {limit}")
     return first, limit

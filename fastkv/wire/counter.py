@@ -23,5 +23,5 @@ def encode_number(number: int) -> bytes:
 def decode_number(encoded: bytes) -> int:
     """Decode what `encode_number` has encoded. ValueError for any other bytes."""
     if len(encoded) != 8:
-        raise ValueError(f"a number has 8 bytes, not {len(encoded)}")
+        raise ValueError(f"invalid integer: expected 8 bytes, got {len(encoded)}")
     return int.from_bytes(encoded, "little", signed=True)

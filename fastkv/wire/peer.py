@@ -78,14 +78,14 @@ def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., A
 def decode_raft(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:
     """The message of a RAFT frame. ValueError for anything else."""
     if len(body) != RAFT_BODY.size:
-        raise ValueError(f"a RAFT body has {RAFT_BODY.size} bytes, not {len(body)}")
+        raise ValueError(f"invalid RAFT body: expected {RAFT_BODY.size} bytes, got {len(body)}")
     kind, flags, zero, more_zero, term, index, log_term, commit, hint_index, hint_term, context, low_water = (
         RAFT_BODY.unpack(body)
     )
     if flags & ~REJECT or zero or more_zero:
-        raise ValueError("a RAFT body has reserved bits set")
+        raise ValueError("invalid RAFT body: reserved bits are set")
     if kind == APPEND_KIND:
-        raise ValueError("entries travel in APPEND frames")
+        raise ValueError("invalid RAFT body: entries must be sent in APPEND frames")
     reject = bool(flags & REJECT)
     return make(
         kind, sender, receiver, term, index, log_term, commit, reject, hint_index, hint_term, context, low_water
@@ -105,10 +105,10 @@ def decode_forward(body: bytes) -> EntryBatch:
     is in the log.
     """
     if len(body) < FORWARD_HEADER.size:
-        raise ValueError("a FORWARD body ends within its header")
+        raise ValueError("invalid FORWARD body: truncated header")
     count, nbytes, checksum = FORWARD_HEADER.unpack_from(body)
     if nbytes != len(body) - FORWARD_HEADER.size:
-        raise ValueError(f"a FORWARD body announces {nbytes} bytes and holds {len(body) - FORWARD_HEADER.size}")
+        raise ValueError(f"invalid FORWARD body: declares {nbytes} bytes but has {len(body) - FORWARD_HEADER.size}")
     batch = EntryBatch(body[FORWARD_HEADER.size :], count, checksum)
     batch.check_commands(len(body))     # the node that took it has checked limits.value_bytes
     return batch
@@ -155,10 +155,10 @@ def encode_snapshot_request(request: SnapshotRequest) -> bytes:
 def decode_snapshot_request(body: bytes) -> SnapshotRequest:
     """Read a SNAPSHOT_ASK frame. ValueError for anything else."""
     if len(body) != SNAPSHOT_ASK_BODY.size:
-        raise ValueError(f"a SNAPSHOT_ASK body has {SNAPSHOT_ASK_BODY.size} bytes, not {len(body)}")
+        raise ValueError(f"invalid SNAPSHOT_ASK body: expected {SNAPSHOT_ASK_BODY.size} bytes, got {len(body)}")
     min_index, index, checksum, offset, nbytes, zero = SNAPSHOT_ASK_BODY.unpack(body)
     if zero or not nbytes or (offset and not index):
-        raise ValueError("a SNAPSHOT_ASK body that asks for nothing that there can be")
+        raise ValueError("invalid SNAPSHOT_ASK body: reserved bits are set, or the byte range is invalid")
     return SnapshotRequest(min_index, index, checksum, offset, nbytes)
 
 
@@ -187,16 +187,16 @@ def encode_no_snapshot(status: int) -> bytes:
 def decode_snapshot_chunk(body: bytes) -> SnapshotChunk:
     """Read a SNAPSHOT_CHUNK frame. ValueError for anything else, and if the bytes are not those that were sent."""
     if len(body) < SNAPSHOT_CHUNK_HEADER.size:
-        raise ValueError("a SNAPSHOT_CHUNK body ends within its header")
+        raise ValueError("invalid SNAPSHOT_CHUNK body: truncated header")
     index, term, total, checksum, offset, data_checksum, kind_bytes, zero, data_bytes = (
         SNAPSHOT_CHUNK_HEADER.unpack_from(body)
     )
     begin = SNAPSHOT_CHUNK_HEADER.size + kind_bytes
     if zero or len(body) != begin + data_bytes:
-        raise ValueError(f"a SNAPSHOT_CHUNK body of {len(body)} bytes announces {begin + data_bytes}")
+        raise ValueError(f"invalid SNAPSHOT_CHUNK body: declares {begin + data_bytes} bytes and has {len(body)}")
     data = memoryview(body)[begin:]
     if offset + data_bytes > total or xxh3_64_intdigest(data) != data_checksum:
-        raise ValueError("a SNAPSHOT_CHUNK's bytes are not those that were sent")
+        raise ValueError("corrupt SNAPSHOT_CHUNK: checksum mismatch or offset out of range")
     return SnapshotChunk(index, term, total, checksum, body[begin - kind_bytes : begin].decode(), offset, data)
 
 
@@ -209,5 +209,5 @@ def decode_publish(body: bytes) -> tuple[bytes, bytes]:
     """The channel and the message. ValueError if the body is shorter than it says."""
     end = _CHANNEL.size + int.from_bytes(body[: _CHANNEL.size], "little")
     if len(body) < max(end, _CHANNEL.size):
-        raise ValueError(f"a PUBLISH body of {len(body)} bytes ends within its channel")
+        raise ValueError(f"invalid PUBLISH body of {len(body)} bytes: truncated channel name")
     return body[_CHANNEL.size : end], body[end:]

@@ -99,11 +99,11 @@ class _Object:
     def __init__(self, place: str, value: object, known: tuple[str, ...]) -> None:
         self.place = place
         if not isinstance(value, dict):
-            self.fail(f"this has to be an object with {', '.join(known)}")
+            self.fail(f"expected an object with {', '.join(known)}")
         self.fields: dict[str, Any] = value
         for name in value:
             if name not in known and (name not in _BINARY or name.removesuffix(BASE64) not in known):
-                self.fail(f"there is no member {name[:64]!r} here, only {', '.join(known)}")
+                self.fail(f"unknown field {name[:64]!r}; allowed fields: {', '.join(known)}")
 
     def fail(self, message: str, code: str = "INVALID_PARAMETER") -> NoReturn:
         raise DocumentError(f"{self.place}: {message}" if self.place else message, code)
@@ -115,11 +115,11 @@ class _Object:
         """Return the bytes of a string field; empty if it is missing."""
         encoded = name + BASE64 in self.fields
         if encoded and name in self.fields:
-            self.fail(f"{name} is given twice, as a text and as base64")
+            self.fail(f"{name} is given twice, as text and as base64")
         field = name + BASE64 if encoded else name
         text = self.fields.get(field, "")
         if not isinstance(text, str):
-            self.fail(f"{field} has to be a string")
+            self.fail(f"{field} must be a string")
         try:
             return binascii.a2b_base64(text, strict_mode=True) if encoded else text.encode()
         except ValueError as error:
@@ -129,39 +129,39 @@ class _Object:
         """Return a key or a prefix; empty if it is missing."""
         found = self.data(name)
         if len(found) > MAX_KEY_BYTES:
-            self.fail(f"{name} has at most {MAX_KEY_BYTES} bytes, not {len(found)}", "KEY_TOO_LARGE")
+            self.fail(f"{name} must be at most {MAX_KEY_BYTES} bytes, got {len(found)}", "KEY_TOO_LARGE")
         return found
 
     def key(self) -> bytes:
         if not self.has("key"):
-            self.fail("there has to be a key")
-        return self.bound("key") or self.fail(f"a key has 1 to {MAX_KEY_BYTES} bytes", "INVALID_KEY")
+            self.fail("key is required")
+        return self.bound("key") or self.fail(f"key must be 1 to {MAX_KEY_BYTES} bytes", "INVALID_KEY")
 
     def value(self, limit_bytes: int | None) -> bytes:
         if not self.has("value"):
-            self.fail("there has to be a value, or a value_base64")
+            self.fail("value or value_base64 is required")
         found = self.data("value")
         if limit_bytes is not None and len(found) > limit_bytes:
-            self.fail(f"a value has at most {limit_bytes} bytes, this one has {len(found)}", "VALUE_TOO_LARGE")
+            self.fail(f"value must be at most {limit_bytes} bytes, got {len(found)}", "VALUE_TOO_LARGE")
         return found
 
     def integer(self, name: str, low: int, high: int, default: int = 0) -> int:
         found = self.fields.get(name, default)
         if name in self.fields and (type(found) is not int or not low <= found <= high):
-            self.fail(f"{name} has to be a whole number from {low} to {high}")
+            self.fail(f"{name} must be an integer from {low} to {high}")
         return int(found)
 
     def flag(self, name: str) -> bool:
         found = self.fields.get(name, False)
         if not isinstance(found, bool):
-            self.fail(f"{name} has to be true or false")
+            self.fail(f"{name} must be true or false")
         return found
 
     def expiry(self) -> tuple[dict[str, Any], int | None]:
         """Return `ttl` or `lease` as fields, and as the lease field of a request."""
         if "lease" in self.fields:
             if "ttl" in self.fields:
-                self.fail("a key has a ttl of its own or a lease, not both")
+                self.fail("specify either ttl or lease, not both")
             lease = self.integer("lease", 1, TTL_FLAG - 1)
             return {"lease": lease}, lease
         if "ttl" not in self.fields:
@@ -170,9 +170,9 @@ class _Object:
         if isinstance(ttl, str) and (seconds := parse_quantity(ttl.strip(), "s")) is not None:
             ttl = float(seconds)
         if type(ttl) not in (int, float):
-            self.fail('ttl has to be a number of seconds or a duration, such as 0.5 or "30s"')
+            self.fail('ttl must be a number of seconds or a duration, such as 0.5 or "30s"')
         if not 0 < ttl <= LONGEST_TTL_MS // 1000:
-            self.fail(f"a ttl is above 0 and at most {LONGEST_TTL_MS // 1000} seconds, a hundred years", "INVALID_TTL")
+            self.fail(f"ttl must be above 0 and at most {LONGEST_TTL_MS // 1000} seconds (100 years)", "INVALID_TTL")
         return {"ttl": ttl}, TTL_FLAG | max(1, round(ttl * 1000))
 
 
@@ -186,7 +186,7 @@ class _Parser:
     def transaction(self, place: str, value: object, depth: int) -> Document:
         obj = _Object(place, value, ("if", "then", "else"))
         if depth == MAX_DEPTH:
-            obj.fail(f"transactions stand at most {MAX_DEPTH} deep in each other", "TRANSACTION_TOO_LARGE")
+            obj.fail(f"transactions may be nested at most {MAX_DEPTH} deep", "TRANSACTION_TOO_LARGE")
         return Document(
             [_compare(*each) for each in self._elements(obj, "if")],
             [self._operation(*each, depth) for each in self._elements(obj, "then")],
@@ -197,11 +197,11 @@ class _Parser:
         """Return the location and the value of each element of a list."""
         elements = obj.fields.get(part, [])
         if not isinstance(elements, list):
-            obj.fail(f"{part} has to be a list")
+            obj.fail(f"{part} must be a list")
         place = f"{obj.place}.{part}" if obj.place else part
         self._steps += len(elements)
         if self._steps > MAX_STEPS:
-            message = f"{place}: a transaction has at most {MAX_STEPS} comparisons and steps"
+            message = f"{place}: a transaction may have at most {MAX_STEPS} comparisons and steps"
             raise DocumentError(message, "TRANSACTION_TOO_LARGE")
         return [(f"{place}[{number}]", each) for number, each in enumerate(elements)]
 
@@ -209,7 +209,7 @@ class _Parser:
         obj = _Object(place, value, VERBS)
         named = [(verb, fields) for verb, fields in obj.fields.items() if fields is not None]
         if len(named) != 1:
-            obj.fail(f"a step has to have one of the members {', '.join(VERBS)}")
+            obj.fail(f"a step must have exactly one of the fields {', '.join(VERBS)}")
         ((verb, fields),) = named
         place = f"{place}.{verb}"
         if verb == "txn":
@@ -243,17 +243,17 @@ def _compare(place: str, value: object) -> Compare:
     obj = _Object(place, value, ("key", "prefix", "exists", *COMPARED, "op"))
     named = [name for name in ("exists", *COMPARED) if obj.has(name)]
     if obj.has("key") == obj.has("prefix") or len(named) != 1:
-        obj.fail(f"this has to have a key or a prefix, and one of exists, {', '.join(COMPARED)}")
+        obj.fail(f"a comparison needs a key or a prefix, and exactly one of exists, {', '.join(COMPARED)}")
     prefix = obj.bound("prefix")
     start, end = (obj.key(), None) if obj.has("key") else (prefix or b"\0", prefix_end(prefix))
     (name,) = named
     op = obj.fields.get("op")
     if name == "exists":
         if op not in (None, "="):
-            obj.fail("exists is true or false, and takes no op other than =")
+            obj.fail("exists supports only the op =")
         return Compare(start, CompareTarget.VERSION_OF, RELATIONS[">" if obj.flag(name) else "="], 0, end)
     if op is not None and (not isinstance(op, str) or op not in RELATIONS):
-        obj.fail(f"op has to be one of {' '.join(RELATIONS)}")
+        obj.fail(f"op must be one of {' '.join(RELATIONS)}")
     operand = obj.data(name) if name == "value" else obj.integer(name, 0, 2**64 - 1)
     return Compare(start, COMPARED[name], RELATIONS[op or "="], operand, end)
 
@@ -265,11 +265,11 @@ def _delete(obj: _Object) -> tuple[dict[str, Any], Step]:
         return {"key": key, "prev": prev}, write_step(Opcode.GET_AND_DELETE if prev else Opcode.DELETE, key)
     prefix = obj.bound("prefix")
     if obj.data("key"):
-        obj.fail("this has to have a key or a prefix, not both")
+        obj.fail("specify either a key or a prefix, not both")
     if not prefix:
-        obj.fail("prefix says which keys to delete; an empty one would be every key")
+        obj.fail("prefix must not be empty: it would delete every key")
     if prev:
-        obj.fail("prev is for a single key")
+        obj.fail("prev requires a single key, not a prefix")
     return {"prefix": prefix}, write_step(Opcode.DELETE_RANGE, prefix, prefix_end(prefix))
 
 

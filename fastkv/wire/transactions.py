@@ -110,11 +110,11 @@ def decode_outcome(answer: bytes) -> Outcome:
     at = 8
     while at < len(answer):
         if at + RESULT_BYTES > len(answer):
-            raise ValueError(f"{len(answer)} bytes of results end within one")
+            raise ValueError(f"truncated step result in {len(answer)} bytes of results")
         status, flags, _, nbytes, _ = _RESULT.unpack_from(answer, at)
         at += RESULT_BYTES
         if at + nbytes > len(answer):
-            raise ValueError(f"{len(answer)} bytes of results end within one")
+            raise ValueError(f"truncated step result in {len(answer)} bytes of results")
         results.append(StepResult(Status(status), bool(flags & 1), answer[at : at + nbytes]))
         at += nbytes
     return Outcome(answer[:1] == b"\1", results)

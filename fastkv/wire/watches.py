@@ -50,15 +50,15 @@ def encode_cancel(request_id: int) -> bytes:
 def decode_watch(body: bytes) -> WatchRequest | int:
     """Read the body of WATCH: a request, or the id of the one to cancel. ValueError if it is none."""
     if len(body) < _WATCH.size:
-        raise ValueError(f"a WATCH body has at least {_WATCH.size} bytes, not {len(body)}")
+        raise ValueError(f"truncated WATCH body: expected at least {_WATCH.size} bytes, got {len(body)}")
     flags, causes, start_len, end_len, reserved, after = _WATCH.unpack_from(body)
     start, end = body[_WATCH.size :][:start_len], body[_WATCH.size + start_len :]
     if len(start) != start_len or len(end) != end_len or reserved or flags > 15:
-        raise ValueError("lengths or reserved bits that are not of the protocol")
+        raise ValueError("invalid WATCH body: wrong lengths, or reserved bits are set")
     if flags & CANCEL:
         return int(after)
     if not causes or causes & ~ALL_CAUSES or (flags & ONE_KEY and (end or not start)):
-        raise ValueError("a watch has a key or a range, and at least one cause")
+        raise ValueError("invalid WATCH body: expected a key or a range, and at least one known cause")
     return WatchRequest(
         start,
         None if flags & ONE_KEY else end,
@@ -83,13 +83,13 @@ def decode_events(events: bytes) -> Iterator[Event]:
     at = 0
     while at < len(events):
         if at + _EVENT.size > len(events):
-            raise ValueError(f"{len(events)} bytes of events end within one")
+            raise ValueError(f"truncated event in {len(events)} bytes of events")
         cause, _, key_len, record_len, prev_len, _, revision = _EVENT.unpack_from(events, at)
         at += _EVENT.size
         key, prev_at, record_at = events[at : at + key_len], at + key_len, at + key_len + prev_len
         at = record_at + record_len
         if at > len(events):
-            raise ValueError(f"{len(events)} bytes of events end within one")
+            raise ValueError(f"truncated event in {len(events)} bytes of events")
         yield Event(
             Cause(cause),
             revision,
@@ -147,11 +147,11 @@ def decode_leases_at(body: bytes, numbers: Sequence[int]) -> list[Lease]:
 def decode_leases(body: bytes) -> Leases:
     """Read the answer to LEASES. ValueError if it is none."""
     if len(body) < _LEASES.size:
-        raise ValueError(f"an answer to LEASES has {_LEASES.size} bytes and more, not {len(body)}")
+        raise ValueError(f"truncated LEASES response: expected at least {_LEASES.size} bytes, got {len(body)}")
     time_ms, lease_count, key_count = _LEASES.unpack_from(body)
     at = _LEASES.size
     if lease_count * _LEASE.size + key_count * 2 > len(body) - at:
-        raise ValueError(f"{len(body)} bytes have no room for {lease_count} leases and {key_count} keys")
+        raise ValueError(f"truncated LEASES response: {len(body)} bytes for {lease_count} leases and {key_count} keys")
     leases, keys = [], []
     for _ in range(lease_count):
         leases.append(Lease(*_LEASE.unpack_from(body, at)[:4]))
@@ -161,5 +161,5 @@ def decode_leases(body: bytes) -> Leases:
         keys.append(body[at + 2 : end])
         at = end
     if at != len(body):
-        raise ValueError(f"{len(body)} bytes of leases and keys end at {at}")
+        raise ValueError(f"invalid LEASES response: expected {at} bytes, got {len(body)}")
     return Leases(time_ms, leases, keys)

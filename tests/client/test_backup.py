@@ -118,13 +118,13 @@ def say(opcode: int, status: int = 0, body: bytes = b"") -> Callable[[Request], 
 @pytest.mark.parametrize(
     ("send", "error", "says"),
     [
-        (lambda request: request.link.cut(), Unavailable, "is gone|ended the connection"),
-        (lambda request: request.link.transport.close(), Unavailable, "ended the connection"),
-        (lambda request: behave(request, CONTENT[:-1]), Unavailable, "before the last byte"),
-        (say(Opcode.GOODBYE), Unavailable, "ended the connection"),
+        (lambda request: request.link.cut(), Unavailable, "lost|closed the connection"),
+        (lambda request: request.link.transport.close(), Unavailable, "closed the connection before"),
+        (lambda request: behave(request, CONTENT[:-1]), Unavailable, "before the backup was complete"),
+        (say(Opcode.GOODBYE), Unavailable, "closed the connection before"),
         (say(Opcode.ERROR, Status.NO_SPACE, b"full"), NoSpace, "full"),
-        (say(Opcode.GET), ProtocolError, "something else"),
-        (say(Opcode.BACKUP, 0, b"more"), ProtocolError, "something else"),
+        (say(Opcode.GET), ProtocolError, "unexpected response"),
+        (say(Opcode.BACKUP, 0, b"more"), ProtocolError, "unexpected data"),
         (say(Opcode.BACKUP, 0, bytes(100_000)), ProtocolError, "over the limit"),
     ],
 )
@@ -141,16 +141,16 @@ async def test_a_node_that_does_not_send_all_of_it(
 async def test_a_node_that_cannot_be_reached_or_goes_before_it_offers_one() -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = lambda request: request.link.cut()
-        with pytest.raises(Unavailable, match="is gone"):
+        with pytest.raises(Unavailable, match=r"connection to .* lost|closed the connection"):
             await download(node)
-    with pytest.raises(Unavailable, match="cannot be reached"):
+    with pytest.raises(Unavailable, match="cannot connect to"):
         await download(node)
 
 
 async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it() -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = lambda request: None
-        with pytest.raises(Timeout, match=r"has not answered within 0\.2 s"):
+        with pytest.raises(Timeout, match=r"timed out after 0\.2 s"):
             await download(node, timeout_s=0.2)
 
         def stop(request: Request) -> None:
@@ -161,7 +161,7 @@ async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it() -> None
         settings = Settings(connect_timeout_s=30)
         opened = await Download.open(Address.parse(node.address), settings, stale=False, timeout_s=30)
         opened._wait_at_most(0.05)      # only now, so that the offer has time to arrive
-        with pytest.raises(Timeout, match="has sent nothing"):
+        with pytest.raises(Timeout, match="timed out waiting for backup data"):
             await asyncio.to_thread(list, opened.pieces(lambda: memoryview(bytearray(4096))))
         opened.close()
 
@@ -169,7 +169,7 @@ async def test_a_node_that_makes_no_backup_in_time_or_stops_sending_it() -> None
 async def test_a_node_that_offers_nonsense() -> None:
     async with FakeNode() as node:
         node.on[Opcode.BACKUP] = lambda request: request.reply(body=b"short")
-        with pytest.raises(ProtocolError, match="something else than a snapshot"):
+        with pytest.raises(ProtocolError, match="invalid backup offer"):
             await download(node)
 
 
@@ -191,7 +191,7 @@ def test_what_is_no_question(body: bytes) -> None:
 
 def test_an_offer_is_what_was_offered() -> None:
     assert decode_backup_offer(encode_backup_offer(OFFER)) == OFFER
-    with pytest.raises(ValueError, match="an answer to BACKUP"):
+    with pytest.raises(ValueError, match="truncated BACKUP response"):
         decode_backup_offer(encode_backup_offer(OFFER)[:31])
     with pytest.raises(ValueError, match="utf-8"):
         decode_backup_offer(encode_backup_offer(OFFER) + b"\xff")

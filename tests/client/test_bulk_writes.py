@@ -273,5 +273,5 @@ async def test_an_answer_that_is_not_known_any_more_is_no_failure_of_the_write()
     async with FakeNode() as node, AsyncClient(node.address) as kv:
         done = (7).to_bytes(8, "little")
         node.on[Opcode.GET_AND_SET] = lambda request: request.reply(Status.OK, done, FrameFlag.RESULT_DROPPED)
-        with pytest.raises(fastkv.AnswerLost, match="done at revision 7"):
+        with pytest.raises(fastkv.AnswerLost, match="applied at revision 7"):
             await kv.get_and_set("k", "1")

@@ -38,7 +38,7 @@ async def test_a_cache_reads_anew_where_changes_are_forgotten() -> None:
             watches.change(**{"f/b": None, "f/c": "3"})
             await flags.reach(5)
             assert [item.text for item in flags.values()] == ["3"]
-            with pytest.raises(fastkv.Timeout, match="at revision 5, and not at 6"):
+            with pytest.raises(fastkv.Timeout, match="revision 6: the cache is at 5"):
                 await flags.reach(6, timeout=0.01)
 
 

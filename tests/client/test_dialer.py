@@ -25,7 +25,7 @@ from tests.client.fake_node import FakeNode, Request
 from tests.net.silence import silent
 
 NAME = "kv.test"
-MUTE = "the name server has not answered for kv\\.test"
+MUTE = "no DNS response for kv\\.test"
 Lookup = Callable[..., list[tuple[Any, ...]]]
 
 
@@ -71,7 +71,7 @@ async def test_each_silent_address_is_named(clock: Clock, monkeypatch: pytest.Mo
         return ["127.0.0.2", "127.0.0.3"]
 
     monkeypatch.setattr(Resolver, "addresses", addresses)
-    both = r"127.0.0.2: did not answer within 0.3 s; 127.0.0.3: did not"
+    both = r"127.0.0.2: timed out after 0.3 s; 127.0.0.3: timed out"
     with silent("127.0.0.2") as port, silent("127.0.0.3", port), pytest.raises(fastkv.Unavailable, match=both):
         await clock.run_out(connect(f"{NAME}:{port}", connect_timeout=0.3, timeout=2.0))
 
@@ -88,7 +88,7 @@ async def test_a_node_has_time_to_check_a_password(clock: Clock) -> None:
         hellos.pop().serve()
         assert await put == 1
         await kv.close()
-        with pytest.raises(fastkv.Unavailable, match=r"did not answer within 0\.2 s"):
+        with pytest.raises(fastkv.Unavailable, match=r"timed out after 0\.2 s"):
             await clock.run_out(connect(node.address, connect_timeout=0.2), after=node.state.until(lambda: hellos))
 
 
@@ -157,5 +157,5 @@ cli(["get", "key", "--endpoints", "kv.test:9001", "--timeout", "0.2"])
 def test_a_process_ends_while_the_name_server_is_silent() -> None:
     command, root = [sys.executable, "-c", PROGRAM], Path(__file__).parents[2]
     ended = subprocess.run(command, cwd=root, capture_output=True, text=True, timeout=60, check=False)
-    assert "the name server has not answered for kv.test" in ended.stderr
+    assert "no DNS response for kv.test" in ended.stderr
     assert ended.returncode == 4

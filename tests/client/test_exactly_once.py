@@ -88,7 +88,7 @@ async def test_a_session_that_is_gone_leaves_a_lost_write_unknown() -> None:
             request.link.cut()
 
         node.on[Opcode.PUT] = lose_all
-        with pytest.raises(fastkv.OutcomeUnknown, match="session was dropped"):
+        with pytest.raises(fastkv.OutcomeUnknown, match="session expired"):
             await kv.put("k", "w")
         assert node.state.revision == 2         # it was done, once
         assert await kv.put("k", "x") == 3

@@ -326,7 +326,7 @@ async def test_a_node_that_accepts_and_says_nothing_is_passed_over(clock: Clock)
         assert await put == 1
         await kv.close()
         kv = AsyncClient(mute.address)
-        with pytest.raises(fastkv.Unavailable, match=r"did not answer|TimeoutError"):
+        with pytest.raises(fastkv.Unavailable, match=r"timed out after|TimeoutError"):
             await clock.run_out(kv.connect())
         await kv.close()
 

@@ -125,7 +125,7 @@ async def test_a_client_of_another_event_loop_says_so() -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address) as kv:
 
         def elsewhere() -> None:
-            with pytest.raises(RuntimeError, match="make one for each loop"):
+            with pytest.raises(RuntimeError, match="create one per loop"):
                 asyncio.run(kv.get("k"))
 
         await asyncio.to_thread(elsewhere)

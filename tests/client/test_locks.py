@@ -70,7 +70,7 @@ async def test_no_name_is_within_another(address: str) -> None:
     async with fastkv.AsyncClient(address) as kv:
         async with kv.lock("a"), kv.lock("a#held/0"), kv.lock("a%23held/0"), kv.lock(b"a/\xff"), kv.semaphore("a", 1):
             assert len([item async for item in kv.scan("fastkv/lock/a")]) == 4
-        with pytest.raises(ValueError, match="has a name"):
+        with pytest.raises(ValueError, match="name must not be empty"):
             kv.lock("")
-        with pytest.raises(ValueError, match="at least one place"):
+        with pytest.raises(ValueError, match="places must be at least 1"):
             kv.semaphore("a", 0)

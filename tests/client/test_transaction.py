@@ -70,7 +70,7 @@ def test_either_way(address: str) -> None:
                 t.put("owner", name)
                 owner = t.otherwise.get("owner")
             if t.succeeded:
-                with pytest.raises(RuntimeError, match="other way"):
+                with pytest.raises(RuntimeError, match="other branch"):
                     owner.result            # noqa: B018
                 return name
             return owner.result.text
@@ -85,7 +85,7 @@ def test_either_way(address: str) -> None:
         assert kv.get("owner").text == "a"
         kv.delete("owner")
         assert kv.commit(t).succeeded           # nothing was done the first time
-        with pytest.raises(RuntimeError, match="committed already"):
+        with pytest.raises(RuntimeError, match="already committed"):
             kv.commit(t)
 
 
@@ -119,7 +119,7 @@ def test_what_cannot_be_meant_is_refused_where_it_is_written(address: str) -> No
             t.require(exists=True)
         with pytest.raises(RuntimeError, match="not committed"):
             t.get("m/2").result                 # noqa: B018
-    with pytest.raises(RuntimeError, match="committed already"):
+    with pytest.raises(RuntimeError, match="already committed"):
         t.put("m/3", "v")
 
 
@@ -127,12 +127,12 @@ async def test_the_wrong_kind_of_block_and_an_await_are_explained(address: str) 
     async with fastkv.AsyncClient(address) as kv:
         async with kv.txn() as t:
             step = t.put("w/1", "v")
-            with pytest.raises(TypeError, match="not awaited"):
+            with pytest.raises(TypeError, match="cannot be awaited"):
                 await step
         with pytest.raises(TypeError, match="async with"), kv.txn():
             pass
     client = fastkv.Client(address)
-    with pytest.raises(TypeError, match="write `with`"):
+    with pytest.raises(TypeError, match="use `with`"):
         async with client.txn():
             pass
 
@@ -151,5 +151,5 @@ async def test_a_lost_answer_is_told_and_the_transaction_is_not_repeated() -> No
         node.on[Opcode.TXN] = lambda request: request.reply(Status.OK, bytes(16) + b"garbage")
         t = kv.txn()
         t.get("k")
-        with pytest.raises(fastkv.ProtocolError, match="cannot be read"):
+        with pytest.raises(fastkv.ProtocolError, match="invalid transaction response"):
             await kv.commit(t)

@@ -153,7 +153,7 @@ async def test_a_watch_that_no_node_begins_says_so_in_the_client_s_time(
 ) -> None:
     async with FakeNode() as node, fastkv.AsyncClient(node.address, timeout=0.2) as kv:
         node.on[Opcode.WATCH] = lambda request: None
-        with pytest.raises(fastkv.Timeout, match="begun"):
+        with pytest.raises(fastkv.Timeout, match="establishing the watch"):
             await clock.run_out(kv.watch().__aenter__(), after=node.until_asked(Opcode.WATCH))
         node.on[Opcode.HELLO] = lambda request: request.link.cut()
         backed_off.clear()
@@ -211,5 +211,5 @@ async def test_what_cannot_be_watched_is_refused_at_once() -> None:
         with pytest.raises(fastkv.InvalidKey):
             kv.watch("")
         node.on[Opcode.WATCH] = lambda request: request.reply(Status.OK, bytes(8) + b"garbage")
-        with pytest.raises(fastkv.ProtocolError, match="changes"):
+        with pytest.raises(fastkv.ProtocolError, match="invalid watch events"):
             await anext(kv.watch())

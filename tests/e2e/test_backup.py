@@ -342,7 +342,7 @@ def test_a_node_that_stops_while_it_sends_ends_it_and_itself(slow: Cluster) -> N
     download, pieces = begun(node)
     assert next(pieces)
     assert node.stop() == 0
-    with pytest.raises(Unavailable, match=r"before the last byte|is gone"):
+    with pytest.raises(Unavailable, match=r"closed the connection|connection to .* lost"):
         list(pieces)
     download.close()
     assert "Traceback" not in node.log_text()

@@ -88,7 +88,7 @@ def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, ce
     for options, says in (
         ({}, "this node requires TLS"),
         ({"tls": certs / "ca.crt"}, "client certificate required"),
-        ({"tls": True}, "its certificate is not to be believed"),
+        ({"tls": True}, "certificate verification failed"),
     ):
         with pytest.raises(fastkv.FastKVError, match=says):
             fastkv.connect(closed.endpoints, timeout=5, **options)  # type: ignore[arg-type]

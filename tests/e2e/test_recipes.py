@@ -182,7 +182,7 @@ def test_a_lock_that_somebody_else_has_is_not_waited_for_longer_than_said(cluste
         assert not kv.lock("taken", wait=0.1).acquire()
         with pytest.raises(fastkv.Timeout):
             kv.lock("taken", wait=0.1).__enter__()
-        with pytest.raises(RuntimeError, match="one for each holder"):
+        with pytest.raises(RuntimeError, match="one object per holder"):
             held.acquire()
         assert len(list(kv.scan("fastkv/lock/taken#"))) == 1, "who waits no more is not in the line"
         held.release()

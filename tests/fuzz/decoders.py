@@ -330,7 +330,9 @@ DECODERS: dict[str, Decoder] = {
     ),
     "watch": Decoder(watches.decode_watch, [watches.encode_watch(WATCH), watches.encode_cancel(7)]),
     "log request": Decoder(client.decode_log_request, [client.encode_log_request(3, 20)]),
-    "backup ask": Decoder(backup.decode_backup_request, [backup.encode_backup_request(backup.BackupRequest(0, 0, True))]),
+    "backup ask": Decoder(
+        backup.decode_backup_request, [backup.encode_backup_request(backup.BackupRequest(0, 0, True))]
+    ),
     "http cursor": Decoder(decode_cursor, [Range(b"a", b"z", False, True, 1).encode_cursor(b"cursor").encode()]),
     "http json": Decoder(
         lambda data: parse_transaction(parse_json(data), VALUE_LIMIT).encode(),

@@ -34,7 +34,8 @@ def sent_by(name: str | None, entry: LogEntry) -> LogEntry:
 
 
 def lease_entry(deed: int, lease: int = 0) -> LogEntry:
-    return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(deed, lease, 0 if lease else 60_000))
+    argument = encode_lease_argument(deed, lease, 0 if lease else 60_000)
+    return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", argument)
 
 
 def attach(key: bytes, lease: int = LEASE) -> LogEntry:

@@ -24,7 +24,8 @@ def user(name: str) -> Caller:
 
 
 def lease_request(deed: int, lease: int = 0) -> tuple[int, bytes]:
-    return Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(deed, lease, 0 if lease else HOUR_MS))
+    argument = encode_lease_argument(deed, lease, 0 if lease else HOUR_MS)
+    return Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", argument)
 
 
 def attach(key: bytes, lease: int) -> tuple[int, bytes]:

@@ -119,7 +119,7 @@ def test_every_truncation_is_refused(form: Any, data: st.DataObject) -> None:
     body = encode(value)
     whole_from = 32 if isinstance(value, Record) else len(body)     # a record's value is whatever follows its header
     for nbytes in range(whole_from):
-        with pytest.raises(ValueError, match=r"too soon|missing|at least"):
+        with pytest.raises(ValueError, match=r"truncated body|missing|at least"):
             decode(body[:nbytes])
 
 
@@ -130,7 +130,7 @@ def test_bytes_behind_the_end_are_refused(form: Any, data: st.DataObject) -> Non
     values, encode, decode = form
     value = data.draw(values)
     if not isinstance(value, Record):
-        with pytest.raises(ValueError, match="too many"):
+        with pytest.raises(ValueError, match="trailing bytes"):
             decode(encode(value) + b"\x00")
 
 
@@ -148,7 +148,7 @@ def test_hello_of_a_later_version_is_read_as_far_as_it_is_known() -> None:
         PROTOCOL_VERSION + 1, PEER_ROLE, "node-9", "demo", b"", 7, "h:1", PROTOCOL_VERSION, "0123456789abcdef"
     )
     assert decode_hello(later + b"appended later") == hello
-    with pytest.raises(ValueError, match="too many"):
+    with pytest.raises(ValueError, match="trailing bytes"):
         decode_hello(known + b"appended later")
 
 
@@ -188,7 +188,7 @@ def test_scan_with_an_unknown_consistency_or_flag_is_refused(at: int) -> None:
 
 
 def test_page_that_announces_more_items_than_it_has_is_refused() -> None:
-    with pytest.raises(ValueError, match="too soon"):
+    with pytest.raises(ValueError, match="truncated body"):
         decode_scan_page(encode_scan_page(1, 2**32 - 1, b"", b""))
 
 

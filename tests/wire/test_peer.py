@@ -209,5 +209,5 @@ def test_a_published_message_comes_with_its_channel(channel: bytes, message: byt
     ((opcode, _, _, _, body),) = FrameReader(1000).feed(encode_publish(channel, message))
     assert opcode == Opcode.PUBLISH
     assert decode_publish(body) == (channel, message)
-    with pytest.raises(ValueError, match="ends within its channel"):
+    with pytest.raises(ValueError, match="truncated channel name"):
         decode_publish(body[: 3 + len(channel)])

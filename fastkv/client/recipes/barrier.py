@@ -25,7 +25,7 @@ class Barrier:
 
     def __init__(self, store: RecipeClient, home: bytes, parties: int, *, ttl: float, wait: float | None) -> None:
         if not 1 <= parties <= MAX_PARTIES:
-            raise ValueError(f"a barrier is for 1 to {MAX_PARTIES} parties, not {parties}")
+            raise ValueError(f"a barrier must have 1 to {MAX_PARTIES} parties, got {parties}")
         self._store = store
         self._home = home
         self._keys = [b"%s%d" % (home, number) for number in range(parties)]
@@ -88,6 +88,6 @@ class Barrier:
                 withdrawal.delete(key)
                 with contextlib.suppress(PreconditionFailed):
                     await self._store.commit(withdrawal)
-                    raise Timeout(f"not all {len(self._keys)} were there within {self._wait_s} s") from None
+                    raise Timeout(f"timed out after {self._wait_s} s waiting for {len(self._keys)} parties") from None
                 change = await anext(changes)               # they were, just then
         return change.revision if change.kind == "delete" else 0

@@ -142,7 +142,7 @@ class Cache(View):
                         raise self.state.failure
                     await self._changed.wait()
         except TimeoutError:
-            raise Timeout(f"the cache is at revision {self.revision}, and not at {revision}") from None
+            raise Timeout(f"timed out waiting for revision {revision}: the cache is at {self.revision}") from None
 
     async def close(self) -> None:
         """Follow no more changes. What is here stays as it is."""

@@ -37,5 +37,5 @@ def recipe_prefix(recipe: str, name: Text) -> bytes:
     """What the keys of a recipe begin with. No name's keys are among those of another: a `#` ends it."""
     quoted = text_bytes(name, "a name").replace(b"%", b"%25").replace(b"#", b"%23")
     if not quoted:
-        raise ValueError(f"a {recipe} has a name")
+        raise ValueError(f"the {recipe} name must not be empty")
     return b"fastkv/%s/%s#" % (recipe.encode(), quoted)

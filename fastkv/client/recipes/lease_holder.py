@@ -67,7 +67,7 @@ class Held(ABC):
         Who has waited longest gets it first. The errors of any write; then it is not held.
         """
         if self._lease is not None:
-            raise RuntimeError("this object holds it already: make one for each holder")
+            raise RuntimeError("already acquired through this object: create one object per holder")
         try:
             async with asyncio.timeout(self._wait_s or None):
                 while True:
@@ -92,7 +92,7 @@ class Held(ABC):
     async def begin(self) -> None:
         """Begin a block. Timeout if there was none to have for `wait` seconds."""
         if not await self.acquire():
-            raise Timeout(f"there was none to have within {self._wait_s} s")
+            raise Timeout(f"timed out after {self._wait_s} s waiting to acquire the lock or queue item")
 
     async def release(self) -> None:
         """Give it back. LockLost if it was lost before."""

@@ -36,7 +36,7 @@ class Lock(Held):
     ) -> None:
         super().__init__(store, ttl=ttl, wait=wait)
         if places < 1:
-            raise ValueError(f"there is at least one place, not {places}")
+            raise ValueError(f"places must be at least 1, got {places}")
         self._places = [b"%sheld/%d" % (home, number) for number in range(places)]
         self._held, self._waiters_prefix = home + b"held/", home + b"line/"
         self._holder = process_name() if holder is None else holder
