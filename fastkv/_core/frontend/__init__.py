@@ -1,1 +1,1 @@
-"""The way in and out: connections, frames, the batches that requests join, and answers."""
+"""The compiled front end: connections, protocol parsing, request batching and replies."""

@@ -1,11 +1,11 @@
-# Which keys somebody may read, and which they may write. See acl.pyx.
+# Key-range permissions of one user. See acl.pyx.
 
 from libc.stdint cimport uint8_t, uint64_t
 
 from fastkv._core.operations cimport Command, Operation
 
 
-# The keys of [start, end); an empty `end` is no bound. The bytes are kept by whoever has the span.
+# The keys in [start, end); an empty `end` is unbounded. The bytes are borrowed.
 cdef struct KeyRange:
     const uint8_t* start
     const uint8_t* end
@@ -22,12 +22,13 @@ cdef class Grants:
     cdef KeyRange[MAX_RANGES] writes
     cdef int read_count
     cdef int write_count
-    cdef tuple merged_ranges                     # the bytes that the spans point to
+    cdef tuple merged_ranges                     # keeps alive the bytes that the ranges point to
     cdef readonly uint64_t user_id
-    cdef bytes user                     # the id and the write ranges, as ENTRY_AS_USER has them
+    cdef bytes user                     # the user id and write ranges, encoded for ENTRY_AS_USER
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    # What `check_command` has accepted: every key and range that it touches, in both branches of a transaction.
+    # Check every key and range that a command touches, in both branches of a transaction. The command must have passed
+    # `check_command`.
     cdef bint allow(self, const Operation* operation, const Command* command) noexcept nogil
     cdef bint allow_steps(self, const uint8_t* at, size_t nbytes) noexcept nogil
     cdef bint allow_range(

@@ -1,8 +1,8 @@
-"""Which keys somebody may read, and which they may write: some ranges of each, asked at the door for each request.
+"""Key-range permissions: the ranges that a user may read and write, checked on admission of each request.
 
-What a request touches stands in the table of operations, so this knows none of them by name. A transaction is allowed
-if all of it is, whichever branch will be taken, and a comparison reads. Whether the user may use a lease depends on the
-state, so `_core/state/lease_access.pyx` decides that when the entry is applied.
+The table of operations defines what a request touches, so no operation is named here. A transaction is allowed only if
+both of its branches are, and a comparison counts as a read. Permission to use a lease depends on the state, so
+`_core/state/lease_access.pyx` checks it when the entry is applied.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -24,7 +24,7 @@ cdef bint contains_range(
     const KeyRange* spans, int count, const uint8_t* start, Py_ssize_t start_len,
     const uint8_t* end, Py_ssize_t end_len,
 ) noexcept nogil:
-    """Whether one of the spans has all of [start, end)."""
+    """Return whether one of the ranges contains all of [start, end)."""
     cdef const KeyRange* span
     cdef int i
     for i in range(count):
@@ -48,7 +48,7 @@ cdef bint contains_key(const KeyRange* spans, int count, const uint8_t* key, Py_
 
 
 cdef int store_ranges(KeyRange* spans, list ranges) except -1:
-    """Put ranges down that neither overlap nor touch."""
+    """Store merged ranges in `spans` and return their number."""
     cdef bytes start, end
     cdef int count = 0
     if len(ranges) > MAX_RANGES:
@@ -62,7 +62,7 @@ cdef int store_ranges(KeyRange* spans, list ranges) except -1:
 
 
 cdef list merge_ranges(ranges):
-    """The same keys in as few ranges as possible: one that was granted in two parts is granted as a whole."""
+    """Merge overlapping and adjacent ranges, so that a range granted in two parts is granted as a whole."""
     cdef list merged = []
     cdef bytes start, end, run_start = None, run_end = None
     for start, end in sorted(ranges):
@@ -78,14 +78,14 @@ cdef list merge_ranges(ranges):
 
 
 cdef class Grants:
-    """Nothing is allowed at first. `replace` takes effect for whoever has this object."""
+    """A user's permissions, initially empty. `replace` takes effect on every connection that shares this object."""
 
     def __init__(self, str name not None=""):
         self.user_id = user_id_of(name)
         self.replace((), ())
 
     def replace(self, reads, writes):
-        """Allow other (start, end) ranges; an empty end is no bound. ValueError for more than there is room for."""
+        """Replace the (start, end) ranges; an empty end is unbounded. Raises ValueError if there are too many."""
         cdef tuple merged_ranges = (merge_ranges(reads), merge_ranges(writes))
         if max(map(len, merged_ranges)) > MAX_RANGES:
             raise ValueError(f"at most {MAX_RANGES} separate key ranges can be granted to one user")
@@ -95,7 +95,7 @@ cdef class Grants:
         self.user = encode_user(self.user_id, merged_ranges[1])
 
     def covers(self, int access, bytes start not None, bytes end not None):
-        """Whether all keys of a range may be read, written or both, as `KeyAccess` says."""
+        """Return whether `access` (`KeyAccess` flags) is allowed for every key in [start, end)."""
         return self.allow_range(
             access, <const uint8_t*>PyBytes_AS_STRING(start), PyBytes_GET_SIZE(start),
             <const uint8_t*>PyBytes_AS_STRING(end), PyBytes_GET_SIZE(end))

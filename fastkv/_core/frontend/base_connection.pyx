@@ -1,10 +1,10 @@
-"""One TCP connection as answers see it: they gather in `out`, and leave with one `send` for each flush.
+"""The output side of a TCP connection: replies accumulate in `out` and are sent with one `send` per flush.
 
-That goes directly to the socket while the transport has nothing queued, and through the transport when the kernel's
-buffer is full or the connection is encrypted.
+They are written directly to the socket while the transport has nothing queued, and through the transport if the
+kernel's buffer is full or the connection uses TLS.
 
-A client that reads nothing for `STALL_TIMEOUT_S` is disconnected if more than the output limit waits for it, or if the
-connection is closing: a transport would wait for such a client for ever.
+A client that reads nothing for `STALL_TIMEOUT_S` is disconnected if its unread replies exceed the output limit, or if
+the connection is closing. The transport would otherwise wait for it forever.
 """
 
 from asyncio import get_running_loop
@@ -24,13 +24,13 @@ cdef extern from "<sys/socket.h>" nogil:
 STALL_TIMEOUT_S = 30.0
 STALL_CHECK_S = 1.0
 
-# Short requests can have long replies, so one read of the socket can ask for gigabytes. Reads are refused once this
-# multiple of `output_limit_bytes` is unread.
+# Short requests can have long replies, so one socket read can request gigabytes. Reads are rejected once this multiple
+# of `output_limit_bytes` is unread.
 cdef Py_ssize_t UNREAD_FACTOR = 4
 
 
 cdef class BaseConnection(Sink):
-    """What the protocols of the raw port have in common. A subclass reads, and writes its answers into `out`."""
+    """Base class of binary and Redis connections. A subclass parses requests and writes its replies to `out`."""
 
     def __init__(self, Outbox outbox not None, Py_ssize_t output_limit_bytes):
         Sink.__init__(self, outbox)
@@ -45,7 +45,7 @@ cdef class BaseConnection(Sink):
         self.in_flight = 0
 
     cdef int open(self, transport) except -1:
-        """Use a transport from now on."""
+        """Attach the transport."""
         self.transport = transport
         self.fd = transport.get_extra_info("socket").fileno()
         self.direct = transport.get_extra_info("ssl_object") is None
@@ -53,7 +53,7 @@ cdef class BaseConnection(Sink):
         return 0
 
     cdef int forget_transport(self) except -1:
-        """The transport is gone, or somebody else's."""
+        """Drop the transport after it was closed or passed to another protocol."""
         self.transport = None
         self.fd = -1
         self.out.clear()
@@ -65,7 +65,7 @@ cdef class BaseConnection(Sink):
         return 0
 
     cdef int set_limiters(self, caller, RateLimiter address) except -1:
-        """Count requests for the caller and the address from now on."""
+        """Count subsequent requests against the limits of the caller and the address."""
         while self.in_flight:
             self.end_request()
         self.user_limiter, self.address_limiter = None if caller is None else caller.rate_limiter, address
@@ -92,21 +92,21 @@ cdef class BaseConnection(Sink):
 
     @property
     def ssl_object(self):
-        """What encrypts the connection, an `ssl.SSLObject`; None in clear text."""
+        """The connection's `ssl.SSLObject`, or None without TLS."""
         return self.get_extra_info("ssl_object")
 
     def get_extra_info(self, name):
-        """What the transport's `get_extra_info` knows; None once the connection is closed."""
+        """Return the transport's `get_extra_info(name)`, or None once the connection is closed."""
         return None if self.transport is None else self.transport.get_extra_info(name)
 
     @property
     def unread(self):
-        """How much is answered that the kernel has not taken yet, in bytes."""
+        """The number of reply bytes that the kernel has not accepted yet."""
         return self.unread_bytes()
 
     @property
     def congested(self):
-        """Whether so many replies are unread that reads must be refused."""
+        """Whether reads must be rejected because too many replies are unread."""
         return self.is_congested(0)
 
     cdef bint is_congested(self, Py_ssize_t extra_bytes) except -1:
@@ -123,7 +123,7 @@ cdef class BaseConnection(Sink):
         return self.send()
 
     cdef int send(self) except -1:
-        """Send what is answered."""
+        """Send the buffered replies."""
         cdef ssize_t sent = 0
         if self.transport is None or not self.out.length:
             return 0
@@ -148,7 +148,7 @@ cdef class BaseConnection(Sink):
         self.queued = True
         self.queued_bytes += len(data)
         self.transport.write(data)
-        # One that encrypts has mostly passed it all on. Else it would be asked again for each answer.
+        # A TLS transport has usually passed everything on already. Check now, to avoid querying it for each reply.
         self.queued = self.direct or self.transport.get_write_buffer_size() != 0
         if self.queued and self.timer is None:
             self.timer = get_running_loop().call_later(STALL_CHECK_S, self._check_output)
@@ -170,7 +170,7 @@ cdef class BaseConnection(Sink):
         return True
 
     def abort(self):
-        """Close immediately, and drop what was not sent."""
+        """Close immediately and discard unsent replies."""
         if self.transport is not None:
             self.transport.abort()
 

@@ -1,10 +1,11 @@
-"""One TCP connection of the raw port, compiled from socket to batch and back.
+"""A connection of the binary protocol, compiled from socket to batch and back.
 
-Bytes land in the frame reader's own memory (asyncio.BufferedProtocol); every complete frame of a read is cut at once.
-A client's GET, SESSION and operations go straight into the ingress, with no Python object for the operation; all
-other frames go to the owner, as Python calls. Answers leave as `backup_stream.pyx` says.
+Bytes are received into the frame reader's buffer (asyncio.BufferedProtocol), and all complete frames of a read are
+parsed in one pass. A client's GET, SESSION and write operations go directly to the ingress, without a Python object per
+operation. All other frames are passed to the owner as Python calls. `base_connection.pyx` sends the replies.
 
-Redis' clients come to the same port. The first bytes say who speaks, and then the owner hands the connection over.
+Redis clients use the same port. The first bytes identify them, and the owner then transfers the transport to a
+`RedisConnection`.
 """
 
 import os
@@ -26,8 +27,8 @@ from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMIT
 from fastkv._core.frontend.frames import FrameTooLarge
 from fastkv._core.frontend.replies import status_message
 
-# A write cannot be refused once it is applied. If this much more is unread than makes reads fail, a result longer than
-# SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
+# A write cannot be rejected once it is applied. If the unread replies exceed the threshold for reads by this much, a
+# result longer than SHORT_RESULT_BYTES is replaced by OUTCOME_UNKNOWN.
 cdef enum:
     UNREAD_RESULTS_BYTES = 128 << 20
     SHORT_RESULT_BYTES = 256
@@ -38,32 +39,31 @@ cpdef enum Role:
     CLIENT = 1
     PEER = 2
     CLOSING = 3     # nothing more is read
-    DRAINING = 4     # a client's: what was asked is still answered, but nothing more is taken
+    DRAINING = 4     # a client whose accepted requests are still answered; no new ones are read
 
 
 cdef inline bint starts_with_resp(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:
-    """Whether these are the first bytes of a Redis client: an array, or a word that somebody types.
+    """Return whether the first bytes are from a Redis client: a RESP array or an inline command.
 
-    A frame begins with its length. Before a HELLO that is at most 64 KiB, so that its third byte is 0 if the first one
-    is not.
+    A frame starts with its length, which is at most 64 KiB before HELLO. So its third byte is 0 if its first is not.
     """
     return nbytes >= 3 and data[2] != 0 and (data[0] == b"*" or b"a" <= data[0] | 0x20 <= b"z")
 
 
 def is_resp(const uint8_t[::1] data not None):
-    """Whether whoever begins like this is a Redis client."""
+    """Return whether a connection that starts with these bytes is a Redis client."""
     return bool(data.shape[0]) and starts_with_resp(&data[0], data.shape[0])
 
 
 cdef class BinaryConnection(BaseConnection):
-    """A connection of the raw-TCP port. `owner` is told of what is not hot:
+    """A connection of the binary protocol. Everything off the hot path is passed to `owner`:
 
     * `connection_made(connection)`, `connection_lost(connection)`;
-    * `hello(connection, request_id, body)`: the owner answers and calls `configure`;
-    * `request(connection, opcode, request_id, body)`: a client's other requests;
-    * `resp_detected(connection, received)`: no frame came, but a text; the owner calls `release_transport` and goes on with that;
-    * `peer_frame(node_id, opcode, code, request_id, body)`: everything a peer says;
-    * `protocol_error(connection, status, text)`: the other side broke the protocol; the connection is closing.
+    * `hello(connection, request_id, body)`: the owner replies and calls `configure`;
+    * `request(connection, opcode, request_id, body)`: a client request that the ingress does not handle;
+    * `resp_detected(connection, received)`: text arrived instead of a frame; the owner calls `release_transport`;
+    * `peer_frame(node_id, opcode, code, request_id, body)`: every frame from a peer, except PING;
+    * `protocol_error(connection, status, text)`: an ERROR frame was sent, and the connection is closing.
     """
 
     cdef FrameReader reader
@@ -83,7 +83,7 @@ cdef class BinaryConnection(BaseConnection):
         self.role = UNKNOWN
         self.peer_id = ""
 
-    # -- what asyncio calls ------------------------------------------------------------------------------------------
+    # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport):
         self.open(transport)
@@ -99,7 +99,7 @@ cdef class BinaryConnection(BaseConnection):
 
     def buffer_updated(self, Py_ssize_t nbytes):
         cdef Frame frame
-        if not self.ingress.clock_read:      # once a turn: all that is asked in it counts from then
+        if not self.ingress.clock_read:      # once per loop iteration: its requests share one timestamp
             self.ingress.clock_read = True
             read_clock(&self.stats.counts)
         self.reader.received(nbytes)
@@ -116,10 +116,10 @@ cdef class BinaryConnection(BaseConnection):
             self.close()
 
     def eof_received(self):
-        return False                # close; what is still unanswered has nobody to hear it
+        return False                # close; pending replies are dropped
 
     def pause_writing(self):
-        """Stop reading requests, because the other side does not read its answers."""
+        """Stop reading requests, because the other side is not reading its replies."""
         self.output_full = True
         if self.role < CLOSING:
             self.set_reading(False)
@@ -127,7 +127,7 @@ cdef class BinaryConnection(BaseConnection):
     def resume_writing(self):
         self.output_full = False
         if self.role < CLOSING:
-            self.set_reading(True)  # `queued` stays: below the low-water mark is not yet empty
+            self.set_reading(True)  # `queued` stays set: the buffer is below the low-water mark, but may not be empty
 
     # -- frames ------------------------------------------------------------------------------------------------------
 
@@ -159,9 +159,9 @@ cdef class BinaryConnection(BaseConnection):
         return 0
 
     cdef bint admit(self, Frame* frame) except -1:
-        """Count a request for whoever asks. False if that is too much, and it was refused."""
+        """Count a request against the rate limits. Returns False, after rejecting it, if it exceeds one."""
         cdef bint allowed = self.begin_request()
-        if frame.opcode == Opcode.WATCH:        # has any number of answers, and a limit of its own
+        if frame.opcode == Opcode.WATCH:        # has any number of replies, and its own limit
             self.end_request()
         if not allowed:
             self.reply(frame.request_id, frame.opcode, Status.OVERLOADED, 0, _RATE_LIMITED_MESSAGE)
@@ -169,7 +169,7 @@ cdef class BinaryConnection(BaseConnection):
         return allowed
 
     def configure(self, int role, str peer_id, Py_ssize_t frame_limit_bytes, caller=None, RateLimiter address=None):
-        """Give the connection its role and its caller, once HELLO is accepted."""
+        """Set the connection's role, principal and limits after HELLO is accepted."""
         self.role = role
         self.set_principal(caller)
         self.set_limiters(caller, address)
@@ -177,7 +177,7 @@ cdef class BinaryConnection(BaseConnection):
         self.reader.limit_bytes = frame_limit_bytes
 
     def close_with_error(self, uint16_t status, str text):
-        """Answer with an ERROR frame and close once it has been sent."""
+        """Send an ERROR frame, then close."""
         cdef bytes body = text.encode()
         self.write_reply(
             0, Opcode.ERROR, status, 0, self.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>body, len(body))
@@ -185,7 +185,7 @@ cdef class BinaryConnection(BaseConnection):
         self.owner.protocol_error(self, status, text)
         self.close()
 
-    # -- answers -----------------------------------------------------------------------------------------------------
+    # -- replies -------------------------------------------------------------------------------------------------------
 
     cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
@@ -206,10 +206,10 @@ cdef class BinaryConnection(BaseConnection):
                 request_id, opcode, error_status, 0, received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
         if self.role != PEER:
             record_reply(&self.stats.counts, opcode, status, received_us)
-        if self.in_flight and opcode != Opcode.WATCH:       # its first answer has been counted
+        if self.in_flight and opcode != Opcode.WATCH:       # `admit` has already released a watch
             self.end_request()
         if self.transport is None:
-            return 0                # whoever asked is gone
+            return 0                # the client has disconnected
         at = self.out.extend(FRAME_HEADER_BYTES + head_bytes + body_bytes)
         store_u32(at, <uint32_t>(head_bytes + body_bytes))
         at[4] = opcode
@@ -223,19 +223,22 @@ cdef class BinaryConnection(BaseConnection):
         return self.mark_dirty()
 
     def begin_drain(self):
-        """Take no more requests from a client. What was taken is still answered."""
+        """Stop reading a client's requests. Those already accepted are still answered."""
         if self.role == CLIENT:
             self.set_reading(False)
             self.role = DRAINING
 
     def send_goodbye(self):
-        """Tell the client that nothing else was done, and close. Everything that was taken is answered."""
+        """Send GOODBYE and close. This tells the client that its unanswered requests were not executed.
+
+        Every accepted request must have been answered.
+        """
         if self.role == DRAINING:
             self.write_reply(0, Opcode.GOODBYE, Status.OK, 0, self.stats.counts.now_us, NULL, 0, NULL, 0)
         self.close()
 
     def close(self):
-        """Send what is answered, then close. Nothing more is read."""
+        """Send the buffered replies, then close. Nothing more is read."""
         self.role = CLOSING
         if self.transport is not None:
             self.flush()
@@ -243,9 +246,9 @@ cdef class BinaryConnection(BaseConnection):
             self.transport.close()
 
     def detach(self):
-        """Hand the socket over, once all answers are with the kernel; None where they are not. Closed in any case.
+        """Close the connection and return its socket, or None if the kernel has not accepted all replies.
 
-        The socket is a duplicate, as the loop closes its own.
+        The socket is a duplicate, because the event loop closes the original.
         """
         cdef object duplicate = None
         if self.transport is not None:
@@ -256,7 +259,7 @@ cdef class BinaryConnection(BaseConnection):
         return duplicate
 
     def release_transport(self):
-        """Hand the transport over, with all answers; None where it is closed. For its owner the connection is lost."""
+        """Flush and return the transport, or None if it is closed. The owner receives `connection_lost`."""
         cdef object transport = self.transport
         if transport is None or transport.is_closing():
             return None
@@ -265,7 +268,7 @@ cdef class BinaryConnection(BaseConnection):
         return transport
 
     def abort(self):
-        """Close at once."""
+        """Close immediately."""
         self.role = CLOSING
         if self.transport is not None:
             self.transport.abort()

@@ -5,11 +5,11 @@ _Frame = tuple[int, int, int, int, bytes]
 """Opcode, flags, code, request id, body."""
 
 class FrameTooLarge(ValueError):
-    """A frame announces a body over the limit."""
+    """A frame header declares a body that exceeds the limit."""
 
 @final
 class FrameReader:
-    """Cuts frames out of a stream, in the memory that it was received into."""
+    """Splits a stream into frames, in place in the receive buffer."""
 
     limit_bytes: int
     @property

@@ -1,7 +1,7 @@
-"""Frames of the raw-TCP port, cut from the stream: every complete frame of a read at once, without a copy.
+"""Zero-copy parsing of binary protocol frames.
 
-`next` cuts frames in place, in the memory that the socket receives into (`recv_buffer.pyx`). A length is checked against
-`limit_bytes` first, and even a length within it gets memory only as its bytes arrive.
+`next` parses frames in place in the receive buffer (`recv_buffer.pyx`). A declared length is first checked against
+`limit_bytes`, and even a valid length gets memory only as its bytes arrive.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -14,17 +14,17 @@ from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 
 
 class FrameTooLarge(ValueError):
-    """A frame announces a body over the limit."""
+    """A frame header declares a body that exceeds the limit."""
 
 
 cdef class FrameReader(RecvBuffer):
-    """Cuts frames out of a stream. `limit_bytes` bounds the body of one frame and may change at any time."""
+    """Splits a stream into frames. `limit_bytes` bounds the body of one frame and may change at any time."""
 
     def __init__(self, Py_ssize_t limit_bytes):
         self.limit_bytes = limit_bytes
 
     cdef int reserve(self) except -1:
-        # Before a HELLO the limit is small, and then so is this.
+        # Before HELLO the limit is small, which keeps the buffer small too.
         cdef Py_ssize_t needed = FRAME_HEADER_BYTES + min(max(self.limit_bytes, 0), READ_BYTES - FRAME_HEADER_BYTES)
         self.compact()
         if self.end >= FRAME_HEADER_BYTES:
@@ -35,7 +35,7 @@ cdef class FrameReader(RecvBuffer):
         return 0
 
     cdef Py_ssize_t body_bytes(self) except -1:
-        """The length that the header at `start` announces, within the limit."""
+        """Return the body length declared by the header at `start`. Raises FrameTooLarge."""
         cdef Py_ssize_t nbytes = load_u32(self.data + self.start)
         if nbytes > self.limit_bytes:
             raise FrameTooLarge(f"frame of {nbytes} bytes is over the limit of {self.limit_bytes}")
@@ -60,10 +60,10 @@ cdef class FrameReader(RecvBuffer):
         return 1
 
     def frames(self):
-        """Every complete frame, as (opcode, flags, code, request id, body).
+        """Remove and return the complete frames, each as (opcode, flags, code, request id, body).
 
-        FrameTooLarge where one announces too much. The stream is of no use from there on, and frames cut by the same
-        call are lost with it.
+        Raises FrameTooLarge if a frame exceeds the limit. The stream is then unusable, and the frames that this call
+        has already parsed are lost.
         """
         cdef Frame frame
         cdef list frames = []
@@ -76,7 +76,7 @@ cdef class FrameReader(RecvBuffer):
 
 
 def encode_frame(uint8_t opcode, uint8_t flags, uint16_t code, uint64_t request_id, bytes body not None=b""):
-    """One frame, header and body. ValueError for a body of 4 GiB or more."""
+    """Encode one frame. Raises ValueError for a body of 4 GiB or more."""
     cdef Py_ssize_t nbytes = PyBytes_GET_SIZE(body)
     cdef bytes frame
     cdef uint8_t* at

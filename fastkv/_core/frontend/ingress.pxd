@@ -1,4 +1,4 @@
-# What clients ask in one turn of the loop: the open proposal batch and the open read batches. See ingress.pyx.
+# The open proposal batch and read batches of one event-loop iteration. See ingress.pyx.
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
@@ -13,38 +13,38 @@ from fastkv._core.frontend.replies cimport Sink, Waiters
 cdef class WriteBatch:
     cdef BatchBuilder entries
     cdef Waiters waiters
-    cdef uint8_t since                  # of early writes: the version of the protocol that all of them need
+    cdef uint8_t since                  # for deferred writes: the protocol version that they need
 
 
 cdef class Ingress:
     cdef readonly Table table
     cdef readonly object on_wake
     cdef WriteBatch writes
-    cdef WriteBatch deferred               # of operations that the cluster does not speak yet
+    cdef WriteBatch deferred               # writes that need a newer protocol version than the cluster's
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint awake
-    cdef bint clock_read                      # a connection has looked at the clock since the node last ran
+    cdef bint clock_read                      # a connection has read the clock since the node last ran
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
-    cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch is so long
-    cdef public uint8_t protocol_version    # what the cluster speaks
-    cdef public uint8_t newest_version  # what it may come to speak: operations of a later version are refused
-    cdef public uint32_t session_limit   # sessions that may be open once one has been opened here
-    cdef public uint16_t refuse_writes   # Status that every write is answered with at once; OK to take them
-    cdef public uint16_t refuse_reads    # likewise for reads of any consistency
-    cdef public uint64_t applied_index   # what a stale read answers with
-    cdef public uint32_t age_ms          # how old that state was at age_measured_ns; AGE_UNKNOWN where nobody knows
+    cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size
+    cdef public uint8_t protocol_version    # the version that the cluster uses
+    cdef public uint8_t newest_version  # the highest version it can reach; newer operations are rejected
+    cdef public uint32_t session_limit   # maximum open sessions, recorded in each session entry
+    cdef public uint16_t refuse_writes   # Status with which every write is rejected; OK to accept writes
+    cdef public uint16_t refuse_reads    # the same for reads of any consistency
+    cdef public uint64_t applied_index   # reported with a stale read
+    cdef public uint32_t age_ms          # age of that state at age_measured_ns, or AGE_UNKNOWN
     cdef public int64_t age_measured_ns
-    cdef public object clock             # answers nanoseconds, of which age_measured_ns are some
-    cdef public object random_bits              # answers a random number of so many bits, which nobody can guess
+    cdef public object clock             # returns nanoseconds, on the same clock as age_measured_ns
+    cdef public object random_bits              # random_bits(n) returns an unpredictable n-bit number
 
     cdef int wake(self) except -1
     cdef int wake_for(self, WriteBatch batch) except -1
     cdef int64_t age_now(self) except -1
     cdef int reject(self, Sink sink, uint64_t request_id, uint8_t opcode, uint16_t status) except -1
-    # Take one request, if it is a GET, a SESSION or an operation's. One that is wrong in itself is answered at once.
-    # Bodies are copied.
+    # Accept a GET, SESSION or write operation; return False for any other opcode. An invalid request is rejected
+    # immediately. The body is copied.
     cdef bint try_submit(
         self, Sink sink, uint64_t request_id, uint8_t opcode, const uint8_t* body, Py_ssize_t nbytes,
     ) except -1
@@ -52,7 +52,7 @@ cdef class Ingress:
         self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
         bint confirmed=*,
     ) except -1
-    # The same for a command that is described already. What it points to is copied.
+    # Like `write`, for a command that is already parsed. The bytes that it points to are copied.
     cdef int write_parsed(
         self, Sink sink, uint64_t request_id, const Operation* operation, const Command* command) except -1
     cdef int open_session(self, Sink sink, uint64_t request_id, const uint8_t* body, Py_ssize_t nbytes) except -1

@@ -1,10 +1,11 @@
-"""The door of a node: what clients ask during one turn of the event loop, gathered into one batch.
+"""A node's entry point for requests: it batches everything that arrives during one event-loop iteration.
 
-Writes go into the open *proposal batch* already in the bytes that the log stores; linearizable reads go into the open
-*read batch*, which one round of confirmation serves as a whole; reads that a lease may serve have a batch of their own,
-and share the round where there is no lease. The first request of a turn wakes the node once; when the node runs, it
-takes the batches and everything that arrives from then on opens the next ones. That is the whole of group commit: no
-timer, and nothing allocated for an operation.
+Writes are appended to the open *proposal batch*, already in the log's encoding. Linearizable reads join the open *read
+batch*, which is served by one ReadIndex round. Reads that a leader lease may serve have their own batch, and share that
+round if there is no lease.
+
+The first request of an iteration wakes the node. When the node runs, it takes the batches, and later requests open new
+ones. This is group commit without a timer and without an allocation per operation.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -34,20 +35,20 @@ cdef enum:
     GET_HEADER_BYTES = 4
     STALE_PREFIX_BYTES = 16
     SESSION_LIMIT = 4096
-    SESSION_NUMBER_BITS = 63        # with another bit, it would be an idempotency key
+    SESSION_NUMBER_BITS = 63        # bit 63 marks an idempotency key
 
 cdef uint32_t AGE_UNKNOWN = 0xFFFFFFFF
 
 
 cdef inline uint8_t required_version(const Operation* operation, const Command* command) noexcept nogil:
-    """The version of the protocol that brought what a command asks for."""
+    """Return the protocol version that a command needs."""
     if command.flags & CommandFlag.STRICT:
         return STRICT_INCR_MIN_VERSION
     return LEASE_MIN_VERSION if command.flags & CommandFlag.WITH_LEASE else operation.since
 
 
 cdef class WriteBatch:
-    """Writes that go into the log together."""
+    """Writes that are proposed together."""
 
     def __cinit__(self):
         self.entries = BatchBuilder()
@@ -55,10 +56,10 @@ cdef class WriteBatch:
 
 
 cdef class Ingress:
-    """Gathers requests and wakes the node, once a turn, through `on_wake`.
+    """Batches requests and calls `on_wake` once per event-loop iteration to wake the node.
 
-    `value_limit_bytes` bounds one value, `open_limit_bytes` the open proposal batch and, separately, the keys of the
-    open read batches: beyond them a request is answered OVERLOADED at once.
+    `value_limit_bytes` bounds one value. `open_limit_bytes` bounds the open proposal batch and, separately, the keys of
+    each open read batch; beyond it, a request is rejected with OVERLOADED.
     """
 
     def __init__(self, Table table not None, on_wake, *, Py_ssize_t value_limit_bytes, Py_ssize_t open_limit_bytes):
@@ -88,7 +89,7 @@ cdef class Ingress:
 
     cdef int wake_for(self, WriteBatch batch) except -1:
         if batch is self.writes and batch.entries.buffer.length < self.wake_from_bytes:
-            self.clock_read = False          # no turn follows, after which the clock would be looked at anew
+            self.clock_read = False  # the node will not run and reset this, so the next request must read the clock
             return 0
         return self.wake()
 
@@ -96,13 +97,13 @@ cdef class Ingress:
         cdef bytes text = status_message(status)
         sink.write_reply(
             request_id, opcode, status, 0, sink.stats.counts.now_us, NULL, 0, <const uint8_t*><char*>text, len(text))
-        return self.wake()      # so that the node flushes the answer at the end of this turn
+        return self.wake()      # so that the node flushes the reply at the end of this iteration
 
     cdef int write(
         self, Sink sink, uint64_t request_id, const Operation* operation, const uint8_t* body, Py_ssize_t nbytes,
         bint confirmed=False,
     ) except -1:
-        """Check a command and propose it. `confirmed`: it has waited for a read round, so the state is current."""
+        """Validate and propose a command. `confirmed` means it has waited for a read round, so the state is current."""
         cdef Command command
         cdef Requirements needs
         cdef int status = check_command(operation, body, nbytes, self.value_limit_bytes, &command, &needs)
@@ -144,10 +145,10 @@ cdef class Ingress:
         self, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes key not None, bytes value not None=b"", *,
         compare=None, lease=None, session=None,
     ):
-        """Take one command from inside the process, as the HTTP face does.
+        """Submit a command from inside the process, as the HTTP API does.
 
-        `opcode` is its operation's, the others are as in `encode_command`. ValueError for what is no command; what else
-        is wrong with it is answered.
+        `opcode` selects the operation; the other arguments are those of `encode_command`. Raises ValueError if they do
+        not form a command. Any other error is sent to `sink`.
         """
         cdef const Operation* operation = operation_by_opcode(opcode)
         cdef Command command
@@ -163,7 +164,7 @@ cdef class Ingress:
         cdef WriteBuffer body
         cdef uint8_t* entry
         if command.flags & CommandFlag.WITH_LEASE or operation.decide == NULL or sink.grants is not None:
-            body = WriteBuffer()        # what has to be checked in depth is as good as from a connection
+            body = WriteBuffer()        # needs full validation, so encode it and use the connections' path
             write_command(command, body.extend(nbytes))
             return self.write(sink, request_id, operation, body.data, body.length)
         if since > self.newest_version:
@@ -179,11 +180,11 @@ cdef class Ingress:
         return self.wake_for(batch)
 
     def get(self, Sink sink not None, uint64_t request_id, const uint8_t[::1] key not None, uint8_t consistency):
-        """Read one key for somebody inside the process."""
+        """Read one key for a caller inside the process."""
         self.read_key(sink, request_id, consistency, &key[0] if key.shape[0] else NULL, key.shape[0])
 
     def get_as_of(self, Sink sink not None, uint64_t request_id, bytes key not None, uint64_t revision):
-        """Read one key as it was at a revision, for somebody inside the process."""
+        """Read one key at a past revision for a caller inside the process."""
         if sink.grants is not None and not sink.grants.may_read(<const uint8_t*><char*>key, len(key)):
             self.reject(sink, request_id, Opcode.GET, Status.PERMISSION_DENIED)
         elif 0 < len(key) <= MAX_KEY_BYTES:
@@ -199,7 +200,7 @@ cdef class Ingress:
         entry[0] = OPEN_SESSION
         if nbytes != SESSION_ENTRY_BYTES or memcmp(body, entry, SESSION_ENTRY_BYTES):
             return self.reject(sink, request_id, Opcode.SESSION, Status.INVALID_REQUEST)
-        # This node's limit goes into the log, so that all nodes apply the entry alike.
+        # This node's limit goes into the log, so that all nodes apply the entry identically.
         store_u32(entry + 4, self.session_limit)
         if self.protocol_version >= RANDOM_SESSION_ID_MIN_VERSION:
             entry_bytes = SESSION_WITH_ID_BYTES
@@ -213,7 +214,7 @@ cdef class Ingress:
     cdef int read_unbatched(
         self, Sink sink, uint64_t request_id, uint8_t opcode, bytes body, uint64_t revision,
     ) except -1:
-        """Have a read that is no point read served with the others; see `lone_reads`."""
+        """Queue a read that is not a point read for the next read round; see `unbatched_reads.pyx`."""
         cdef UnbatchedRead read
         if self.refuse_reads != Status.OK:
             return self.reject(sink, request_id, opcode, self.refuse_reads)
@@ -222,9 +223,9 @@ cdef class Ingress:
         return self.wake()
 
     cdef WriteBatch batch_for_version(self, uint8_t since):
-        """The open batch for what that version of the protocol has brought.
+        """Return the open batch for writes that need protocol version `since`.
 
-        A new cluster speaks the first version until all members have met.
+        A new cluster uses version 1 until all members have connected.
         """
         if since <= self.protocol_version:
             return self.writes
@@ -234,7 +235,7 @@ cdef class Ingress:
     cdef uint8_t* propose(
         self, WriteBatch batch, Sink sink, uint64_t request_id, uint8_t opcode, uint8_t kind, Py_ssize_t nbytes,
     ) except? NULL:
-        """Take an entry into an open batch. Answers the room for its body, to be filled; NULL where refused."""
+        """Add an entry to an open batch. Returns the space for its body, or NULL if the request was rejected."""
         cdef uint8_t* entry
         cdef uint16_t status = self.refuse_writes
         if status == Status.OK and batch.entries.buffer.length + nbytes > self.open_limit_bytes and batch.entries.count:
@@ -285,7 +286,10 @@ cdef class Ingress:
         return self.wake()
 
     cdef int64_t age_now(self) except -1:
-        """How old the state is, in milliseconds. After a pause of the process it answers before the node runs again."""
+        """Return the age of the state in milliseconds.
+
+        This reads the clock because, after the process was paused, a stale read is served before the node runs again.
+        """
         cdef int64_t passed_ns
         if self.age_ms == AGE_UNKNOWN or self.clock is None:
             return self.age_ms
@@ -306,7 +310,7 @@ cdef class Ingress:
         sink.write_reply(
             request_id, Opcode.GET, status, FrameFlag.STALE, sink.stats.counts.now_us,
             prefix, STALE_PREFIX_BYTES, record, record_bytes)
-        return self.wake()      # so that the node flushes the answer at the end of this turn
+        return self.wake()      # so that the node flushes the reply at the end of this iteration
 
     cdef bint try_submit(
         self, Sink sink, uint64_t request_id, uint8_t opcode, const uint8_t* body, Py_ssize_t nbytes,
@@ -325,26 +329,26 @@ cdef class Ingress:
         return True
 
     def submit_frame(self, Sink sink not None, uint64_t request_id, uint8_t opcode, const uint8_t[::1] body not None):
-        """Take one request from the body of its frame, as a connection does. ValueError for those it cannot take."""
+        """Submit a request from its frame body, as a connection does. Raises ValueError for an unsupported opcode."""
         if not self.try_submit(sink, request_id, opcode, &body[0] if body.shape[0] else NULL, body.shape[0]):
             raise ValueError(f"unsupported opcode {opcode:#x}: expected GET, SESSION or a write operation")
 
     def add_read_task(self, serve, fail):
-        """Have `serve()` called once the state is confirmed, or `fail(status)`: reads other than point reads."""
+        """Queue a read other than a point read: call `serve()` once the state is confirmed, or `fail(status)`."""
         self.reads.tasks.append((serve, fail))
         self.wake()
 
     def request_wake(self):
-        """Have the node run once more at the end of this turn."""
+        """Make the node run at the end of this event-loop iteration."""
         self.wake()
 
     @property
     def writes_bytes(self):
-        """How long the open proposal batch is."""
+        """The size of the open proposal batch."""
         return self.writes.entries.buffer.length
 
     def take_writes(self):
-        """The open proposal batch and its waiters, or None where it is empty. Opens the next one."""
+        """Return the open proposal batch and its waiters, and open a new batch. Returns None if it is empty."""
         cdef WriteBatch batch = self.writes
         if not batch.entries.count:
             return None
@@ -352,14 +356,14 @@ cdef class Ingress:
         return batch.entries.take(), batch.waiters
 
     def refuse_open_writes(self, uint16_t status):
-        """Answer the writes that the node has not taken yet with an error."""
+        """Fail the writes that the node has not taken yet."""
         cdef WriteBatch writes = self.writes, deferred = self.deferred
         self.writes, self.deferred = WriteBatch(), WriteBatch()
         writes.waiters.fail(status)
         deferred.waiters.fail(status)
 
     def take_deferred_writes(self):
-        """As `take_writes`, for writes that wait until the cluster speaks a newer version, and that version."""
+        """Like `take_writes`, for writes that wait for a newer protocol version. Also returns that version."""
         cdef WriteBatch batch = self.deferred
         if not batch.entries.count:
             return None
@@ -368,18 +372,18 @@ cdef class Ingress:
 
     @property
     def reads_waiting(self):
-        """How many reads are open, of either batch."""
+        """The number of reads in both open batches."""
         return len(self.reads) + len(self.lease_reads)
 
     def take_reads(self):
-        """All open reads, also those that a leader lease could serve; None if there are none."""
+        """Remove and return all open reads, including lease reads; None if there are none."""
         if self.lease_reads.waiters.count:
             self.reads.merge(self.lease_reads)
             self.lease_reads = ReadBatch()
         return self.take_unleased_reads()
 
     def take_unleased_reads(self):
-        """The open reads that need a round of messages, or None if there are none."""
+        """Remove and return the open reads that need a ReadIndex round; None if there are none."""
         cdef ReadBatch batch = self.reads
         if not len(batch):
             return None
@@ -387,7 +391,7 @@ cdef class Ingress:
         return batch
 
     def take_lease_reads(self):
-        """The open reads that a leader lease may serve, or None if there are none."""
+        """Remove and return the open reads that a leader lease may serve; None if there are none."""
         cdef ReadBatch batch = self.lease_reads
         if not len(batch):
             return None
@@ -395,14 +399,14 @@ cdef class Ingress:
         return batch
 
     def reset_wake(self):
-        """Note that the node begins to run, so that the next request wakes it again."""
+        """Record that the node is starting to run, so that the next request wakes it again."""
         self.awake = self.clock_read = False
 
 
 cdef uint8_t* propose_as_user(
     Ingress ingress, WriteBatch batch, Sink sink, uint64_t request_id, const Operation* operation, Py_ssize_t nbytes,
 ) except? NULL:
-    """Propose an ENTRY_AS_USER. Return the space for its command, or NULL if the request was refused."""
+    """Propose an ENTRY_AS_USER. Returns the space for its command, or NULL if the request was rejected."""
     cdef bytes user = sink.grants.user
     cdef Py_ssize_t user_bytes = len(user)
     cdef uint8_t* entry = ingress.propose(
@@ -432,7 +436,7 @@ cdef int write_when_confirmed(Ingress ingress, Sink sink, uint64_t request_id, u
 cdef int read_stale(
     Ingress ingress, Sink sink, uint64_t request_id, const uint8_t* key, Py_ssize_t key_bytes,
 ) except -1:
-    """Answer a stale read at once, unless its record is on the disk."""
+    """Serve a stale read immediately, or after a disk read if its record is not in memory."""
     cdef bint blocking = ingress.table.blocking
     ingress.table.blocking = False
     try:

@@ -1,21 +1,21 @@
-"""How much one user, or one address, may ask of this node: so many requests in a second, and so many at a time.
+"""The limits of one user or address on this node: requests per second, and requests in flight.
 
-All connections of a user share one `RateLimiter`, and so do those of an address. Credit for requests grows with the time,
-up to that of a second, and each request takes one. So a request costs a few additions, and no timer runs.
+All connections of a user share one `RateLimiter`, as do all connections from an address. The rate limit is a token
+bucket that holds one second of requests. A request costs a few additions, and no timer runs.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
 
 from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 
-cdef uint64_t TOKEN = 1_000_000           # request: what a microsecond is of a second, so that nothing is rounded
+cdef uint64_t TOKEN = 1_000_000  # one request; the number of microseconds per second, so that refills are exact
 
 RATE_LIMITED_MESSAGE = (
     b"rate limit exceeded for this user or address (limits.user_*, limits.address_*); nothing was done, retry later")
 
 
 cdef class RateLimiter:
-    """`per_s` requests in a second, and `in_flight` that have no answer yet; 0 stands for no limit."""
+    """Allows `per_s` requests per second and `in_flight` unanswered requests; 0 means unlimited."""
 
     def __init__(self, RequestStats stats not None, *, uint32_t per_s, uint32_t in_flight):
         self.stats = stats
@@ -43,22 +43,22 @@ cdef class RateLimiter:
 
     cdef void refill(self) noexcept:
         cdef uint32_t now_us = self.stats.counts.now_us
-        cdef uint32_t elapsed_us = now_us - self.refilled_us         # the clock goes round in an hour
+        cdef uint32_t elapsed_us = now_us - self.refilled_us         # the clock wraps every 71 minutes
         self.tokens = min(self.per_s * TOKEN, self.tokens + elapsed_us * self.per_s)
         self.refilled_us = now_us
 
     def acquire(self):
-        """One more request, from Python. False if it has to be refused. Either way, `release` has to follow."""
+        """Count a request. Returns False if it must be rejected. Call `release` afterwards in either case."""
         read_clock(&self.stats.counts)
         return self.begin()
 
     def release(self):
-        """A request has its answer."""
+        """Record that a request was answered."""
         self.end()
 
     @property
     def is_idle(self):
-        """Whether nothing of what was asked matters any more."""
+        """Whether no request is in flight and the bucket is full, so that the limiter can be discarded."""
         if self.per_s:
             read_clock(&self.stats.counts)
             self.refill()

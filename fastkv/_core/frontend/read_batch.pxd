@@ -1,4 +1,4 @@
-# The reads of one turn of the loop. See read_batch.pyx.
+# The reads of one event-loop iteration. See read_batch.pyx.
 
 from libc.stdint cimport uint8_t
 
@@ -10,9 +10,9 @@ cdef class ReadBatch:
     cdef WriteBuffer keys               # u16 length | key, one for each waiter
     cdef Waiters waiters
     cdef list tasks                     # (serve, fail) of reads that are not point reads
-    cdef Py_ssize_t served              # how many waiters have their answers, where that is not all
-    cdef Py_ssize_t served_bytes        # of `keys`
-    cdef bint stopped                   # the next one waited for the disk
+    cdef Py_ssize_t served              # waiters already handled, if `serve` could not finish
+    cdef Py_ssize_t served_bytes        # the corresponding offset in `keys`
+    cdef bint stopped                   # the next waiter had to wait for a disk read
 
     cdef int merge(self, ReadBatch other) except -1
     cdef const uint8_t* requeue(self, const Waiter* waiter, Py_ssize_t key_at) except NULL

@@ -1,4 +1,4 @@
-"""The point reads of one turn, which one round of confirmation serves as a whole, and what waits for the same round."""
+"""The point reads of one event-loop iteration, and the other reads that wait for the same ReadIndex round."""
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
@@ -14,7 +14,7 @@ from fastkv._core.state.memtable cimport PREFETCH_BATCH, hash_key
 from fastkv._core.state.store_lookup import WouldBlock
 
 cdef enum:
-    LEASE_OFFSET = 24                   # in a record
+    LEASE_OFFSET = 24                   # of the lease field in a record
 
 
 cdef class ReadBatch:
@@ -31,7 +31,7 @@ cdef class ReadBatch:
         return self.waiters.count + len(self.tasks)
 
     cdef int merge(self, ReadBatch other) except -1:
-        """Take another batch's reads, to be served together with these."""
+        """Append the reads of another batch."""
         cdef Py_ssize_t i
         cdef Waiter* waiter
         self.keys.put(other.keys.data, other.keys.length)
@@ -42,11 +42,11 @@ cdef class ReadBatch:
         return 0
 
     def serve(self, Table table not None, uint64_t now_ms=0):
-        """Answer every read from the state as it is now.
+        """Answer every read from the current state.
 
-        False where it has to go on later: a record is on the disk, and `table.fetch_queue` has the keys to fetch; or keys
-        are due by `now_ms`, and the log has not ended them yet. They are not shown any more, and not called gone before
-        all nodes agree.
+        Returns False if it must be called again later, for one of two reasons. A record is on disk, and
+        `table.fetch_queue` has the keys to fetch. Or a key has expired by `now_ms`, and the log has not deleted it yet:
+        such a key must neither be returned nor be reported missing before all nodes agree.
         """
         cdef const uint8_t* at = self.keys.data + self.served_bytes
         cdef const uint8_t* record = NULL
@@ -55,7 +55,7 @@ cdef class ReadBatch:
         cdef uint16_t key_bytes
         cdef Waiter* waiter
         self.waiters.update_clock()
-        table.blocking = self.stopped        # that one has been fetched
+        table.blocking = self.stopped       # the record that stopped the last call has been fetched
         try:
             for i in range(self.served, count):
                 if not i % PREFETCH_BATCH:
@@ -89,7 +89,7 @@ cdef class ReadBatch:
         return self.waiters.count == count
 
     cdef const uint8_t* requeue(self, const Waiter* waiter, Py_ssize_t key_at) except NULL:
-        """Have a read wait behind all others. Answers where its key stands, because the keys may have moved."""
+        """Move a read to the end of the batch. Returns the address of its original key, as `keys` may have moved."""
         cdef Py_ssize_t nbytes = 2 + load_u16(self.keys.data + key_at)
         cdef uint8_t* copy = self.keys.extend(nbytes)
         memcpy(copy, self.keys.data + key_at, nbytes)
@@ -97,7 +97,7 @@ cdef class ReadBatch:
         return self.keys.data + key_at
 
     def fail(self, uint16_t status):
-        """Answer every read with an error."""
+        """Fail every remaining read with `status`."""
         self.waiters.fail(status, self.served)
         for _, fail in self.tasks:
             fail(status)
@@ -109,7 +109,7 @@ cdef inline bint is_expired(const uint8_t* record, uint64_t now_ms) noexcept nog
 
 
 cdef int prefetch_batch(Table table, const uint8_t* at, int count) except -1:
-    """Approach `count` keys, each behind its length, that are about to be looked up."""
+    """Prefetch the index entries of `count` length-prefixed keys that are about to be looked up."""
     cdef uint32_t[PREFETCH_BATCH] hashes
     cdef int i
     if count == 1:

@@ -1,14 +1,14 @@
-"""The memory of a connection that bytes arrive in, and that requests are cut from in place.
+"""A connection's receive buffer, in which requests are parsed in place.
 
-The reader owns the memory that the socket receives into (asyncio.BufferedProtocol): `get_buffer` hands out its free
-tail, `received` says how much of it was filled, a subclass takes from the front, and `compact` moves the rest there.
+The reader owns the memory that the socket receives into (asyncio.BufferedProtocol). `get_buffer` returns the free tail,
+`received` records how much of it was filled, a subclass consumes from the front, and `compact` moves the remainder to
+the front.
 
-Memory is held only while there is something in it. A connection that says nothing costs none, however much it said
-before; and since the allocator hands the same block out again, busy connections in effect share the blocks they
-receive into. What is held is bounded by what was received.
+Memory is held only while it contains unconsumed bytes, and is bounded by the bytes received. An idle connection holds
+none. Because the allocator reuses the freed block, busy connections in effect share their buffers.
 
-The memory is a bytearray that is replaced and never resized. Event loops keep a view of it while they call us back;
-the view keeps its bytearray alive, so that nothing here has to know when the loop is done with it.
+The memory is a bytearray that is replaced, never resized. The event loop keeps a view of it during callbacks; that view
+keeps the old bytearray alive, so this code need not know when the loop has released it.
 """
 
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_FromStringAndSize
@@ -18,13 +18,13 @@ from libc.string cimport memcpy, memmove
 
 
 cdef class RecvBuffer:
-    """What has been received and is not taken yet."""
+    """Bytes that were received and not yet consumed."""
 
     cdef int reserve(self) except -1:
         raise NotImplementedError(type(self).__name__)
 
     cdef int ensure_capacity(self, Py_ssize_t nbytes) except -1:
-        """Have memory for so many bytes, what has been received included."""
+        """Grow the buffer to at least `nbytes`, including the bytes already received."""
         cdef bytearray larger
         if self.capacity < nbytes:
             larger = PyByteArray_FromStringAndSize(NULL, nbytes)
@@ -37,7 +37,7 @@ cdef class RecvBuffer:
         return 0
 
     cpdef object received(self, Py_ssize_t nbytes):
-        """`nbytes` of the memory handed out last have been filled. ValueError where there was less of it."""
+        """Record that `nbytes` of the last `get_buffer` were filled. Raises ValueError if that buffer was smaller."""
         if not 0 <= nbytes <= self.capacity - self.end:
             raise ValueError(f"invalid receive count {nbytes}: the buffer has {self.capacity - self.end} bytes free")
         self.end += nbytes
@@ -56,14 +56,14 @@ cdef class RecvBuffer:
         self.end = rest
 
     cpdef object get_buffer(self, Py_ssize_t hint=-1):
-        """Writable memory to receive into: what asyncio.BufferedProtocol.get_buffer returns, whatever the hint."""
+        """Return writable memory to receive into, as asyncio.BufferedProtocol.get_buffer does. Ignores `hint`."""
         self.reserve()
         if self.view is None:
             self.view = PyMemoryView_FromObject(self.memory)
         return self.view[self.end:] if self.end else self.view
 
     def feed(self, const uint8_t[::1] data not None):
-        """Take bytes that were received elsewhere; answers as the subclass's `frames` does."""
+        """Append bytes that were received elsewhere, and return the subclass's `frames`."""
         cdef Py_ssize_t at = 0, part
         cdef list frames = []
         while at < data.shape[0]:
@@ -77,10 +77,10 @@ cdef class RecvBuffer:
 
     @property
     def pending_bytes(self):
-        """How much has been received that was not taken yet."""
+        """The number of bytes received and not yet consumed."""
         return self.end - self.start
 
     @property
     def held_bytes(self):
-        """The memory that is held."""
+        """The size of the allocated buffer."""
         return self.capacity

@@ -1,20 +1,20 @@
-"""One connection of a Redis client: its commands are done one after the other, as far as anybody can tell.
+"""A Redis client's connection. Its commands appear to execute strictly in order.
 
-The plainest commands (`redis_fast_path.pyx`) go straight into the ingress, with no Python object for the command, and so into the
-same batches as everybody's. All others go to the owner, one at a time, as Python calls.
+Fast-path commands (`redis_fast_path.pyx`) go directly to the ingress, without a Python object per command, and join the
+same batches as all other requests. The remaining commands are passed to the owner one at a time, as Python calls.
 
-Clients write `SET x`, `GET x` in one go, and expect the new value. The batches of a node have no order among each
-other, but the commands of one batch do. So all plain commands of a connection that are under way are in one batch. The
-next command waits in the memory that it was received into until these are answered.
+Clients pipeline `SET x`, `GET x` and expect the new value. A node's batches are not ordered among each other, but the
+commands within a batch are. So all in-flight fast-path commands of a connection belong to one batch, and the next
+command waits in the receive buffer until they are answered.
 
 Many clients send a whole pipeline before they read, and resend it if sending blocks. So the connection keeps receiving
 while commands wait, up to `pipeline_limit_bytes`. If the client still reads nothing then, the connection *rejects* its
 backlog: it only counts the commands, and replies with an error for each once the client reads (docs/adr/0047).
 
-A connection that has chosen stale reads still sees its own writes. A follower may answer a write before it has applied
-it, so reads behind a write are linearizable until one of them is answered.
+A connection that uses stale reads still reads its own writes. A follower may answer a write before applying it, so
+reads after a write are linearizable until one of them is answered.
 
-What keeps clients from repeating a write by themselves is explained in `api/redis/errors.py`.
+`api/redis/errors.py` explains how clients are kept from retrying a write automatically.
 """
 
 from asyncio import get_running_loop
@@ -37,8 +37,8 @@ from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMIT
 from fastkv._core.frontend.resp import RespProtocolError
 
 cdef enum:
-    MAX_WRITE_BYTES = 1 << 18         # of writes of a connection under way: a pipeline waits, and is not refused
-    INITIAL_VALUE_BYTES = 1 << 18    # what is expected of a value before one was seen
+    MAX_WRITE_BYTES = 1 << 18         # in flight per connection; a longer pipeline waits instead of being rejected
+    INITIAL_VALUE_BYTES = 1 << 18    # the assumed value size before any value was read
     MAX_IN_FLIGHT = 1 << 12         # GETs and PINGs without a reply
     SLICE_BYTES = 1 << 18           # of a backlog, handled before other connections are served
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
@@ -53,44 +53,44 @@ cdef bytes SHUTTING_DOWN = b"-NOTDONE the node is shutting down; try another nod
 
 
 cdef class RedisConnection(BaseConnection):
-    """A connection of a Redis client. `owner` is told of what is not plain:
+    """A Redis client's connection. Everything off the fast path is passed to `owner`:
 
     * `connection_made(connection)`, `connection_lost(connection)`;
-    * `command(connection, arguments)`: the owner does it and calls `finish_command`;
-    * `command(connection, arguments, status)`: the same for a command that exceeds a limit, which the owner refuses;
+    * `command(connection, arguments)`: the owner executes the command and calls `finish_command`;
+    * `command(connection, arguments, status)`: the same for a command that exceeds a limit, which the owner rejects;
     * `rejected(connection, name)`: commands were rejected; `name` is the last of TRANSACTION_COMMANDS among them;
-    * `encode_error(status, text)`: the owner answers the bytes that say so;
-    * `protocol_error(connection, text)`: what came is no request. The owner answers the last bytes that the client gets.
+    * `encode_error(status, text)`: the owner returns the encoded error reply;
+    * `protocol_error(connection, text)`: the input is invalid; the owner returns the last bytes to send.
     """
 
     cdef RequestReader reader
     cdef Ingress ingress
     cdef object owner
-    cdef bint busy                      # a command is with the owner
-    cdef bint closing                   # nothing more is taken
+    cdef bint busy                      # the owner is executing a command
+    cdef bint closing                   # no more commands are dispatched
     cdef bint draining                 # the connection is closed once the backlog is rejected
     cdef bint yielded                   # a slice was used up, and `_resume` is scheduled
     cdef bint holding                   # a LOADING reply is held back, and `_release` is scheduled
-    cdef bint eof                 # the client has said that nothing more will come
-    cdef bint fast_path                     # plain commands are done without the owner
-    cdef bint stale                     # reads may be answered from what this node has
-    cdef public bint wrote              # it has written something that this node may not have applied yet
-    cdef bint pipelined                 # the client has sent several commands without waiting for an answer
+    cdef bint eof                 # the client has shut down its sending side
+    cdef bint fast_path                     # fast-path commands bypass the owner
+    cdef bint stale                     # reads may be served from this node's local state
+    cdef public bint wrote              # the client made a write that this node may not have applied yet
+    cdef bint pipelined                 # the client has sent several commands without waiting for a reply
     cdef Py_ssize_t burst_bytes         # received since the connection was last idle
     cdef Py_ssize_t stall_bytes         # the backlog at the last `on_stall`
     cdef Py_ssize_t pipeline_limit_bytes
     cdef bytes rejection                # the reply to each command while the backlog is rejected; otherwise None
     cdef uint64_t rejected              # how many such replies are still to be sent
     cdef bytes rejected_name            # see `owner.rejected`
-    cdef uint8_t protocol               # 2 or 3
-    cdef object batch                   # the node's that has the plain commands under way
-    cdef Py_ssize_t batch_bytes         # how long these are, with the answers that are expected
+    cdef uint8_t protocol               # RESP version: 2 or 3
+    cdef object batch                   # the ingress batch that holds the in-flight fast-path commands
+    cdef Py_ssize_t batch_bytes         # their size, including the expected replies
     cdef bint batch_reads               # whether they are reads
     cdef int batch_ticks                # how often `tick` has found them unanswered
-    cdef Py_ssize_t value_bytes        # how long the next value may be, after those before
-    cdef uint64_t dispatched                 # how many commands have been taken
-    cdef uint64_t replied              # how many of them have their answers in `out`, or sent
-    cdef dict out_of_order                     # answers that have to wait for others, by their commands' numbers
+    cdef Py_ssize_t value_bytes        # estimated size of the next value, from recent values
+    cdef uint64_t dispatched                 # number of commands dispatched
+    cdef uint64_t replied              # how many of them have their replies in `out`, or sent
+    cdef dict out_of_order                     # replies that wait for earlier ones, by command number
     cdef Py_ssize_t out_of_order_bytes         # their total length
 
     def __init__(
@@ -109,7 +109,7 @@ cdef class RedisConnection(BaseConnection):
         self.batch, self.batch_bytes = None, 0
         self.value_bytes = INITIAL_VALUE_BYTES
 
-    # -- what asyncio calls ------------------------------------------------------------------------------------------
+    # -- asyncio callbacks ---------------------------------------------------------------------------------------------
 
     def connection_made(self, transport):
         self.open(transport)
@@ -135,12 +135,12 @@ cdef class RedisConnection(BaseConnection):
         self.process_commands()
 
     def eof_received(self):
-        """Go on if there are answers to come: whoever says all at once, as `printf … | nc` does, waits for them."""
+        """Stay open while replies are pending: a client such as `printf … | nc` half-closes and then reads them."""
         self.eof = True
         return self.direct and (self.replied != self.dispatched or self.has_backlog())
 
     def pause_writing(self):
-        """Take nothing more, because the other side does not read its answers."""
+        """Stop dispatching commands, because the client is not reading its replies."""
         self.output_full = True
 
     def resume_writing(self):
@@ -161,7 +161,7 @@ cdef class RedisConnection(BaseConnection):
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def feed(self, const uint8_t[::1] data not None):
-        """Take what was received before the connection was known to be a Redis client's."""
+        """Process bytes that were received before the connection was identified as a Redis client."""
         cdef Py_ssize_t at = 0, part
         while at < data.shape[0] and not self.closing:
             room = self.reader.get_buffer()
@@ -171,8 +171,8 @@ cdef class RedisConnection(BaseConnection):
             at += part
 
     cdef int process_commands(self) except -1:
-        """Take the commands that may be done now."""
-        if not self.ingress.clock_read:      # once a turn: all that is asked in it counts from then
+        """Dispatch the commands that can run now."""
+        if not self.ingress.clock_read:      # once per loop iteration: its requests share one timestamp
             self.ingress.clock_read = True
             read_clock(&self.stats.counts)
         try:
@@ -193,7 +193,7 @@ cdef class RedisConnection(BaseConnection):
         return 0
 
     cdef int dispatch_backlog(self) except -1:
-        """Take commands until one has to wait, or the slice is used up."""
+        """Dispatch commands until one has to wait, or the slice is used up."""
         cdef Py_ssize_t left = SLICE_BYTES
         while not self.closing and self.has_next() and not (self.busy or self.output_full or self.yielded):
             if left <= 0:
@@ -243,13 +243,16 @@ cdef class RedisConnection(BaseConnection):
         self.process_commands()
 
     cdef bint has_next(self) except -1:
-        """Whether a whole command is there. How long it may be is not known while the client may be signing in."""
+        """Return whether a complete command is buffered.
+
+        Nothing is parsed while the client may be authenticating, because the size limit depends on the result.
+        """
         # Closing the connection after an oversized request would make the client resend the commands before it.
         self.reader.skips = self.dispatched > 0 and not self.reader.unauthenticated
         return not (self.busy and self.reader.unauthenticated) and self.reader.next()
 
     cdef bint has_backlog(self) noexcept:
-        """Return whether a command has been received that is neither taken nor answered."""
+        """Return whether a command has been received that is neither dispatched nor answered."""
         return self.reader.complete or self.rejection is not None
 
     cdef bint is_backlog_full(self) noexcept:
@@ -259,7 +262,7 @@ cdef class RedisConnection(BaseConnection):
         return self.reader.complete and self.reader.end - self.reader.start > self.pipeline_limit_bytes
 
     cdef bint dispatch(self) except -1:
-        """Have the next command done. False if it has to wait for those that are under way."""
+        """Dispatch the next command. Returns False if it must wait for the commands in flight."""
         cdef bint idle = self.replied == self.dispatched
         cdef FastCommand fast
         cdef list arguments
@@ -311,7 +314,7 @@ cdef class RedisConnection(BaseConnection):
         elif reads and self.stale and idle and not self.wrote:
             self.ingress.read_key(self, number, Consistency.STALE_READ, fast.command.key, fast.command.key_len)
             if self.out.length > self.output_limit_bytes:
-                self.send()         # the transport says if that is too much
+                self.send()         # the transport calls `pause_writing` if too much is unread
         elif reads:
             self.ingress.read_key(self, number, Consistency.LINEARIZABLE, fast.command.key, fast.command.key_len)
         else:
@@ -328,18 +331,18 @@ cdef class RedisConnection(BaseConnection):
         return self.ingress.write(self, number, operation_by_opcode(Opcode.TXN), puts.data, puts.length)
 
     cdef int reply_rate_limited(self, uint64_t number, uint8_t opcode) except -1:
-        """Answer that the user or the address asks for too much."""
+        """Reply that the user or address has exceeded its rate limit."""
         record_reply(&self.stats.counts, opcode, Status.OVERLOADED, self.stats.counts.now_us)
         self.end_request()
         return self.queue_reply(number, self.owner.encode_error(Status.OVERLOADED, _RATE_LIMITED_MESSAGE))
 
-    # -- answers -----------------------------------------------------------------------------------------------------
+    # -- replies -------------------------------------------------------------------------------------------------------
 
     cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1:
-        """Answer a plain command; its number is the request id."""
+        """Reply to a fast-path command. `request_id` is the command's number."""
         cdef WriteBuffer buffer
         if status == Status.OK and opcode == Opcode.GET and self.is_congested(self.out_of_order_bytes):
             status, body_bytes = Status.OVERLOADED, 0       # the values are far longer than `value_bytes` predicted
@@ -347,7 +350,7 @@ cdef class RedisConnection(BaseConnection):
         if self.in_flight:
             self.end_request()
         if self.transport is None or request_id < self.replied:
-            return 0                # whoever asked is gone, or was answered by `tick`
+            return 0                # the client has disconnected, or `tick` has already replied
         if opcode == Opcode.INCR and status == Status.VALUE_TOO_LARGE:
             self.queue_reply(request_id, b"-ERR increment or decrement would overflow\r\n")
             return self.mark_dirty()
@@ -369,7 +372,7 @@ cdef class RedisConnection(BaseConnection):
         return self.mark_dirty()
 
     cdef int queue_reply(self, uint64_t number, bytes data) except -1:
-        """Answer a command in its place."""
+        """Queue the reply to command `number`. A LOADING error is held back, or becomes NOTDONE in a pipeline."""
         if data.startswith(b"-LOADING "):
             if self.may_be_pipelined():
                 data = as_not_done(data)
@@ -391,13 +394,13 @@ cdef class RedisConnection(BaseConnection):
             self.flush()
 
     cdef int put_in_order(self, uint64_t number, bytes data) except -1:
-        """Append a reply to the output, or keep it until the replies before it are there."""
+        """Append a reply to the output, or keep it until the earlier replies are ready."""
         self.out_of_order_bytes += len(data) - len(self.out_of_order.get(number, b""))
         self.out_of_order[number] = data
         return self.write_ready_replies()
 
     cdef int write_ready_replies(self) except -1:
-        """Answer what has waited for others."""
+        """Move the replies that are next in order to the output."""
         cdef bytes data = self.out_of_order.pop(self.replied, None)
         while data is not None:
             self.out_of_order_bytes -= len(data)
@@ -411,7 +414,7 @@ cdef class RedisConnection(BaseConnection):
         return 0
 
     cdef int flush(self) except -1:
-        """Send, and go on with what has waited for these answers."""
+        """Send the buffered replies, then dispatch the commands that waited for them."""
         self.send()
         if self.replied == self.dispatched:
             self.batch = None
@@ -419,18 +422,18 @@ cdef class RedisConnection(BaseConnection):
         return 0
 
     cdef int send_and_maybe_close(self) except -1:
-        """Send what is answered, and close if that was the last."""
+        """Send the buffered replies, and close if no more will follow."""
         self.send()
         if self.replied == self.dispatched and (self.closing or self.eof and not self.has_backlog()):
             self.close()
         return 0
 
-    # -- the owner's side --------------------------------------------------------------------------------------------
+    # -- called by the owner -------------------------------------------------------------------------------------------
 
     def configure(
         self, caller, uint8_t protocol, RateLimiter address=None, *, bint fast_path, bint stale, bint unauthenticated,
     ):
-        """Whose commands they are, and how they are answered; whether plain ones are done without the owner."""
+        """Set the principal, the RESP version, the rate limiters and how commands are executed."""
         self.set_principal(caller)
         self.set_limiters(caller, address)
         self.protocol = protocol
@@ -448,7 +451,7 @@ cdef class RedisConnection(BaseConnection):
             self.process_commands()
 
     def tick(self, int timeout_ticks):
-        """Give up the plain commands that have been under way for so many calls of this."""
+        """Advance the timeout by one tick. Fast-path commands in flight for `timeout_ticks` ticks get an error."""
         if self.busy or self.holding or self.replied == self.dispatched:
             return
         self.batch_ticks += 1
@@ -459,13 +462,13 @@ cdef class RedisConnection(BaseConnection):
             self.flush()
 
     def push(self, bytes message not None):
-        """Tell the client something that it has not asked for just now."""
+        """Send an out-of-band message, such as a pub/sub push."""
         if self.transport is not None:
             self.out.put(<const uint8_t*><char*>message, len(message))
             self.send()
 
     def finish(self):
-        """Take no more commands, and close once all that were received have their replies."""
+        """Stop dispatching commands, and close once all that were received have their replies."""
         if self.has_backlog() and not self.closing:
             # Without these replies, a client would resend the part of its pipeline that was executed.
             self.rejection, self.draining = self.rejection or SHUTTING_DOWN, True
@@ -477,7 +480,7 @@ cdef class RedisConnection(BaseConnection):
             self.send_and_maybe_close()
 
     def close(self):
-        """Send what is answered, then close."""
+        """Send the buffered replies, then close."""
         self.closing = True
         if self.transport is not None:
             self.send()
@@ -485,7 +488,7 @@ cdef class RedisConnection(BaseConnection):
             self.transport.close()
 
     def abort(self):
-        """Close at once."""
+        """Close immediately."""
         self.closing = True
         if self.transport is not None:
             self.transport.abort()

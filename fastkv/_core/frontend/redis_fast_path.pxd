@@ -1,4 +1,4 @@
-# The plainest commands of Redis: what they are for the node, and how its answers sound. See redis_fast_path.pyx.
+# Translation of fast-path Redis commands to node requests, and of results to RESP. See redis_fast_path.pyx.
 
 from libc.stdint cimport uint8_t, uint16_t
 
@@ -9,18 +9,18 @@ from fastkv._core.operations cimport Command
 
 cdef struct FastCommand:
     Command command                 # points into the request and into `number`
-    uint8_t opcode                  # of the request that it is
-    uint8_t since                   # the version of the protocol that brought what it needs
+    uint8_t opcode                  # of the equivalent binary protocol request
+    uint8_t since                   # the protocol version that it needs
     uint8_t[8] number               # the argument of INCR
 
 
-# Whether a request is one of them and nothing is wrong with it; `out` says what it asks then.
+# Return whether a request is a valid fast-path command, and if so describe it in `out`.
 cdef bint parse_fast_command(
     const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit, FastCommand* out,
 ) noexcept nogil
-# The body of the transaction that such an MSET is. `out.command` says nothing about it.
+# Return the transaction body for a fast-path MSET, for which `out.command` is not set.
 cdef WriteBuffer encode_mset(const uint8_t* request, const Argument* arguments, Py_ssize_t count)
-# Writes the answer to what was done. `body` is the node's.
+# Write the RESP reply for a successful command. `body` is the node's result.
 cdef int write_fast_reply(
     WriteBuffer out, int protocol, uint8_t opcode, uint16_t status, const uint8_t* body, Py_ssize_t body_bytes,
 ) except -1

@@ -1,1 +1,1 @@
-"""The plainest commands of Redis, for the compiled connection: nothing here is for Python."""
+"""Fast-path Redis commands, used by the compiled connection. There is no Python interface."""

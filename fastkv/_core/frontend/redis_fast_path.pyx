@@ -1,9 +1,9 @@
-"""The plainest commands of Redis, as a connection does them by itself: each is one request to the node.
+"""The Redis commands that a connection executes without Python. Each maps to one request to the node.
 
     GET key · SET key value [EX seconds | PX milliseconds] · SETEX key seconds value · PSETEX key milliseconds value ·
     DEL key · INCR DECR key · INCRBY DECRBY key number · MSET key value … · PING
 
-Whatever is unusual about a command, a mistake included, is left to `api/redis`, which knows all words and options.
+A command with any other option, or with an error, is left to `api/redis`, which implements the full syntax.
 """
 
 from libc.stdint cimport INT64_MIN, int16_t, int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -22,20 +22,20 @@ from fastkv._core.state.leases cimport TTL_FLAG, is_valid_ttl
 
 cdef enum:
     MAX_NAME_BYTES = 8
-    MAX_MSET_PAIRS = 100                # of an MSET: each key is compared with all others
+    MAX_MSET_PAIRS = 100            # the duplicate check is quadratic
 
-cdef int64_t MAX_TTL_ARGUMENT = <int64_t>1 << 40        # far beyond what is possible, and no overflow in milliseconds
+cdef int64_t MAX_TTL_ARGUMENT = <int64_t>1 << 40        # far above any valid TTL; cannot overflow in milliseconds
 
 
 cdef struct Row:
     uint64_t name
     uint8_t opcode
-    uint8_t arguments               # the name included
-    int16_t factor                      # INCR and DECR add it; the others multiply their number with it
+    uint8_t arguments               # including the command name
+    int16_t factor                      # the sign of an increment, or milliseconds per TTL unit
 
 
 cdef inline uint64_t pack_name(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
-    """A name as a number, in small letters; 0 for one that is too long."""
+    """Pack a lowercased name into an integer. Returns 0 if the name is too long."""
     cdef uint64_t name = 0
     cdef Py_ssize_t i
     if nbytes > MAX_NAME_BYTES:
@@ -47,12 +47,12 @@ cdef inline uint64_t pack_name(const uint8_t* text, Py_ssize_t nbytes) noexcept 
 
 cdef enum:
     ROWS = 11
-    SET = 1                         # the rows
+    SET = 1                         # row indexes
     MSET = 10
 
 cdef Row[ROWS] TABLE
 TABLE[0] = Row(pack_name(b"get", 3), Opcode.GET, 2, 0)
-TABLE[SET] = Row(pack_name(b"set", 3), Opcode.PUT, 3, 0)            # or 5, with the time to live
+TABLE[SET] = Row(pack_name(b"set", 3), Opcode.PUT, 3, 0)            # or 5, with a TTL
 TABLE[2] = Row(pack_name(b"incr", 4), Opcode.INCR, 2, 1)
 TABLE[3] = Row(pack_name(b"decr", 4), Opcode.INCR, 2, -1)
 TABLE[4] = Row(pack_name(b"incrby", 6), Opcode.INCR, 3, 1)
@@ -80,7 +80,7 @@ cdef const Row* find_row(uint64_t name, Py_ssize_t count) noexcept nogil:
 cdef bint is_valid_mset(
     const uint8_t* request, const Argument* arguments, Py_ssize_t count, Py_ssize_t value_limit,
 ) noexcept nogil:
-    """Whether the arguments of MSET are keys and values that can be stored, and no key comes twice."""
+    """Return whether the keys and values of an MSET are valid and the keys are distinct."""
     cdef Py_ssize_t i, other
     for i in range(1, count, 2):
         if not 0 < arguments[i].nbytes <= MAX_KEY_BYTES or arguments[i + 1].nbytes > value_limit:
@@ -96,7 +96,7 @@ cdef WriteBuffer encode_mset(const uint8_t* request, const Argument* arguments, 
     cdef WriteBuffer out = WriteBuffer()
     cdef Py_ssize_t i
     out.put_u32(0)                  # a command without key and flags
-    out.put_u16(0)                  # see `txn_json.pyx`: no comparisons, the steps, none otherwise
+    out.put_u16(0)                  # see `txn_codec.pyx`: no comparisons, the steps, no else branch
     out.put_u16(<uint16_t>(count // 2))
     out.put_u32(0)
     for i in range(1, count, 2):
@@ -118,7 +118,7 @@ cdef bint parse_ttl(const uint8_t* text, Py_ssize_t nbytes, int64_t unit_ms, Com
 
 
 cdef inline int64_t ttl_unit_ms(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:
-    """What the option of a SET counts in, in milliseconds; 0 if that is no time to live."""
+    """Return the unit of a SET option in milliseconds, or 0 if it is not EX or PX."""
     cdef uint64_t name = pack_name(text, nbytes)
     return 1000 if name == EX else 1 if name == PX else 0
 
@@ -146,7 +146,7 @@ cdef bint parse_fast_command(
     command.kind = command.flags = 0
     command.key = request + arguments[1].at
     command.key_len = <uint16_t>arguments[1].nbytes
-    command.value = command.key     # which nobody reads: it has no length
+    command.value = command.key     # never read: the length is 0
     command.value_len = 0
     if row.opcode == Opcode.PUT:
         value = &arguments[3 if count == 4 else 2]
@@ -161,7 +161,7 @@ cdef bint parse_fast_command(
     if row.opcode == Opcode.INCR:
         if count == 3 and not read_strict_decimal(request + arguments[2].at, arguments[2].nbytes, &number):
             return False
-        if number == INT64_MIN:         # there is no such number without the sign
+        if number == INT64_MIN:         # cannot be negated
             return False
         out.since = STRICT_INCR_MIN_VERSION
         store_u64(out.number, <uint64_t>(number * row.factor))
@@ -173,7 +173,7 @@ cdef bint parse_fast_command(
 
 
 cdef int write_number(WriteBuffer out, uint8_t kind, int64_t number) except -1:
-    """A line with a number: an answer, or how long the next one is."""
+    """Write a RESP line with a number: an integer reply, or the length of a bulk string."""
     cdef uint8_t[24] line
     cdef size_t nbytes = 1 + write_decimal(number, line + 1)
     line[0] = kind

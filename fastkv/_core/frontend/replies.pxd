@@ -1,4 +1,4 @@
-# Where answers go: sinks, the waiters of a batch, and the outbox of sinks with something to send. See replies.pyx.
+# Reply delivery: sinks, the waiters of a batch, and the outbox of sinks with pending output. See replies.pyx.
 
 from cpython.object cimport PyObject
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -9,25 +9,25 @@ from fastkv._core.frontend.request_metrics cimport RequestStats
 
 cdef class Outbox:
     cdef list dirty
-    cdef readonly RequestStats stats           # of what the raw port answers; HTTP counts by itself
+    cdef readonly RequestStats stats           # for the compiled connections; HTTP keeps its own counts
 
     cdef int mark(self, Sink sink) except -1
 
 
 cdef class Sink:
     cdef Outbox outbox
-    cdef RequestStats stats                    # the outbox's
+    cdef RequestStats stats                    # shared with the outbox
     cdef bint marked
-    cdef readonly object caller         # who asks, as the service names callers
-    cdef Grants grants                  # the keys that they may touch; None where everybody may touch all
+    cdef readonly object caller         # the principal, as defined by the service layer
+    cdef Grants grants                  # the principal's key permissions; None if unrestricted
 
-    # Takes one answer, to what was asked at `received_us`: the body is head followed by body, either of which may be empty
-    # (NULL, 0).
+    # Accept the reply to a request that arrived at `received_us`. The payload is `head` followed by `body`; either may
+    # be empty (NULL, 0).
     cdef int write_reply(
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, uint32_t received_us,
         const uint8_t* head, Py_ssize_t head_bytes, const uint8_t* body, Py_ssize_t body_bytes,
     ) except -1
-    # Sends what has been answered since the last flush.
+    # Send the replies written since the last flush.
     cdef int flush(self) except -1
     cdef int mark_dirty(self) except -1
     cdef int set_principal(self, caller) except -1
@@ -40,8 +40,7 @@ cdef class CallbackSink(Sink):
     cdef object on_error
 
 
-# One request that waits: who asked, under which id, and when by the tally's clock. The sink is owned (a counted
-# reference).
+# A request that awaits its reply. `received_us` is on the clock of `RequestStats`. `sink` is an owned reference.
 cdef struct Waiter:
     PyObject* sink
     uint64_t request_id
@@ -55,5 +54,5 @@ cdef class Waiters:
     cdef Py_ssize_t capacity
 
     cdef int add(self, Sink sink, uint64_t request_id, uint8_t opcode, uint32_t received_us) except -1
-    # The clock is looked at: whoever is answered next is answered now.
+    # Read the clock before a batch of replies is written.
     cdef void update_clock(self) noexcept

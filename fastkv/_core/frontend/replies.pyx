@@ -1,8 +1,8 @@
-"""Answers on their way back: who waits for what, and one flush for each sink and commit.
+"""Reply delivery: which request waits for which result, with one flush per sink and commit.
 
-A request leaves no Python object behind while it waits: a waiter is a slot of a C array beside the batch that the
-request is in. When the batch has been applied, `Waiters.deliver` walks results and waiters side by side and writes
-each answer into its sink's buffer; the outbox then flushes every sink once, however many answers it got.
+A waiting request needs no Python object: a waiter is a slot in a C array that parallels the request's batch. Once the
+batch is applied, `Waiters.deliver` pairs results with waiters and writes each reply to its sink's buffer. The outbox
+then flushes each sink once, however many replies it received.
 """
 
 from cpython.object cimport PyObject
@@ -19,11 +19,11 @@ from fastkv._core.frontend.request_metrics cimport RequestStats, read_clock
 
 
 cdef enum:
-    MAX_SINKS_PER_FLUSH = 1024            # a send each: some 10 ms, well below any election timeout
+    MAX_SINKS_PER_FLUSH = 1024            # one send each: about 10 ms, well below any election timeout
 
 
 cdef class Outbox:
-    """The sinks that have answers to send. Flushed once for each turn of the node."""
+    """The sinks that have replies to send. Flushed each time the node runs."""
 
     def __cinit__(self):
         self.dirty = []
@@ -34,9 +34,10 @@ cdef class Outbox:
         return 0
 
     def flush(self):
-        """Send what has been answered, also during the flush. True where that is not all of it: flush again soon.
+        """Send pending replies, including those written during the flush. Returns True if some remain.
 
-        Thousands of connections with an answer each would make the turn of the loop longer than a heartbeat.
+        The work per call is bounded, because thousands of connections would block the loop for longer than a heartbeat
+        interval. If True is returned, flush again soon.
         """
         cdef Py_ssize_t left = MAX_SINKS_PER_FLUSH
         cdef list sinks
@@ -55,7 +56,7 @@ cdef class Outbox:
 
 
 cdef class Sink:
-    """A receiver of answers. Subclasses implement `write_reply` and `flush`; `write_reply` calls `mark_dirty`."""
+    """A receiver of replies. Subclasses implement `write_reply`, which must call `mark_dirty`, and `flush`."""
 
     def __init__(self, Outbox outbox not None, caller=None):
         self.set_principal(caller)
@@ -87,9 +88,9 @@ cdef class Sink:
         self, uint64_t request_id, uint8_t opcode, uint16_t status, uint8_t flags, const uint8_t[::1] body not None,
         received_us=None,
     ):
-        """Answer one request from Python, off the hot path.
+        """Reply to one request from Python, off the hot path.
 
-        `received_us` is what the tally's clock said when the request came; left out where it is answered on the spot.
+        `received_us` is the value of `RequestStats.now_us` when the request arrived. Omit it for an immediate reply.
         """
         cdef const uint8_t* at = &body[0] if body.shape[0] else NULL
         cdef uint32_t started_us
@@ -99,11 +100,11 @@ cdef class Sink:
 
 
 cdef class CallbackSink(Sink):
-    """Answers for callers inside the process, such as the HTTP face.
+    """A sink for callers inside the process, such as the HTTP API.
 
-    A caller takes an id with `expect(deliver)`; `deliver(status, flags, revision, payload)` is called once, from
-    `flush`, so that no callback ever runs in the middle of an apply. An exception of a callback goes to `on_error` and
-    does not reach the others.
+    A caller gets a request id from `expect(deliver)`. `deliver(status, flags, revision, payload)` is called once, from
+    `flush`, so that no callback runs in the middle of an apply. An exception from a callback is passed to `on_error`
+    and does not affect the other callbacks.
     """
 
     def __init__(self, Outbox outbox not None, on_error, caller=None):
@@ -114,7 +115,7 @@ cdef class CallbackSink(Sink):
         self.on_error = on_error
 
     def expect(self, deliver):
-        """An id under which `deliver` will be called once."""
+        """Register `deliver` for one reply, and return the request id to use."""
         self.last_id += 1
         self.callbacks[self.last_id] = deliver
         return self.last_id
@@ -125,7 +126,7 @@ cdef class CallbackSink(Sink):
     ) except -1:
         cdef uint64_t revision = 0
         cdef bytes payload
-        if head_bytes == 8:         # the revision of a write, or the oldest one that a read can go back to
+        if head_bytes == 8:         # the revision of a write, or the oldest readable revision
             revision = load_u64(head)
             head_bytes = 0
         payload = (<char*>head)[:head_bytes] if head_bytes else b""
@@ -146,7 +147,7 @@ cdef class CallbackSink(Sink):
 
 
 cdef class Waiters:
-    """The requests of one batch, in the batch's order."""
+    """The requests of one batch, in batch order."""
 
     def __cinit__(self):
         self.items = NULL
@@ -186,7 +187,7 @@ cdef class Waiters:
             read_clock(&(<Sink>self.items[0].sink).stats.counts)
 
     def deliver(self, const uint8_t[::1] results not None, Py_ssize_t start, uint8_t extra_flags=0):
-        """Answer waiters `start`, `start + 1`, … with the results of their commands."""
+        """Reply to waiters `start`, `start + 1`, … with the results of their commands."""
         cdef Py_ssize_t count = count_results(results)
         cdef const uint8_t* at = &results[0] if count else NULL
         cdef const uint8_t* result
@@ -208,13 +209,13 @@ cdef class Waiters:
                     waiter.request_id, waiter.opcode, status, 0, waiter.received_us,
                     NULL, 0, <const uint8_t*><char*>text, len(text))
                 continue
-            # Each of OK, KEY_NOT_FOUND and PRECONDITION_FAILED carries the revision that explains it.
+            # OK, KEY_NOT_FOUND and PRECONDITION_FAILED each carry a revision.
             (<Sink>waiter.sink).write_reply(
                 waiter.request_id, waiter.opcode, status, result[2] | extra_flags, waiter.received_us,
                 result + 8, 8, result + RESULT_BYTES, load_u32(result + 4))
 
     def fail(self, uint16_t status, Py_ssize_t start=0):
-        """Answer the waiters from `start` on with an error and its standing text."""
+        """Reply to the waiters from `start` onward with an error status and its default message."""
         cdef bytes text = MESSAGES.get(status, b"")
         cdef Py_ssize_t i
         cdef Waiter* waiter
@@ -227,7 +228,7 @@ cdef class Waiters:
 
 
 cpdef Py_ssize_t count_results(const uint8_t[::1] results) except -1:
-    """How many results there are, one after the other: see `state/result.pxd`. ValueError where they end within one."""
+    """Count consecutive encoded results (see `state/result.pxd`). Raises ValueError if the last is truncated."""
     cdef Py_ssize_t at = 0, count = 0
     while at + RESULT_BYTES <= results.shape[0]:
         at += RESULT_BYTES + <Py_ssize_t>load_u32(&results[at + 4])
@@ -245,8 +246,7 @@ cdef bytes TXN_TOO_LARGE_MESSAGE = (
     b" nothing was changed" % (MAX_STEPS, MAX_DEPTH, MAX_TXN_RESULT_BYTES >> 20))
 
 
-# What a person reads beside the code. The texts of requests that are wrong in themselves stand here as well, so that
-# every face of the node says the same.
+# The default message for each error status. Validation errors are included, so that all protocols use the same text.
 cdef dict MESSAGES = {
     Status.INVALID_KEY: b"invalid key: length must be 1 to %d bytes" % MAX_KEY_BYTES,
     Status.KEY_TOO_LARGE: b"key too large: the limit is %d bytes" % MAX_KEY_BYTES,
@@ -283,10 +283,10 @@ cdef dict MESSAGES = {
 }
 
 
-# What a request can only be told once it has been applied.
+# The only cause of INVALID_REQUEST that is detected when a command is applied.
 cdef bytes KEY_REUSED_MESSAGE = b"the idempotency key was already used for another command; nothing was changed"
 
 
 def status_message(uint16_t status):
-    """The standing text of an error status, UTF-8."""
+    """Return the default message of an error status in UTF-8; empty if it has none."""
     return MESSAGES.get(status, b"")

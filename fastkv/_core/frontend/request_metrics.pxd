@@ -1,4 +1,4 @@
-# What has been answered, counted in plain C as it is answered. See request_metrics.pyx.
+# Request counters and latency histograms in plain C. See request_metrics.pyx.
 
 from libc.stdint cimport int32_t, uint8_t, uint16_t, uint32_t, uint64_t
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
@@ -13,36 +13,36 @@ cdef extern from *:
     const uint32_t* LIMITS_US "FASTKV_TALLY_BOUNDS_US"
 
 cdef enum:
-    BOUNDS = 16             # upper bounds of a histogram's buckets
-    BUCKETS = 17            # one more for what is above them
-    OPCODES = 64            # what a client may ask is below; the rest counts as opcode 0
-    STATUSES = 64           # what a node may answer is below; the rest counts as the last
+    BOUNDS = 16             # number of finite histogram bounds
+    BUCKETS = 17            # including the overflow bucket
+    OPCODES = 64            # client opcodes are below this; others are counted as opcode 0
+    STATUSES = 64           # statuses are below this; others are counted as the last one
 
 
-# One clock for all: it is read into `now_us` once for a turn of the loop and once for a batch of answers, never for an
-# operation. It counts microseconds and goes round in 71 minutes, so that it fits beside whoever waits.
+# The clock is cached in `now_us`: it is read once per event-loop iteration and once per batch of replies, never per
+# operation. It has 32 bits, to fit in a `Waiter`, and so wraps every 71 minutes.
 cdef struct Counts:
     uint64_t[64][64] replies           # by opcode and status
     uint64_t[64][17] latency_buckets               # by opcode and bucket
-    uint64_t[64] latency_sum_us                # the sums
+    uint64_t[64] latency_sum_us                # by opcode
     uint32_t now_us
-    uint32_t last_us                    # the duration counted last, and its bucket: a batch's are often all the same
+    uint32_t last_us                    # the last latency and its bucket: those of a batch are often equal
     uint32_t last_bucket
 
 
 cdef inline void read_clock(Counts* counts) noexcept nogil:
-    """What arrives or is answered from here on does so now."""
+    """Refresh the cached clock."""
     cdef timespec now
     clock_gettime(CLOCK_MONOTONIC, &now)
     counts.now_us = <uint32_t>(<uint64_t>now.tv_sec * 1000000 + <uint64_t>now.tv_nsec // 1000)
 
 
 cdef inline void record_reply(Counts* counts, uint8_t opcode, uint16_t status, uint32_t received_us) noexcept nogil:
-    """One answer, to what was asked when the clock said `received_us`."""
+    """Count the reply to a request that arrived at `received_us`."""
     cdef uint32_t took_us = counts.now_us - received_us
     cdef uint32_t bucket = 0
     if <int32_t>took_us < 0:
-        took_us = 0                     # asked after the clock was looked at last
+        took_us = 0                     # the request is newer than the cached clock
     if opcode >= OPCODES:
         opcode = 0
     if status >= STATUSES:

@@ -1,8 +1,8 @@
-"""How many requests were answered, with what, and after how long: counted on the hot path without a Python object.
+"""Request counters and latency histograms, updated on the hot path without Python objects.
 
-A connection counts each answer as it writes it, into arrays indexed by opcode, status and bucket: a few nanoseconds.
-The duration runs from the turn of the loop in which a request was read to the answer's place in the output buffer. Who
-scrapes the metrics reads the arrays.
+A connection counts each reply as it writes it, in arrays indexed by opcode, status and bucket, which takes a few
+nanoseconds. Latency is measured from the event-loop iteration that read the request until the reply is in the output
+buffer. A metrics scrape reads the arrays.
 """
 
 from libc.string cimport memset
@@ -11,26 +11,26 @@ BOUNDS_S = tuple([LIMITS_US[i] / 1e6 for i in range(BOUNDS)])
 
 
 cdef class RequestStats:
-    """The answers of one node's raw port."""
+    """Reply counts and latencies of a node's compiled connections."""
 
     def __cinit__(self):
         memset(&self.counts, 0, sizeof(Counts))
 
     @property
     def now_us(self):
-        """When the requests of this turn came: what the clock showed when it was last looked at."""
+        """The cached clock, which is the arrival time of the current iteration's requests."""
         return self.counts.now_us
 
     def update_clock(self):
-        """Look at the clock: what is counted from here on is answered now."""
+        """Refresh the cached clock."""
         read_clock(&self.counts)
 
     def count(self, uint8_t opcode, uint16_t status, uint32_t received_us):
-        """Count one answer, to what was asked when `now_us` was `received_us`."""
+        """Count the reply to a request that arrived when `now_us` was `received_us`."""
         record_reply(&self.counts, opcode, status, received_us)
 
     def totals(self):
-        """(opcode, status): how many answers. Opcodes and statuses that no protocol knows are 0 and STATUSES - 1."""
+        """Return the reply counts by (opcode, status). Out-of-range values appear as 0 and STATUSES - 1."""
         return {
             (opcode, status): self.counts.replies[opcode][status]
             for opcode in range(OPCODES)
@@ -39,9 +39,9 @@ cdef class RequestStats:
         }
 
     def latencies(self, int opcode):
-        """How long an opcode's answers took: a counter for each bucket of BOUNDS_S and one above, and the sum in s.
+        """Return an opcode's latency histogram: the counts for BOUNDS_S plus overflow, and the sum in seconds.
 
-        ValueError for an opcode that is not counted by itself.
+        Raises ValueError if the opcode is out of range.
         """
         if not 0 <= opcode < OPCODES:
             raise ValueError(f"opcode {opcode:#x} is out of range: it has no histogram")

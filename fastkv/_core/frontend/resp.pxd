@@ -1,4 +1,4 @@
-# Cutting Redis' requests out of a stream, in the memory that the stream was received into. See resp.pyx.
+# In-place parsing of Redis requests. See resp.pyx.
 
 from libc.stdint cimport uint8_t
 
@@ -6,14 +6,14 @@ from fastkv._core.frontend.recv_buffer cimport RecvBuffer
 
 
 cdef enum:
-    MAX_ARGUMENTS = 1 << 20        # of one request
-    MAX_LINE_BYTES = 1 << 16          # of a request that was typed, and of a line that says how much follows
-    MAX_SKIPPED_BYTES = 1 << 29       # argument of an oversized request: Redis' own limit
-    MAX_UNAUTHENTICATED_ARGUMENTS = 10        # of who has not signed in
-    MAX_UNAUTHENTICATED_BYTES = 1 << 14       # of each of these
+    MAX_ARGUMENTS = 1 << 20        # per request
+    MAX_LINE_BYTES = 1 << 16          # of an inline command, or of a length line
+    MAX_SKIPPED_BYTES = 1 << 29       # per argument of an oversized request: Redis's own limit
+    MAX_UNAUTHENTICATED_ARGUMENTS = 10        # per request
+    MAX_UNAUTHENTICATED_BYTES = 1 << 14       # per argument
 
 
-# Where an argument is: so many bytes behind the start of its request.
+# The position of an argument, relative to the start of its request.
 cdef struct Argument:
     Py_ssize_t at
     Py_ssize_t nbytes
@@ -21,12 +21,12 @@ cdef struct Argument:
 
 cdef class RequestReader(RecvBuffer):
     cdef Argument* arguments        # of the request that begins at `start`
-    cdef Py_ssize_t slots            # for so many
-    cdef Py_ssize_t count           # have been read
-    cdef Py_ssize_t expected_count       # will come; 0 while nobody knows
-    cdef Py_ssize_t parsed_bytes            # how much of the request they take, with their lengths
-    cdef Py_ssize_t needed_bytes         # how long it is at least
-    cdef bint complete                 # all of it is there
+    cdef Py_ssize_t slots            # allocated length of `arguments`
+    cdef Py_ssize_t count           # arguments parsed so far
+    cdef Py_ssize_t expected_count       # arguments declared by the array header; 0 before it is parsed
+    cdef Py_ssize_t parsed_bytes            # bytes of the request parsed so far
+    cdef Py_ssize_t needed_bytes         # lower bound of the request's length
+    cdef bint complete                 # the request is fully parsed
     cdef bint skips                 # an oversized request is skipped instead of raising RespProtocolError
     cdef bint oversized             # this request is being skipped: `arguments` must not be used
     cdef bytes oversized_name       # its first argument, unless that was skipped too
@@ -35,7 +35,7 @@ cdef class RequestReader(RecvBuffer):
     cdef public bint unauthenticated
 
     cdef int reserve(self) except -1
-    # 1: `arguments` are those of a whole request, until `advance`. 0: there is none. Raises RespProtocolError.
+    # Returns 1 if a request is complete, 0 otherwise. `arguments` is valid until `advance`. Raises RespProtocolError.
     cdef int next(self) except -1
     cdef void advance(self) noexcept
     cdef list argument_list(self)

@@ -5,11 +5,11 @@ from fastkv._core.frontend.recv_buffer import RecvBuffer
 HTTP_NOT_SUPPORTED: str
 
 class RespProtocolError(ValueError):
-    """The bytes are no request: the text is what Redis says then."""
+    """The input is not a valid request. The message is the one that Redis uses."""
 
 @final
 class RequestReader(RecvBuffer):
-    """Cuts requests out of a stream, in the memory that it was received into."""
+    """Splits a stream into Redis requests, in place in the receive buffer."""
 
     limit_bytes: int
     unauthenticated: bool

@@ -1,11 +1,11 @@
-"""Requests of Redis clients (RESP2 and RESP3), cut from the stream in place, without a copy.
+"""Zero-copy parsing of Redis requests (RESP2 and RESP3).
 
-A request is an array of texts, `*2\\r\\n$3\\r\\nGET\\r\\n$1\\r\\nk\\r\\n`, or a line as somebody types it: `GET k`. The
-reader goes on where it stopped, so that a request of many arguments is looked at once, however it arrives. What is
-wrong is told in Redis' own words.
+A request is an array of bulk strings, `*2\\r\\n$3\\r\\nGET\\r\\n$1\\r\\nk\\r\\n`, or an inline command: `GET k`. The
+parser is incremental, so a request with many arguments is scanned once, however it is fragmented. Error messages are
+those of Redis.
 
-HTTP looks like typed lines, and a page on the web can make a browser send it, with commands in its body. So nothing is
-read from the line on that begins a request of HTTP.
+HTTP looks like inline commands, and a web page can make a browser send it with commands in the body. So parsing stops
+at an HTTP request line.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -17,9 +17,9 @@ from fastkv._core.frontend.recv_buffer cimport GROWTH, READ_BYTES, RecvBuffer
 
 cdef enum:
     INITIAL_ARGUMENTS = 8
-    KEPT_ARGUMENTS = 1024           # what had more gives the memory back
+    KEPT_ARGUMENTS = 1024           # a larger argument array is freed after its request
     MAX_DIGITS = 18
-    ZERO = 0x30                     # the digit
+    ZERO = 0x30                     # ASCII "0"
     LETTER_A = 0x61
     HTTP_VERSION_BYTES = 9          # " HTTP/1.1"
 
@@ -27,11 +27,11 @@ HTTP_NOT_SUPPORTED = "this port does not speak HTTP"
 
 
 class RespProtocolError(ValueError):
-    """The bytes are no request: the text is what Redis says then."""
+    """The input is not a valid request. The message is the one that Redis uses."""
 
 
 cdef class RequestReader(RecvBuffer):
-    """Cuts requests out of a stream. `limit_bytes` bounds one; a `unauthenticated` has not signed in, and says little."""
+    """Splits a stream into requests. `limit_bytes` bounds one request; `unauthenticated` applies stricter limits."""
 
     def __init__(self, Py_ssize_t limit_bytes):
         self.limit_bytes = limit_bytes
@@ -65,7 +65,7 @@ cdef class RequestReader(RecvBuffer):
         return self.complete
 
     cdef void advance(self) noexcept:
-        """Go on behind the request."""
+        """Consume the current request."""
         self.start += self.parsed_bytes
         self.parsed_bytes = self.count = self.expected_count = self.needed_bytes = 0
         self.complete = self.oversized = False
@@ -91,9 +91,9 @@ cdef class RequestReader(RecvBuffer):
     # -- arrays ------------------------------------------------------------------------------------------------------
 
     cdef Py_ssize_t read_number(self, Py_ssize_t* number, str what) except -1:
-        """The number behind the next byte; how long its line is, or 0 while its end is not there.
+        """Parse the number after the next type byte. Returns the length of its line, or 0 if the line is incomplete.
 
-        As Redis takes it: no sign but a minus, no leading zero. Where it is none, `number` is -2.
+        As in Redis, a plus sign or a leading zero is invalid. `number` is -2 if invalid, and -1 if negative.
         """
         cdef const uint8_t* at = self.data + self.start + self.parsed_bytes + 1
         cdef Py_ssize_t left = self.end - self.start - self.parsed_bytes - 1
@@ -134,7 +134,7 @@ cdef class RequestReader(RecvBuffer):
         if count > 0:
             self.expected_count = count
         else:
-            self.advance()             # nothing is asked
+            self.advance()             # an empty array
         return True
 
     cdef bint read_argument(self) except -1:
@@ -176,7 +176,7 @@ cdef class RequestReader(RecvBuffer):
             self.count += 1
             self.complete = self.count == self.expected_count
 
-    # -- what somebody types -----------------------------------------------------------------------------------------
+    # -- inline commands -----------------------------------------------------------------------------------------------
 
     cdef bint read_inline(self) except -1:
         cdef uint8_t* line = self.data + self.start
@@ -191,7 +191,7 @@ cdef class RequestReader(RecvBuffer):
             raise RespProtocolError(HTTP_NOT_SUPPORTED)
         self.parsed_bytes = end + 1 - line
         nul = <uint8_t*>memchr(line, 0, end - line)
-        self.split(line, end if nul == NULL else nul)      # which is where Redis sees the end
+        self.split(line, end if nul == NULL else nul)      # Redis ends the line at a NUL
         if self.count:
             self.complete = True
         else:
@@ -199,7 +199,7 @@ cdef class RequestReader(RecvBuffer):
         return True
 
     cdef int split(self, uint8_t* line, const uint8_t* end) except -1:
-        """Take the words of a line. Quoted ones are written anew where they stand, without quotes and escapes."""
+        """Split a line into arguments. Quoted arguments are unquoted and unescaped in place."""
         cdef const uint8_t* at = line
         cdef uint8_t* word
         cdef uint8_t* to
@@ -220,10 +220,10 @@ cdef class RequestReader(RecvBuffer):
                 at += 1
             self.add(word - line, to - word)
 
-    # -- from Python -------------------------------------------------------------------------------------------------
+    # -- Python interface ----------------------------------------------------------------------------------------------
 
     cdef list argument_list(self):
-        """The arguments of the whole request, as Python's. Of an oversized request, only the first."""
+        """Return the arguments of the complete request; of an oversized request, only the first."""
         cdef Py_ssize_t i
         if self.oversized:
             return [self.oversized_name]
@@ -234,10 +234,10 @@ cdef class RequestReader(RecvBuffer):
             <const char*>self.data + self.start + self.arguments[i].at, self.arguments[i].nbytes)
 
     def frames(self):
-        """Every whole request, as the list of its arguments.
+        """Remove and return the complete requests, each as a list of arguments.
 
-        RespProtocolError where the bytes are none. The stream is of no use from there on, and requests cut by the same
-        call are lost with it.
+        Raises RespProtocolError for invalid input. The stream is then unusable, and the requests that this call has
+        already parsed are lost.
         """
         cdef list requests = []
         while self.next():
@@ -248,7 +248,7 @@ cdef class RequestReader(RecvBuffer):
 
 
 cdef bint is_http_request_line(const uint8_t* line, Py_ssize_t nbytes) noexcept nogil:
-    """Whether a line ends with a version of HTTP, as the first one of a request does."""
+    """Return whether a line ends with an HTTP version, as a request line does."""
     while nbytes and is_space(line[nbytes - 1]):
         nbytes -= 1
     if nbytes < HTTP_VERSION_BYTES:
@@ -265,7 +265,7 @@ cdef inline bint ends_word(uint8_t byte) noexcept nogil:
 
 
 cdef inline int hex_digit(uint8_t byte) noexcept nogil:
-    """The value of a hexadecimal digit; -1 for what is none."""
+    """Return the value of a hexadecimal digit, or -1 for any other byte."""
     if ZERO <= byte <= ZERO + 9:
         return byte - ZERO
     byte |= 0x20
@@ -273,7 +273,7 @@ cdef inline int hex_digit(uint8_t byte) noexcept nogil:
 
 
 cdef inline uint8_t unescape(uint8_t byte) noexcept nogil:
-    """What a letter behind a backslash stands for."""
+    """Return the byte that a backslash followed by `byte` denotes."""
     if byte == b"n":
         return b"\n"
     if byte == b"r":
@@ -286,9 +286,9 @@ cdef inline uint8_t unescape(uint8_t byte) noexcept nogil:
 
 
 cdef const uint8_t* unquote(const uint8_t* at, const uint8_t* end, uint8_t** to) noexcept nogil:
-    """Write down what stands between the quotes that begin at `at`. Answers where they end, NULL where they do not.
+    """Copy the unescaped contents of the quoted string at `at` to `to`. Returns its end, or NULL if it is invalid.
 
-    What is written is never longer than what was read, so that it may be written over it.
+    The output is never longer than the input, so it may overwrite the input.
     """
     cdef uint8_t quote = at[0]
     at += 1

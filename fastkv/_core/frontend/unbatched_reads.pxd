@@ -1,4 +1,4 @@
-# A read that is served by itself, and not as one key of a batch. See unbatched_reads.pyx.
+# A read that is served individually, not as one key of a batch. See unbatched_reads.pyx.
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 

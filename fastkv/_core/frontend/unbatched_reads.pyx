@@ -1,6 +1,6 @@
-"""Reads that are served one by one: transactions that change nothing, and keys as they were at an earlier revision.
+"""Reads that are served individually: read-only transactions and historical reads.
 
-They wait for the same confirmation as the point reads of their turn.
+They wait for the same ReadIndex round as the point reads of their event-loop iteration.
 """
 
 from functools import partial
@@ -17,7 +17,7 @@ from fastkv._core.state.store_lookup import WouldBlock
 
 
 cdef class UnbatchedRead:
-    """A read of the steps of a transaction, or of a key as of `revision`."""
+    """A read-only transaction, or a read of one key at `revision`. `body` is the encoded steps or the key."""
 
     def __init__(
         self, Table table not None, Sink sink not None, uint64_t request_id, uint8_t opcode, bytes body not None,
@@ -28,11 +28,11 @@ cdef class UnbatchedRead:
         self.received_us = sink.stats.counts.now_us
 
     def serve(self, bint blocking=False):
-        """Answer from the state as it is now; or, unless `blocking`, once what is on the disk has been fetched."""
+        """Reply from the current state. Unless `blocking`, retry after fetching a record that is on disk."""
         cdef uint8_t[8] head
         cdef bytes payload
         cdef uint16_t status
-        if getattr(self.sink, "congested", False):      # only connections can be
+        if getattr(self.sink, "congested", False):      # only connections have this attribute
             self.fail(Status.OVERLOADED)
             return
         self.table.blocking = blocking
@@ -57,7 +57,7 @@ cdef class UnbatchedRead:
             self.fail(status)
 
     def fail(self, uint16_t status):
-        """Answer with an error."""
+        """Reply with an error."""
         cdef bytes text = status_message(status)
         self.sink.write_reply(
             self.request_id, self.opcode, status, 0, self.received_us, NULL, 0, <const uint8_t*><char*>text, len(text))
