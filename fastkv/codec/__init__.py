@@ -1,9 +1,9 @@
 """Encoding and decoding for the client: compiled if the extension modules are installed, pure Python otherwise.
 
-The choice is made once, at import. The names below are the implementation's own objects, so they add no cost to a
-call. `FASTKV_NO_EXTENSIONS=1` selects the pure form. An extension that is installed but fails to load raises
-ImportError. The modules of this package, except `record`, are the pure form; `tests/client/test_codec.py` compares the
-two forms.
+The choice is made once, at import. The names below are the implementation's own objects, so they add no cost to a call.
+`FASTKV_NO_EXTENSIONS=1` selects pure Python. An extension that is installed but fails to load raises ImportError. The
+modules of this package, except `record`, are the pure-Python implementation; `tests/client/test_codec.py` compares it
+with the compiled one.
 """
 
 from __future__ import annotations

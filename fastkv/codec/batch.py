@@ -1,4 +1,4 @@
-"""Requests that are sent together, and their responses: the pure form of `_core/client/batch.pyx`."""
+"""Requests that are sent together, and their responses: the pure-Python version of `_core/client/batch.pyx`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The protocol's numbers that the client uses. `_core/codes.pxd` defines and explains them."""
+"""The protocol constants that the client uses. `_core/codes.pxd` defines and explains them."""
 
 from __future__ import annotations
 

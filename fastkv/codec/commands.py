@@ -1,4 +1,4 @@
-"""Bodies of write requests: the pure form of the encoder in `_core/log/command.pyx`, which describes the layout."""
+"""Bodies of write requests: the pure-Python version of `_core/log/command.pyx`, which describes the layout."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _UNLIMITED = 1 << 32
 
 
 class Operation(NamedTuple):
-    """What the client needs of a row of the table in `_core/operations.pyx`."""
+    """The fields that the client needs from a row of the table in `_core/operations.pyx`."""
 
     opcode: int
     kind: int
@@ -75,7 +75,7 @@ def encode_command(
 
 
 def _u64(number: int) -> bytes:
-    # Unlike struct, this raises what the compiled form raises: TypeError or OverflowError.
+    # Unlike struct, this raises the same errors as the compiled codec: TypeError or OverflowError.
     return operator.index(number).to_bytes(8, "little")
 
 

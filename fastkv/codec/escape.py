@@ -1,4 +1,4 @@
-"""Keys and values as printable text: the pure form of `_core/client/escape.pyx`."""
+"""Keys and values as printable text: the pure-Python version of `_core/client/escape.pyx`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames of the binary protocol: the pure form of `_core/frontend/frames.pyx`."""
+"""Frames of the binary protocol: the pure-Python version of `_core/frontend/frames.pyx`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ Frame = tuple[int, int, int, int, bytes]
 
 
 class FrameTooLarge(ValueError):
-    """A frame announces a body over the limit."""
+    """A frame header declares a body that exceeds the limit."""
 
 
 class FrameReader:

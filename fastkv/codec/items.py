@@ -1,4 +1,4 @@
-"""Items decoded from responses: the pure form of `_core/client/items.pyx`."""
+"""Items decoded from responses: the pure-Python version of `_core/client/items.pyx`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _Item = TypeVar("_Item")
 PAGE = struct.Struct("<QIHxx")
 """Revision, number of items, cursor length. The cursor and the items follow."""
 ROW = struct.Struct("<HxxI")
-"""Key length, value length. A record's numbers, the key and the value follow."""
+"""Key length, value length. The record header, the key and the value follow."""
 
 
 def page_header(page: bytes) -> tuple[int, int, int]:
@@ -42,7 +42,7 @@ class ItemFactory(Generic[_Item]):
         self._item_class = item_class
 
     def make(self, key: bytes, value: bytes | None, revision: int, created: int, version: int, lease: int) -> _Item:
-        """Create an item from the numbers of a record."""
+        """Create an item from the fields of a record."""
         lease_id, deadline_ms = (0, lease ^ TTL_FLAG) if lease & TTL_FLAG else (lease, 0)
         return self._item_class(key, value, revision, version, created, lease_id, deadline_ms=deadline_ms)
 

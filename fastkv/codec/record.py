@@ -1,4 +1,4 @@
-"""The layout of a record, as the store keeps it and responses carry it. Used with either form of the codec."""
+"""The layout of a record, in the store and in responses. Used with both the compiled and the pure-Python codec."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 RECORD_HEADER = struct.Struct("<QQQQ")
 """Revision, create revision, version, lease field. The value follows."""
 TTL_FLAG = 1 << 63
-"""Set in a lease field: the rest is a deadline of the key's own, and in a request milliseconds from now."""
+"""Set in a lease field if the other bits are the key's own deadline or, in a request, its TTL in milliseconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,7 +23,7 @@ class Record:
 
 
 def encode_record(record: Record) -> bytes:
-    """Return the bytes of a record."""
+    """Encode a record."""
     return RECORD_HEADER.pack(record.mod_revision, record.create_revision, record.version, record.lease) + record.value
 
 

@@ -1,1 +1,1 @@
-"""The Python half of the load generator behind `fastkv bench`: it opens the connections."""
+"""The Python half of the load generator of `fastkv bench`: it opens the connections."""

@@ -1,4 +1,4 @@
-"""What a connection of the load generator says first where it is a Redis client."""
+"""The load generator's handshake as a Redis client."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ LINE_LIMIT_BYTES = 1024
 
 
 def redis_handshake(client: socket.socket | TlsSocket, credentials: bytes, *, stale: bool) -> None:
-    """Sign in with the credentials of a HELLO, and say how to read. ConnectionError if the server refuses."""
+    """Authenticate with HELLO-style credentials, and select the read mode. Raises ConnectionError if refused."""
     scheme, _, secret = credentials.partition(b" ")
     if secret:
         _call(client, b"AUTH", *(b64decode(secret).split(b":", 1) if scheme == b"Basic" else [secret]))

@@ -1,7 +1,7 @@
-"""Load for a cluster: connections for the compiled generator (`_core.load.loadgen`), opened here.
+"""Opens connections to a cluster and runs the compiled load generator (`_core.loadgen.generator`) on them.
 
-A `Workload` says what is asked; the parameters of `run` say how much and how fast. Both functions block, and return the
-dictionary that `generator.pyi` describes.
+A `Workload` defines the operations; the parameters of `run` define their number and rate. `run` and `fill` block, and
+return the dictionary that `generator.pyi` describes.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 HELLO_TIMEOUT_S = 5.0
 RESPONSE_LIMIT_BYTES = 1 << 16
 UNLIMITED_COUNT = 1 << 40
-"""More operations than any bounded time allows: a count for loads that end by time."""
+"""A `count` that is never reached, for runs that are limited by time."""
 
 MIXES: dict[str, tuple[dict[str, float], Literal["uniform", "zipfian", "latest"]]] = {
     "writes": ({"put": 1}, "uniform"),
@@ -39,22 +39,23 @@ MIXES: dict[str, tuple[dict[str, float], Literal["uniform", "zipfian", "latest"]
     "ycsb-e": ({"scan": 0.95, "insert": 0.05}, "zipfian"),
     "ycsb-f": ({"get": 0.5, "modify": 0.5}, "zipfian"),
 }
-"""The workloads that have names; `ycsb-…` are the core workloads of YCSB (Cooper et al., SoCC 2010, table 2)."""
+"""The named workloads. `ycsb-…` are the core workloads of YCSB (Cooper et al., SoCC 2010, table 2)."""
 
 
 def connect(
     address: Address, tls: LoadTls | None = None, credentials: bytes = b"", workload: Workload | None = None
 ) -> socket.socket | TlsSocket:
-    """A connected, non-blocking socket, greeted in the protocol of the workload.
+    """Connect, perform the handshake of the workload's protocol, and return a non-blocking socket.
 
-    ConnectionError with the server's text if it refuses the HELLO, another OSError if nobody answers.
+    Raises ConnectionError with the server's message if the handshake is refused, and another OSError if the server is
+    unreachable.
     """
     connected = socket.create_connection(address, timeout=HELLO_TIMEOUT_S)
     client: socket.socket | TlsSocket = connected
     try:
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if tls is not None:
-            connected.settimeout(None)      # OpenSSL waits by itself
+            connected.settimeout(None)      # OpenSSL needs a blocking socket for the handshake
             client = TlsSocket(connected, tls)
         if isinstance(workload, RedisWorkload):
             redis_handshake(client, credentials, stale=workload.stale)
@@ -94,16 +95,16 @@ def run(
     tls: LoadTls | None = None,
     credentials: bytes = b"",
 ) -> dict[str, Any]:
-    """Carry out `count` operations, or for `max_seconds`, whichever ends first.
+    """Run `count` operations, or stop after `max_seconds`.
 
-    Each endpoint gets its share of the connections. With `rate`, so many operations a second are due, at random
-    moments, whatever the cluster does (an open load), and at most `connections` times `depth` of them are in flight;
-    without, that many are in flight all the time (a closed load).
+    The connections are spread evenly over the endpoints. With `rate`, that many operations per second are due at random
+    times, regardless of the cluster's speed, and at most `connections` × `depth` are in flight (open loop). Without it,
+    that many are always in flight (closed loop).
 
-    `on_progress(answers)` is called about ten times a second. If it returns True, nothing more is sent, and the run
-    ends with the answers to what is in flight; its exceptions, and KeyboardInterrupt, end it at once.
+    `on_progress(responses)` is called about ten times per second. If it returns True, nothing more is sent, and the run
+    ends once the requests in flight are answered. An exception from it, or KeyboardInterrupt, ends the run immediately.
 
-    OSError if a connection cannot be opened; ValueError for bad parameters.
+    Raises OSError if a connection cannot be opened, and ValueError for invalid parameters.
     """
     if connections < 1:
         raise ValueError(f"connections must be greater than 0, got {connections}")

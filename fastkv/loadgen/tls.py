@@ -1,7 +1,7 @@
-"""Encrypted connections for the compiled load generator, made with the OpenSSL that Python has loaded.
+"""TLS connections for the compiled load generator, using the OpenSSL that Python has loaded.
 
-Python's own `ssl` objects need the interpreter for each read and write, which would measure the interpreter. So these
-are OpenSSL's, reached by ctypes, and the generator calls them by itself.
+Python's `ssl` objects need the interpreter for each read and write, which would distort the measurement. So the
+connections are created through ctypes, and the generator calls OpenSSL directly.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from fastkv._core.loadgen import openssl
 VERIFY_PEER = 1
 PEM = 1
 MODE = 33
-"""SSL_ctrl(3): set the mode, here to partial writes from a buffer that may move."""
+"""SSL_CTRL_MODE for SSL_ctrl(3), used to allow partial writes from a buffer that may move."""
 PARTIAL_AND_MOVING = 3
 RECV_BYTES = 1 << 16
 
 
 @dataclass(frozen=True, slots=True)
 class LoadTls:
-    """Files in PEM: whom to believe, and what to show. The names in the node's certificate are not looked at."""
+    """PEM files: the CA bundle and an optional client certificate and key. Host names are not verified."""
 
     ca: str
     cert: str = ""
@@ -41,10 +41,10 @@ def _load_openssl() -> ctypes.CDLL:
 
 
 class TlsSocket:
-    """A socket after its handshake. `ssl_handle` is for the generator; `sendall` and `recv` are for the HELLO before."""
+    """A TLS socket. The generator uses `ssl_handle`; `sendall` and `recv` are for the protocol handshake."""
 
     def __init__(self, connected: socket.socket, tls: LoadTls) -> None:
-        """ssl.SSLError where the files cannot be used, or the other side is not believed."""
+        """Perform the TLS handshake. Raises ssl.SSLError if a file is unusable or the server is not trusted."""
         self._socket = connected
         self._lib = lib = _load_openssl()
         context = ctypes.c_void_p(lib.SSL_CTX_new(ctypes.c_void_p(lib.TLS_client_method())))
@@ -56,7 +56,7 @@ class TlsSocket:
         self._handle = ctypes.c_void_p(lib.SSL_new(context))
         lib.SSL_CTX_free(context)
         lib.SSL_ctrl(self._handle, MODE, ctypes.c_long(PARTIAL_AND_MOVING), None)
-        lib.SSL_set_read_ahead(self._handle, 1)    # else the header of each record takes a system call of its own
+        lib.SSL_set_read_ahead(self._handle, 1)    # saves a system call for each record header
         lib.SSL_set_fd(self._handle, connected.fileno())
         if min(files) != 1 or lib.SSL_connect(self._handle) != 1:
             self.close()
@@ -64,30 +64,30 @@ class TlsSocket:
 
     @property
     def ssl_handle(self) -> int:
-        """The address of OpenSSL's object."""
+        """The address of OpenSSL's SSL object."""
         return self._handle.value or 0
 
     def sendall(self, data: bytes) -> None:
-        """Send all of it; before `setblocking(False)`."""
+        """Send all of `data`. Use only before `setblocking(False)`."""
         if self._lib.SSL_write(self._handle, data, len(data)) != len(data):
             raise ConnectionError("TLS write failed: connection closed")
 
     def recv(self, max_bytes: int) -> bytes:
-        """What has come; before `setblocking(False)`."""
+        """Receive up to `max_bytes` bytes. Use only before `setblocking(False)`."""
         buffer = ctypes.create_string_buffer(min(max_bytes, RECV_BYTES))
         received = self._lib.SSL_read(self._handle, buffer, len(buffer))
         return buffer.raw[: max(0, received)]
 
     def fileno(self) -> int:
-        """The socket's number."""
+        """Return the socket's file descriptor."""
         return self._socket.fileno()
 
     def setblocking(self, blocking: bool) -> None:
-        """As of a socket."""
+        """Set the socket's blocking mode."""
         self._socket.setblocking(blocking)
 
     def close(self) -> None:
-        """Close the socket."""
+        """Free the SSL object and close the socket."""
         if self._handle:
             self._lib.SSL_free(self._handle)
             self._handle = ctypes.c_void_p()

@@ -1,1 +1,1 @@
-"""What a client does for each operation: batches of requests, the items of answers, and their text for people."""
+"""The client's compiled per-operation code: request batches, item decoding and escaping for display."""

@@ -6,7 +6,7 @@ from fastkv._core.frontend.frames import FrameReader
 
 @final
 class Batch:
-    """Requests of one opcode, in order, and what came of each."""
+    """Requests of one opcode with consecutive ids, and the result of each."""
 
     @property
     def opcode(self) -> int: ...

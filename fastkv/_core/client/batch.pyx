@@ -1,7 +1,7 @@
-"""Many requests of one kind that are sent together: their frames, and the answers to each.
+"""Requests of one opcode that are sent together, and their responses.
 
-A batch is encoded in one piece, with request ids that follow each other, so the id of an answer says which request it
-belongs to. An ordinary answer is read where it arrived; anything else is kept for whoever knows what it means.
+A batch is encoded into one buffer with consecutive request ids, so a response's id identifies its request. An ordinary
+response is decoded in the receive buffer; any other is stored for the caller to interpret.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -22,29 +22,29 @@ cdef enum:
 
 
 cdef class Batch:
-    """Requests of one opcode, in order, and what came of each."""
+    """Requests of one opcode with consecutive ids, and the result of each."""
 
     cdef readonly int opcode
-    cdef readonly Py_ssize_t outstanding        # requests without an answer
-    cdef readonly Py_ssize_t max_body_bytes    # bytes of the longest body
-    cdef readonly Py_ssize_t succeeded       # writes with the status OK
-    cdef readonly Py_ssize_t created    # keys that were not there before
-    cdef readonly uint64_t revision     # of the last of these writes
-    cdef readonly int flags             # of all answers together
+    cdef readonly Py_ssize_t outstanding        # requests without a response
+    cdef readonly Py_ssize_t max_body_bytes
+    cdef readonly Py_ssize_t succeeded       # writes with status OK
+    cdef readonly Py_ssize_t created    # writes that created their key
+    cdef readonly uint64_t revision     # the highest revision of the successful writes
+    cdef readonly int flags             # the union of the flags of all responses
     cdef readonly bytes frames
-    # For each request: None while its answer is due; the Item that was read, or True for a write that was done; and
-    # (status, flags, body) where it is anything else.
+    # For each request: None until its response arrives; then the item read, True for a successful write, or (status,
+    # flags, body) for anything else.
     cdef readonly list results
     cdef uint64_t first_id
     cdef list keys
     cdef ItemFactory factory
-    cdef list futures                   # for each request: a future of what comes of it; or None
+    cdef list futures                   # one future per request, or None
 
     def __len__(self):
         return len(self.results)
 
     cdef uint8_t* add_frame(self, WriteBuffer out, Py_ssize_t body_bytes) except NULL:
-        """Room for a body, behind its header. The request's id is yet to come."""
+        """Append a frame header and return the space for its body. `assign_ids` sets the request id later."""
         cdef uint8_t* at
         if body_bytes > 0xFFFF_FFFF:
             raise ValueError(f"frame body must be smaller than 4 GiB, got {body_bytes} bytes")
@@ -63,8 +63,8 @@ cdef class Batch:
         return self
 
     def assign_ids(self, uint64_t first_id):
-        """Give the requests their ids, which follow each other from `first_id` on. Once, before sending."""
-        cdef uint8_t* at = <uint8_t*>PyBytes_AS_STRING(self.frames)     # nobody else has seen these bytes yet
+        """Assign consecutive request ids from `first_id`. Call once, before sending."""
+        cdef uint8_t* at = <uint8_t*>PyBytes_AS_STRING(self.frames)     # safe to mutate: not shared yet
         cdef Py_ssize_t number
         assert not self.first_id, "a batch can be sent only once"
         self.first_id = first_id
@@ -73,11 +73,11 @@ cdef class Batch:
             at += FRAME_HEADER_BYTES + load_u32(at)
 
     def covers(self, uint64_t request_id):
-        """Whether this is the id of one of the requests."""
+        """Return whether the id belongs to one of the requests."""
         return self.first_id <= request_id < self.first_id + <uint64_t>len(self.results)
 
     cdef int resolve(self, uint64_t number, object outcome) except -1:
-        """Give an outcome to whoever waits for this request alone."""
+        """Set the result of a request's future, if it has one."""
         if self.futures is not None:
             future = self.futures[number]
             if not future.done():
@@ -85,8 +85,8 @@ cdef class Batch:
         return 0
 
     cdef bint record_response(self, const Frame* frame) except -1:
-        """Read an answer. False if it is none to this batch."""
-        cdef uint64_t number = frame.request_id - self.first_id         # below the first one it is huge
+        """Record a response. Returns False if the frame is not a response to this batch."""
+        cdef uint64_t number = frame.request_id - self.first_id         # wraps around for a lower id
         cdef object result = None
         if number >= <uint64_t>len(self.results) or frame.opcode != self.opcode \
                 or not frame.flags & FrameFlag.RESPONSE:
@@ -116,10 +116,10 @@ cdef class Batch:
 
 
 def encode_writes(int opcode, list pairs not None, session=None, lease=None, list futures=None):
-    """A batch of writes, each of a pair (key, argument). ValueError where a key or an argument is none.
+    """Build a batch with a write for each (key, argument). Raises ValueError for an invalid key or argument.
 
-    All have the same `lease`. `session` is a pair (client id, sequence of the first one); the others have the sequences
-    that follow. If there is a future `futures` for each write, an ordinary answer gives it the write's revision.
+    All writes use the same `lease`. `session` is the client id and the sequence number of the first write; the others
+    follow consecutively. Each future in `futures` receives the revision of its write if the write succeeds.
     """
     cdef Batch batch = Batch()
     cdef WriteBuffer out = WriteBuffer()
@@ -143,9 +143,9 @@ def encode_writes(int opcode, list pairs not None, session=None, lease=None, lis
 
 
 def encode_reads(list keys not None, uint8_t consistency, ItemFactory factory not None, list futures=None):
-    """A batch of GETs. ValueError for a key that is empty or too long.
+    """Build a batch of GETs. Raises ValueError for an empty or oversized key.
 
-    If there is a future `futures` for each of them, an ordinary answer gives it the item.
+    Each future in `futures` receives its item if the read succeeds.
     """
     cdef Batch batch = Batch()
     cdef WriteBuffer out = WriteBuffer()
@@ -167,7 +167,7 @@ def encode_reads(list keys not None, uint8_t consistency, ItemFactory factory no
 
 
 def dispatch_responses(FrameReader reader not None, list batches not None):
-    """Let each batch take its answers. Returns the other frames, and raises, as `FrameReader.frames` does."""
+    """Pass each batch its responses, and return the other frames. Raises FrameTooLarge, like `FrameReader.frames`."""
     cdef Frame frame
     cdef Batch batch
     cdef list others = []

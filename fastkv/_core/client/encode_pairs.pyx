@@ -1,4 +1,4 @@
-"""Keys and values as callers give them, many at once: text as UTF-8, bytes as they are."""
+"""Bulk conversion of keys and values to bytes: str is encoded as UTF-8, and bytes is unchanged."""
 
 from cpython.bytes cimport PyBytes_CheckExact, PyBytes_GET_SIZE
 from cpython.unicode cimport PyUnicode_AsUTF8String
@@ -10,16 +10,16 @@ cdef extern from "Python.h":
 
 
 cdef inline bytes to_bytes(object text):
-    """The bytes; None where it is neither text nor bytes, or of a class of its own."""
+    """Convert an exact str or bytes. Returns None for any other type, including subclasses."""
     if PyBytes_CheckExact(text):
         return text
     return PyUnicode_AsUTF8String(text) if PyUnicode_CheckExact(text) else None
 
 
 def encode_pairs(pairs, encode_key, encode_value):
-    """A dictionary of the pairs: of a key that comes twice, it has the last value.
+    """Convert (key, value) pairs to a dictionary of bytes. The last value of a repeated key wins.
 
-    `encode_key` and `encode_value` say what becomes of anything unusual, or raise the error for it.
+    `encode_key` and `encode_value` are called for other types and for invalid keys; they convert the input or raise.
     """
     cdef dict result = {}
     cdef bytes key_bytes, value_bytes

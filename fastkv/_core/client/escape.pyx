@@ -1,4 +1,4 @@
-"""Bytes as text for people: what a scan prints for each key and value."""
+"""Keys and values as printable text, as a scan prints them."""
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -12,16 +12,16 @@ cdef extern from "Python.h":
 
 
 cdef inline bint all_printable(uint64_t eight) noexcept:
-    """Whether eight bytes are all printable ASCII but for the backslash, as most of keys and values is.
+    """Return whether eight bytes are all printable ASCII other than the backslash, which is the common case.
 
-    Each term sets the highest bit of a byte that is above 127, is 127, is below 32, or is the backslash.
+    The four terms set the high bit of a byte that is above 127, is 127, is below 32, or is the backslash.
     """
     cdef uint64_t each = 0x0101_0101_0101_0101
     return not (eight | (eight + each) | (eight - 32 * each) | ((eight ^ 92 * each) - each)) & 0x80 * each
 
 
 cpdef str escape(str character):
-    """One character as an escape: `\\n`, `\\xff` for what stands for a byte that is not UTF-8, `\\u200b`."""
+    """Escape one character: `\\n`, `\\u200b`, or `\\xff` for the stand-in of a byte that is not UTF-8."""
     cdef int code = ord(character)
     if 0xDC80 <= code <= 0xDCFF:            # surrogateescape's stand-in for a byte
         return f"\\x{code - 0xDC00:02x}"
@@ -35,7 +35,7 @@ cdef tuple BYTE_ESCAPES = tuple([escape(chr(byte if byte < 0x80 else 0xDC00 + by
 
 
 cdef Py_ssize_t read_character(const uint8_t* text, Py_ssize_t left, uint32_t* character) noexcept:
-    """How many bytes the character beyond ASCII has that begins here; 0 where none does (RFC 3629, section 4)."""
+    """Decode a non-ASCII UTF-8 character and return its length, or 0 if it is invalid (RFC 3629, section 4)."""
     cdef Py_ssize_t i, nbytes = 2 if text[0] < 0xE0 else 3 if text[0] < 0xF0 else 4
     cdef uint32_t code = text[0] & (0x7F >> nbytes)
     if not 0xC2 <= text[0] <= 0xF4 or left < nbytes:
@@ -51,7 +51,7 @@ cdef Py_ssize_t read_character(const uint8_t* text, Py_ssize_t left, uint32_t* c
 
 
 cdef int put_escaped(WriteBuffer out, const uint8_t* text, Py_ssize_t end) except -1:
-    """`escape_bytes`, in UTF-8."""
+    """Append the result of `escape_bytes` to `out`, in UTF-8."""
     cdef Py_ssize_t nbytes, at = 0, written = 0
     cdef uint32_t character = 0
     cdef bytes escaped
@@ -77,10 +77,9 @@ cdef int put_escaped(WriteBuffer out, const uint8_t* text, Py_ssize_t end) excep
 
 
 def escape_bytes(bytes data not None):
-    """Bytes as one line of text that stands for them and for no others.
+    """Convert bytes to one unambiguous line of text.
 
-    What is not printable is escaped: `\\n`, `\\xff` for a byte that is not UTF-8, `\\u200b` for a character; so is the
-    backslash itself.
+    Backslashes and everything unprintable are escaped: `\\n`, `\\u200b` for a character, `\\xff` for a non-UTF-8 byte.
     """
     cdef WriteBuffer out = WriteBuffer()
     put_escaped(out, data, len(data))
@@ -88,9 +87,9 @@ def escape_bytes(bytes data not None):
 
 
 def format_page(bytes page not None, Py_ssize_t count, bint keys_only):
-    """A line in UTF-8 for each of the first `count` items of an answer to SCAN: key, tab and value.
+    """Format the first `count` items of a SCAN response as lines of key, tab and value, in UTF-8.
 
-    ValueError if there are fewer.
+    Raises ValueError if the page has fewer items.
     """
     cdef WriteBuffer out = WriteBuffer()
     cdef Cursor cursor

@@ -1,4 +1,4 @@
-# Items of answers, made without a call of their class. See item_format.pyx.
+# Decoding of items from responses, bypassing their constructor. See items.pyx.
 
 from libc.stdint cimport uint8_t, uint64_t
 
@@ -8,5 +8,5 @@ cdef class ItemFactory:
     cdef tuple slots
 
     cdef object make(self, object key, object value, uint64_t mod, uint64_t version, uint64_t create, uint64_t lease)
-    # The item of a key whose record this is; None if the record is too short.
+    # Decode the record of a key. Returns None if the record is too short.
     cdef object read(self, object key, const uint8_t* record, size_t nbytes)

@@ -6,7 +6,7 @@ FIELDS: tuple[str, ...]
 
 @final
 class ItemFactory(Generic[_Item]):
-    """Makes the items of one class, whose slots are `FIELDS`."""
+    """Creates items of one class, whose slots are `FIELDS`."""
 
     def __init__(self, item_class: type[_Item]) -> None: ...
     def from_record(self, key: bytes, record: bytes) -> _Item: ...

@@ -1,11 +1,11 @@
-"""Items, made from the records of answers without a call of their class.
+"""Decoding of items from the records in responses, bypassing their constructor.
 
-A scan has a million of them, and the `__init__` of their class, a frozen dataclass, costs more than everything else
-that is done for one. So an item is allocated, and each field is set through its slot, past `__init__` and the guard of
-a frozen class.
+A scan can return millions of items, and the `__init__` of a frozen dataclass costs more than all other work per item.
+So each item is allocated directly and its fields are set through the slot descriptors, which also bypasses the frozen
+check.
 
-An item holds bytes and numbers, which refer to nothing: it can be part of no circle. So the garbage collector is told
-to pass it over, as it does by itself with tuples of such.
+An item holds only bytes and numbers, so it cannot be part of a reference cycle. It is therefore untracked from the
+garbage collector, as CPython does for tuples of such values.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -21,10 +21,10 @@ cdef extern from "Python.h":
 
 
 cdef enum:
-    RECORD_BYTES = 32       # of its numbers; the value follows
+    RECORD_BYTES = 32       # the header; the value follows
 
 
-# What an item says of a key, in this order; the last three are None here.
+# The slots of an item, in order. The last three are always None here.
 FIELDS = (
     "key", "value", "revision", "version", "create_revision", "lease", "deadline_ms", "applied_index", "age_ms",
     "replaced_at",
@@ -37,7 +37,7 @@ cdef inline int set_slot(object slot, object item, object value) except -1:
 
 cdef inline int read_record(
         Cursor* cursor, uint64_t* mod, uint64_t* create, uint64_t* version, uint64_t* lease) noexcept nogil:
-    """0, or -1 where fewer bytes are left than a record's numbers take."""
+    """Read a record header. Returns 0, or -1 if it is truncated."""
     if cursor_left(cursor) < RECORD_BYTES:
         return -1
     read_u64(cursor, mod)
@@ -47,7 +47,7 @@ cdef inline int read_record(
 
 
 cdef class ItemFactory:
-    """Makes the items of one class, whose slots are `FIELDS`."""
+    """Creates items of one class, whose slots are `FIELDS`."""
 
     def __init__(self, type item_class not None):
         self.item_class = item_class
@@ -79,14 +79,14 @@ cdef class ItemFactory:
         return self.make(key, value, mod, version, create, lease)
 
     def from_record(self, bytes key not None, bytes record not None):
-        """The item of a key with this record. ValueError if the record is too short."""
+        """Decode the record of a key. Raises ValueError if the record is too short."""
         item = self.read(key, <const uint8_t*>PyBytes_AS_STRING(record), PyBytes_GET_SIZE(record))
         if item is None:
             raise ValueError(f"record must be at least {RECORD_BYTES} bytes, got {PyBytes_GET_SIZE(record)}")
         return item
 
     def from_page(self, bytes body not None, bint keys_only=False):
-        """(revision, cursor, items) of an answer to SCAN. ValueError if the body is none."""
+        """Decode a SCAN response into (revision, cursor, items). Raises ValueError if it is invalid."""
         cdef Cursor cursor
         cdef const uint8_t* at = NULL
         cdef uint64_t revision = 0, mod = 0, create = 0, version = 0, lease = 0

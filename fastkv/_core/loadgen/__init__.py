@@ -1,1 +1,1 @@
-"""The load generator of the benchmarks: what is asked, when, and how long the answers took."""
+"""The compiled load generator: workloads, request scheduling and latency measurement."""

@@ -1,5 +1,5 @@
-# What the load generator asks of Linux beyond Cython's own declarations: epoll, send and recv, timers, clocks.
-# Header only.
+# Linux declarations that the load generator needs and Cython lacks: epoll, send and recv, timers and clocks. Header
+# only.
 
 from libc.stdint cimport uint32_t, uint64_t
 from posix.time cimport clock_gettime, itimerspec, timespec
@@ -33,7 +33,7 @@ cdef extern from "<sys/socket.h>" nogil:
 
 
 cdef inline uint64_t clock_ns(int which) noexcept nogil:
-    """A clock of clock_gettime(2), in nanoseconds."""
+    """Return the time of a clock_gettime(2) clock in nanoseconds."""
     cdef timespec now
     clock_gettime(which, &now)
     return <uint64_t>now.tv_sec * 1_000_000_000 + <uint64_t>now.tv_nsec

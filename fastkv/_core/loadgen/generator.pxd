@@ -11,47 +11,47 @@ cdef enum:
     STATUSES = 64
 
 
-# A place for one request in flight. Its number on the connection is the request's id.
+# Holds one in-flight request. The slot's index on its connection is the request id.
 cdef struct Slot:
-    uint64_t started_ns             # when it was due; 0: nothing in flight
+    uint64_t started_ns             # when the request was due; 0 if the slot is free
     uint64_t number                 # of the key
-    uint8_t kind                    # Want
-    uint8_t opcode                  # of the frame that is to be answered next
+    uint8_t kind                    # OpKind
+    uint8_t opcode                  # of the expected response
 
 
 cdef struct Link:
     int fd                          # -1 once it is closed
-    void* ssl_handle                   # what encrypts it; NULL in clear text
-    bint blocked                    # the kernel took less than all: EPOLLOUT is being waited for
-    bint unsent                     # it is in the generator's list of those with something new to send
+    void* ssl_handle                   # OpenSSL's SSL*; NULL without TLS
+    bint blocked                    # a send was incomplete; waiting for EPOLLOUT
+    bint unsent                     # the link is in the generator's `to_send` list
     uint32_t depth
-    uint32_t head_have              # bytes of an incomplete header
+    uint32_t head_have              # bytes received of the current header
     uint32_t body_left              # bytes of the current body still to skip
     uint8_t[FRAME_HEADER_BYTES] head
-    uint8_t* out                    # room for a frame of each slot
+    uint8_t* out                    # space for one frame per slot
     size_t out_bytes
     size_t out_sent
     Slot* slots
 
 
 cdef class _Generator:
-    # what is asked
+    # parameters
     cdef Workload workload
     cdef uint64_t count
     cdef uint32_t depth
     cdef object on_progress
-    # in an open load
+    # open-loop mode
     cdef bint open_loop
-    cdef Schedule schedule          # when, and where
+    cdef Schedule schedule
     cdef Link** to_send
     cdef int to_send_count
-    # the connections
+    # connections
     cdef int epoll
     cdef Link* links
     cdef int link_count
-    cdef int links_open             # not closed yet
+    cdef int links_open
     cdef uint8_t* received
-    # what came of it
+    # results
     cdef Histogram gets
     cdef Histogram puts
     cdef Histogram inserts

@@ -1,15 +1,15 @@
-"""The compiled load generator. `drive` blocks, without the GIL, and answers a dictionary:
+"""The compiled load generator. `drive` blocks without holding the GIL, and returns a dictionary:
 
-* `count`: answers; `ok`: done; `missing`: GETs whose key does not exist; `errors`: the rest, by the status' name
+* `count`: responses; `ok`: successes; `missing`: GETs whose key does not exist; `errors`: the rest, by status name
 * `lost`: in flight on a connection that broke; `unanswered`: still in flight five seconds after the end of the run;
-  `unsent`: of an open load, due before the end of the run and never sent, since no place was free
-* `unexpected`: answers to nothing that was asked (must be 0); `forwarded`: answers relayed by a follower
-* `seconds`: from the first request to the last answer; `throughput`: ok and missing answers a second
+  `unsent`: in open-loop mode, due before the end of the run but never sent because no slot was free
+* `unexpected`: responses that match no request (must be 0); `forwarded`: responses relayed by a follower
+* `seconds`: from the first request to the last response; `throughput`: ok and missing responses per second
 * `latency_us`: p50, p90, p99, p999, mean and max in microseconds; `curve_us`: pairs of percentile and microseconds, as
-  HdrHistogram plots them; `operations`: `count` and `latency_us` of each kind of operation that occurred
-* `cpu_seconds`: the generator's own CPU time; `cpu_share`: of one core, over `seconds`
+  HdrHistogram plots them; `operations`: `count` and `latency_us` for each kind of operation that occurred
+* `cpu_seconds`: the generator's own CPU time; `cpu_share`: that time divided by `seconds`
 
-How a load is described: `fastkv.loadgen.runner`, which opens the sockets.
+`fastkv.loadgen.runner` opens the sockets and documents the parameters.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,14 +1,15 @@
-"""A compiled load generator: one thread, one epoll loop, no Python object for an operation and no GIL while it runs.
+"""A compiled load generator: one thread and one epoll loop, without the GIL or a Python object per operation.
 
-A benchmark measures the slower of the two sides, so the measuring side has to cost little: requests of one read are
-answered with the next ones in a single `send`, replies are counted from their 16-byte headers and their bodies are
-skipped, and the result states the generator's own CPU share, so that a reader can see whether it was the bottleneck.
+A benchmark measures the slower of client and server, so the client must be cheap. The requests that follow the
+responses of one read are sent in a single `send`. Responses are counted from their 16-byte headers, and their bodies
+are skipped. The result includes the generator's own CPU share, which shows whether it was the bottleneck.
 
-A load is *closed* or *open*. Closed: `depth` requests are in flight on each of `connections` connections, and each
-answer is followed by the next request; a latency runs from the moment a request was ready to be sent. A stalled server
-slows such a load down, so its percentiles leave out the requests that would have come meanwhile. Open: requests come at
-a `rate` of their own, at random moments as independent clients make them (a Poisson process), and a latency runs from
-the moment a request was *due*, however long it had to wait for a place: nothing is left out, which is what is called
+In *closed-loop* mode, `depth` requests are in flight on each connection, and each response triggers the next request.
+Latency is measured from when a request was ready to send. A stalled server slows such a load down, so the percentiles
+omit the requests that would have arrived meanwhile.
+
+In *open-loop* mode, requests are due at a fixed average `rate`, at random times, as from independent clients (a Poisson
+process). Latency is measured from when a request was *due*, however long it waited for a free slot. This avoids
 coordinated omission (Tene, "How NOT to measure latency", 2013).
 """
 
@@ -39,18 +40,18 @@ from fastkv._core.loadgen import workload as workloads
 
 cdef enum:
     RECEIVE_BYTES = 262144
-    READY_LINKS = 64                # links served for each epoll_wait
-    TICK_MS = 100                   # how often signals and the deadline are looked at
-    OUTPUT_LIMIT_BYTES = 1073741824     # 1 GiB, of all connections together
+    READY_LINKS = 64                # links served per epoll_wait
+    TICK_MS = 100                   # how often signals and the deadline are checked
+    OUTPUT_LIMIT_BYTES = 1073741824     # 1 GiB, for all connections together
     RESPONSE_LIMIT_BYTES = 67108864       # 64 MiB
 
-cdef uint64_t DRAIN_NS = 5_000_000_000      # how long answers are waited for once nothing more is asked
+cdef uint64_t DRAIN_NS = 5_000_000_000      # how long to wait for responses after the deadline
 
 
 cdef class _Generator:
-    """One run. Used through `drive`.
+    """The state of one run. Use it through `drive`.
 
-    Counters are written `self.x = self.x + 1`: the debug build's None check of `self.x += 1` would need the GIL.
+    Counters are written `self.x = self.x + 1`, because `self.x += 1` needs the GIL if `nonecheck` is enabled.
     """
 
     def __cinit__(self):
@@ -102,7 +103,7 @@ cdef class _Generator:
         return 0
 
     cdef int open_schedule(self, double rate, uint64_t seed) except -1:
-        """Make the load an open one."""
+        """Switch to open-loop mode."""
         cdef epoll_event event
         self.schedule = Schedule(rate, self.link_count, self.depth, seed, clock_ns(CLOCK_MONOTONIC))
         self.to_send = <Link**>calloc(self.link_count, sizeof(Link*))
@@ -115,10 +116,10 @@ cdef class _Generator:
         self.open_loop = True
         return 0
 
-    # -- asking ------------------------------------------------------------------------------------------------------
+    # -- requests ------------------------------------------------------------------------------------------------------
 
     cdef void issue(self, Link* link, uint32_t slot, uint64_t due_ns) noexcept nogil:
-        """Put the next request behind the link's output."""
+        """Append the next request to the link's output."""
         cdef NextOp op
         cdef Slot* place = &link.slots[slot]
         self.workload.next_op(&op)
@@ -148,7 +149,7 @@ cdef class _Generator:
             link.out_bytes += self.workload.write_scan(at, slot, number)
 
     cdef void free_slot(self, Link* link, uint32_t slot, uint64_t now_ns) noexcept nogil:
-        """A request may be put there: in a closed load at once, in an open one when the next is due."""
+        """Reuse a slot: immediately in closed-loop mode, or when a request is due in open-loop mode."""
         cdef SlotRef place
         if not self.open_loop:
             if self.issued < self.count and now_ns < self.deadline_ns:
@@ -159,18 +160,18 @@ cdef class _Generator:
         self.schedule.release(place)
 
     cdef bint take_free_slot(self, SlotRef* place) noexcept nogil:
-        """Take a free place on an open connection. False if there is none."""
+        """Take a free slot on a live connection. Returns False if there is none."""
         while self.schedule.take(place):
             if self.links[place.link].fd >= 0:
                 return True
         return False
 
     cdef bint is_request_due(self, uint64_t now_ns) noexcept nogil:
-        """Whether, in an open load, another request is due by then."""
+        """Return whether another open-loop request is due by `now_ns`."""
         return self.open_loop and self.schedule.due_ns <= min(now_ns, self.deadline_ns) and self.issued < self.count
 
     cdef void send_due_requests(self, uint64_t now_ns) noexcept nogil:
-        """Send the requests that are due, in an open load. Called once for each turn."""
+        """Send the open-loop requests that are due. Called once per loop iteration."""
         cdef SlotRef place
         cdef Link* link
         cdef int i
@@ -187,7 +188,7 @@ cdef class _Generator:
             self.send_all(self.to_send[i])
         self.to_send_count = 0
         if self.schedule.due_ns > now_ns:
-            self.schedule.arm()             # and where it is due, but no place is free, an answer comes first
+            self.schedule.arm()             # an overdue request needs no timer: it waits for a response to free a slot
 
     cdef void send_all(self, Link* link) noexcept nogil:
         cdef ssize_t sent
@@ -196,7 +197,7 @@ cdef class _Generator:
             if sent >= 0:
                 link.out_sent += <size_t>sent
             elif errno == EAGAIN:
-                # What is left moves to the front: with what is answered meanwhile it is never more than depth frames.
+                # Move the unsent bytes to the front, so that the buffer never holds more than `depth` frames.
                 memmove(link.out, link.out + link.out_sent, link.out_bytes - link.out_sent)
                 link.out_bytes -= link.out_sent
                 link.out_sent = 0
@@ -217,10 +218,10 @@ cdef class _Generator:
         event.data.ptr = link
         epoll_ctl(self.epoll, EPOLL_CTL_MOD, link.fd, &event)
 
-    # -- being answered ----------------------------------------------------------------------------------------------
+    # -- responses -----------------------------------------------------------------------------------------------------
 
     cdef void drop(self, Link* link) noexcept nogil:
-        """The connection is gone: what was in flight on it is lost. The socket itself belongs to the caller."""
+        """Stop using a broken connection, and count its in-flight requests as lost. The caller owns the socket."""
         cdef uint32_t slot
         cdef epoll_event event
         if link.fd < 0:
@@ -279,7 +280,7 @@ cdef class _Generator:
         cdef uint16_t status = load_u16(link.head + 6)
         cdef Slot* request
         if slot >= link.depth or link.slots[slot].started_ns == 0 or link.head[4] != link.slots[slot].opcode:
-            # An ERROR frame, or an answer to nothing we asked: no later answer of this connection can be trusted.
+            # An ERROR frame, or a response to no request: later responses on this connection cannot be trusted.
             if link.head[4] == Opcode.ERROR and status < STATUSES:
                 self.statuses[status] = self.statuses[status] + 1
             else:
@@ -317,7 +318,7 @@ cdef class _Generator:
         else:
             self.modifies.add(took_ns)
 
-    # -- the loop ----------------------------------------------------------------------------------------------------
+    # -- main loop -----------------------------------------------------------------------------------------------------
 
     cdef int poll(self) except -1 nogil:
         """Wait once and serve every link that is ready."""
@@ -333,7 +334,7 @@ cdef class _Generator:
             if link == NULL:
                 self.schedule.clear_timer()
                 continue
-            if events[i].events & ~<uint32_t>EPOLLOUT:      # readable, or an error that recv will tell
+            if events[i].events & ~<uint32_t>EPOLLOUT:      # readable, or an error that recv will report
                 self.receive(link)
             self.send_all(link)
         if self.open_loop:
@@ -353,7 +354,7 @@ cdef class _Generator:
         return 0
 
     cdef bint has_work(self) noexcept nogil:
-        """Whether there is anything to send, or to wait for."""
+        """Return whether any request is in flight or still to be sent."""
         return self.in_flight > 0 or (self.links_open > 0 and self.is_request_due(self.deadline_ns))
 
     cdef int loop(self) except -1 nogil:
@@ -377,7 +378,7 @@ cdef class _Generator:
         return 0
 
     cdef int poll_python(self, uint64_t now_ns) except -1 nogil:
-        """Do what needs Python, ten times a second."""
+        """Check signals and report progress. Takes the GIL; called ten times per second."""
         with gil:
             PyErr_CheckSignals()
             if self.on_progress is not None and self.on_progress(self.completed) is True:
@@ -425,7 +426,7 @@ def drive(
     list sockets not None, Workload workload not None, *, int depth=1, uint64_t count=10_000, rate=None,
     double max_seconds=60.0, uint64_t seed=1, on_progress=None, _Generator generator=None,
 ):
-    """Carry out a workload on greeted, non-blocking sockets; see `generator.pyi`."""
+    """Run a workload on non-blocking sockets that have completed their handshake; see `generator.pyi`."""
     generator = generator or _Generator()
     if not sockets or depth < 1 or max_seconds <= 0:
         raise ValueError("the number of sockets, depth and max_seconds must be greater than 0")

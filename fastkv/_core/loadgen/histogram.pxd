@@ -3,10 +3,10 @@
 from libc.stdint cimport uint64_t
 
 cdef enum:
-    # Each power of two is cut into 128 equal buckets, so a bucket is at most 1/128 = 0.8 % wide.
+    # Each power of two is split into 128 equal buckets, so a bucket is at most 1/128 = 0.8 % wide.
     SUB_BUCKET_BITS = 7
     SUB_BUCKETS = 128
-    BUCKETS = 7424          # (64 - 7 + 1) * 128: every 64-bit value has its bucket
+    BUCKETS = 7424          # (64 - 7 + 1) * 128: covers every 64-bit value
 
 
 cdef class Histogram:

@@ -2,7 +2,7 @@ from typing import final
 
 @final
 class Histogram:
-    """Counts of durations in nanoseconds."""
+    """A histogram of durations in nanoseconds."""
 
     @property
     def count(self) -> int: ...

@@ -1,8 +1,8 @@
-"""A latency histogram: fixed memory, constant time for a value, every percentile within 0.8 %.
+"""A latency histogram with fixed memory, constant-time recording, and every percentile accurate to 0.8 %.
 
-The layout is HdrHistogram's idea in its smallest form: values below 128 have a bucket each, and every power of two
-above is cut into 128 equal buckets. So a quantile's error is relative (a p99.9 of 80 ms is as exact as a p50 of 80 µs)
-and nothing is sampled or forgotten, which averages and reservoirs both do to exactly the values that matter.
+The layout is a minimal HdrHistogram: each value below 128 has its own bucket, and each higher power of two is split
+into 128 equal buckets. So a quantile's error is relative: a p99.9 of 80 ms is as accurate as a p50 of 80 µs. Every
+value is counted, whereas averages and reservoir samples lose the tail.
 """
 
 from libc.stdint cimport uint64_t
@@ -17,12 +17,12 @@ cdef inline Py_ssize_t bucket_of(uint64_t value) noexcept nogil:
     if value < SUB_BUCKETS:
         return <Py_ssize_t>value
     shift = 63 - __builtin_clzll(value) - SUB_BUCKET_BITS
-    # The top eight bits of the value are 128..255: the power of two is in `shift`, the place within it in the rest.
+    # The top eight bits of the value are 128..255: `shift` selects the power of two, and they select the sub-bucket.
     return (shift + 1) * SUB_BUCKETS + <Py_ssize_t>(value >> shift) - SUB_BUCKETS
 
 
 cdef inline uint64_t bucket_top(Py_ssize_t bucket) noexcept nogil:
-    """The largest value that falls into the bucket."""
+    """Return the largest value that falls into the bucket."""
     cdef int shift
     if bucket < SUB_BUCKETS:
         return <uint64_t>bucket
@@ -31,7 +31,7 @@ cdef inline uint64_t bucket_top(Py_ssize_t bucket) noexcept nogil:
 
 
 cdef class Histogram:
-    """Counts of durations in nanoseconds."""
+    """A histogram of durations in nanoseconds."""
 
     def __cinit__(self):
         memset(self.counts, 0, sizeof(self.counts))
@@ -40,7 +40,7 @@ cdef class Histogram:
         self.max_ns = 0
 
     cdef void add(self, uint64_t value_ns) noexcept nogil:
-        # Not `+=`: the debug build's None check of it would need the GIL.
+        # Not `+=`, which needs the GIL if `nonecheck` is enabled.
         self.counts[bucket_of(value_ns)] = self.counts[bucket_of(value_ns)] + 1
         self.count = self.count + 1
         self.total_ns = self.total_ns + value_ns
@@ -48,13 +48,13 @@ cdef class Histogram:
             self.max_ns = value_ns
 
     def record(self, uint64_t value_ns):
-        """Count one duration."""
+        """Record one duration."""
         self.add(value_ns)
 
     def percentile(self, double percent):
-        """The smallest recorded duration, in ns and to within 0.8 % above, that `percent` % of all do not exceed.
+        """Return the given percentile in nanoseconds, rounded up by at most 0.8 %; 0 if the histogram is empty.
 
-        0 where nothing was recorded. ValueError unless 0 <= percent <= 100.
+        Raises ValueError unless 0 <= percent <= 100.
         """
         cdef uint64_t wanted
         cdef uint64_t seen = 0
@@ -71,7 +71,7 @@ cdef class Histogram:
         return 0
 
     def summary_us(self):
-        """The usual percentiles in microseconds: keys p50, p90, p99, p999, mean and max."""
+        """Return p50, p90, p99, p999, mean and max, in microseconds."""
         return {
             "p50": self.percentile(50) / 1000,
             "p90": self.percentile(90) / 1000,
@@ -82,7 +82,7 @@ cdef class Histogram:
         }
 
     def curve_us(self):
-        """(percentile, µs) as HdrHistogram plots it: 0, 50, 75, 87.5, … halfway to 100 each time, and 100 itself."""
+        """Return (percentile, µs) pairs as HdrHistogram plots them: 0, 50, 75, 87.5, … and finally 100."""
         cdef double left = 100
         points = [(0.0, self.percentile(0) / 1000)]
         while left / 100 * self.count > 1:
@@ -91,7 +91,7 @@ cdef class Histogram:
         return [*points, (100.0, self.max_ns / 1000.0)]
 
     def merge(self, Histogram other not None):
-        """Count what the other one counted, too."""
+        """Add the counts of another histogram."""
         cdef Py_ssize_t bucket
         for bucket in range(BUCKETS):
             self.counts[bucket] += other.counts[bucket]

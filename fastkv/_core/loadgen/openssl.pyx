@@ -1,7 +1,7 @@
-"""Bytes in and out of a connection that may be encrypted, without the interpreter.
+"""Socket I/O with optional TLS, without the interpreter.
 
-The functions are those of the OpenSSL that Python has loaded (`client.load_tls` finds them), so that nothing more has
-to be there when fastkv is built.
+The functions come from the OpenSSL that Python has loaded (`fastkv.loadgen.tls` looks them up), so building fastkv does
+not require OpenSSL.
 """
 
 from libc cimport errno as system
@@ -16,7 +16,7 @@ ctypedef int (*GetError)(const void* ssl_handle, int returned) noexcept nogil
 ctypedef int (*Pending)(const void* ssl_handle) noexcept nogil
 
 cdef enum:
-    WANT_READ = 2                   # SSL_ERROR_…: try again once there is something to read, or room to write
+    WANT_READ = 2                   # SSL_ERROR_* codes
     WANT_WRITE = 3
     ZERO_RETURN = 6
 
@@ -27,7 +27,7 @@ cdef Pending ssl_pending = NULL
 
 
 def set_functions(uintptr_t write, uintptr_t read, uintptr_t get_error, uintptr_t pending):
-    """Take the addresses of SSL_write, SSL_read, SSL_get_error and SSL_has_pending."""
+    """Set the addresses of SSL_write, SSL_read, SSL_get_error and SSL_has_pending."""
     global ssl_write, ssl_read, ssl_get_error, ssl_pending
     ssl_write, ssl_read, ssl_get_error, ssl_pending = <Write>write, <Read>read, <GetError>get_error, <Pending>pending
 

@@ -5,11 +5,11 @@ from fastkv._core.loadgen.workload import Workload
 
 @final
 class RedisWorkload(Workload):
-    """A workload in Redis' commands. ValueError for scans and for reads by lease, which they cannot say."""
+    """A workload encoded as Redis commands. Raises ValueError for scans and lease reads, which Redis lacks."""
 
     @property
     def stale(self) -> bool: ...
 
 @final
 class RedisGenerator(_Generator):
-    """One run of a `RedisWorkload`, for `loadgen.drive`. It counts errors by Redis' codes."""
+    """One run of a `RedisWorkload`, for `generator.drive`. Errors are counted by their Redis error codes."""

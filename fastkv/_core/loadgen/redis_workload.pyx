@@ -1,7 +1,7 @@
-"""The load generator as a Redis client: the same workloads as GET, SET and MSET.
+"""The load generator as a Redis client: the same workloads, as GET, SET and MSET.
 
-Answers have no request id here, and come in the order of the requests. So each connection has a ring of the slots that
-it waits for, and each answer is given to the generator as the header of a frame for the oldest one.
+Redis replies have no request id and arrive in request order. So each connection keeps a ring of its in-flight slots,
+and each reply is passed to the generator as a frame header for the oldest slot.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -16,9 +16,9 @@ from fastkv._core.loadgen.workload cimport Workload
 
 cdef enum:
     MSET_KEYS = 3
-    OVERHEAD_BYTES = 16               # at most: before the first key of a command, and around a key or a value
+    OVERHEAD_BYTES = 16               # upper bound of the RESP framing for a command name, a key or a value
 
-# The statuses that `status_of` counts errors under, and what Redis' clients call them.
+# The Redis error code for each error status that `status_of` returns.
 cdef dict ERROR_CODES = {
     "NO_LEADER": "LOADING", "OVERLOADED": "NOTDONE", "OUTCOME_UNKNOWN": "UNCERTAIN", "PERMISSION_DENIED": "NOPERM",
     "INVALID_REQUEST": "ERR",
@@ -26,7 +26,7 @@ cdef dict ERROR_CODES = {
 
 
 cdef class RedisWorkload(Workload):
-    """A workload in Redis' commands. ValueError for what they cannot say."""
+    """A workload encoded as Redis commands. Raises ValueError for scans and lease reads, which Redis lacks."""
 
     def __init__(self, mix, **options):
         if mix.get("scan"):
@@ -37,7 +37,7 @@ cdef class RedisWorkload(Workload):
 
     @property
     def stale(self):
-        """Whether its connections have to say READONLY."""
+        """Whether connections must send READONLY."""
         return self.consistency == Consistency.STALE_READ
 
     cdef size_t frame_limit_bytes(self) noexcept nogil:
@@ -74,7 +74,7 @@ cdef class RedisWorkload(Workload):
 
 
 cdef uint8_t* add_argument(uint8_t** end, uint32_t nbytes) noexcept nogil:
-    """Write what stands around an argument, and move `end` behind it. Answers the room for its bytes."""
+    """Write the framing of a bulk string and advance `end` past it. Returns the space for its contents."""
     cdef uint8_t* at = end[0]
     at[0] = b"$"
     at += 1 + write_decimal(nbytes, at + 1)
@@ -85,16 +85,16 @@ cdef uint8_t* add_argument(uint8_t** end, uint32_t nbytes) noexcept nogil:
 
 
 cdef struct Ring:
-    uint32_t* slots                 # as many as may be in flight
+    uint32_t* slots                 # `depth` elements
     uint64_t issued
     uint64_t completed
 
 
 cdef class RedisGenerator(_Generator):
-    """One run of a `RedisWorkload`, for `loadgen.drive`."""
+    """One run of a `RedisWorkload`, for `generator.drive`."""
 
     cdef Ring* rings                # one for each link
-    cdef uint32_t* slots            # the memory of all
+    cdef uint32_t* slots            # backing memory of all rings
 
     def __dealloc__(self):
         free(self.rings)
@@ -118,7 +118,7 @@ cdef class RedisGenerator(_Generator):
         _Generator.write_frame(self, link, slot)
 
     cdef void parse(self, Link* link, const uint8_t* at, const uint8_t* end, uint64_t now_ns) noexcept nogil:
-        """Keep the beginning of each answer's first line in `link.head`, and skip the value behind it."""
+        """Keep the start of each reply's first line in `link.head`, and skip the value that follows."""
         cdef size_t part
         while link.fd >= 0 and at < end:
             part = 1
@@ -138,7 +138,7 @@ cdef class RedisGenerator(_Generator):
             at += part
 
     cdef void complete_oldest(self, Link* link, uint16_t status, uint64_t now_ns) noexcept nogil:
-        """The oldest request of a link is answered. If there is none, its slot is free, which `handle_response` notices."""
+        """Complete a link's oldest request. If there is none, `handle_response` detects the free slot."""
         cdef Ring* ring = &self.rings[link - self.links]
         cdef uint32_t slot = ring.slots[ring.completed % link.depth]
         ring.completed += 1
@@ -155,7 +155,7 @@ cdef class RedisGenerator(_Generator):
 
 
 cdef uint32_t body_bytes_after(const uint8_t* line, uint32_t nbytes) noexcept nogil:
-    """How much of an answer follows its first line, which is given with its carriage return."""
+    """Return the number of bytes that follow a reply's first line. `line` includes the carriage return."""
     cdef int64_t length = 0
     if nbytes > 2 and line[0] == b"$" and read_decimal(line + 1, nbytes - 2, &length) and length >= 0:
         return <uint32_t>length + 2
@@ -163,14 +163,14 @@ cdef uint32_t body_bytes_after(const uint8_t* line, uint32_t nbytes) noexcept no
 
 
 cdef uint16_t status_of(const uint8_t* line) noexcept nogil:
-    """What an answer of one line says."""
+    """Return the Status for a single-line reply."""
     if line[0] == b"+":
         return Status.OK
     if line[0] == b"$":
         return Status.KEY_NOT_FOUND
     if not memcmp(line, b"-LOADING", 8):
         return Status.NO_LEADER
-    if not memcmp(line, b"-NOTDONE", 8) or not memcmp(line, b"-TRYAGAIN", 9):      # the latter from older nodes
+    if not memcmp(line, b"-NOTDONE", 8) or not memcmp(line, b"-TRYAGAIN", 9):      # older nodes send TRYAGAIN
         return Status.OVERLOADED
     if not memcmp(line, b"-UNCERTAIN", 10):
         return Status.OUTCOME_UNKNOWN

@@ -1,20 +1,20 @@
-# When an open load sends its requests, and on which connection. See schedule.pyx.
+# The send times and slot assignment of an open-loop load. See schedule.pyx.
 
 from libc.stdint cimport uint32_t, uint64_t
 
 
-# Where a request may be in flight: a slot of a connection.
+# Identifies one slot of one connection.
 cdef struct SlotRef:
     uint32_t link
     uint32_t slot
 
 
 cdef class Schedule:
-    cdef double interval_ns         # between two requests, on average
-    cdef readonly uint64_t due_ns   # when the next one is due, by CLOCK_MONOTONIC
+    cdef double interval_ns         # mean time between two requests
+    cdef readonly uint64_t due_ns   # when the next request is due, on CLOCK_MONOTONIC
     cdef uint64_t random_state
     cdef int timer                  # a timerfd
-    cdef SlotRef* places              # the free ones, a ring: all connections get their turn
+    cdef SlotRef* places              # FIFO ring of free slots, so that all connections are used
     cdef uint64_t place_count
     cdef uint64_t places_taken
     cdef uint64_t places_freed

@@ -2,10 +2,10 @@ from typing import final
 
 @final
 class Schedule:
-    """`rate` requests a second on average, for `links` connections with room for `depth` each.
+    """An average of `rate` requests per second, on `links` connections with `depth` slots each.
 
-    The same `seed` makes the same moments, from `start_ns` of the monotonic clock on. ValueError unless the rate is
-    above 0.
+    The times start at `start_ns` on the monotonic clock and are determined by `seed`. Raises ValueError unless the rate
+    is positive.
     """
 
     def __new__(cls, rate: float, links: int, depth: int, seed: int, start_ns: int) -> Schedule: ...

@@ -1,7 +1,7 @@
-"""When an open load sends its requests, and where: at random moments that do not depend on the server.
+"""The send times and slot assignment of an open-loop load. The times are random and independent of the server.
 
-The moments are those of a Poisson process, which is what many independent clients make together: at the same average,
-requests at fixed intervals would hide the queues that form when several come at once.
+They follow a Poisson process, which models many independent clients. Fixed intervals at the same average rate would
+hide the queueing that bursts cause.
 """
 
 from libc.errno cimport errno
@@ -20,7 +20,7 @@ from fastkv._core.loadgen.splitmix cimport splitmix64
 cdef class Schedule:
     """See `schedule.pyi`.
 
-    Counters are written `self.x = self.x + 1`: the debug build's None check of `self.x += 1` would need the GIL.
+    Counters are written `self.x = self.x + 1`, because `self.x += 1` needs the GIL if `nonecheck` is enabled.
     """
 
     def __cinit__(self, double rate, uint32_t links, uint32_t depth, uint64_t seed, uint64_t start_ns):
@@ -49,7 +49,7 @@ cdef class Schedule:
             close_fd(self.timer)
 
     cdef void advance(self) noexcept nogil:
-        """Go on to the next moment."""
+        """Draw the time of the next request."""
         cdef double drawn = (<double>(splitmix64(&self.random_state) >> 11) + 1) / 9007199254740992.0       # (0, 1]
         self.due_ns = self.due_ns + <uint64_t>(-log(drawn) * self.interval_ns)
 
@@ -71,7 +71,7 @@ cdef class Schedule:
         self.places_freed = self.places_freed + 1
 
     cdef bint take(self, SlotRef* place) noexcept nogil:
-        """The place that has been free for longest; False where there is none."""
+        """Take the slot that has been free the longest. Returns False if there is none."""
         if self.places_taken == self.places_freed:
             return False
         place[0] = self.places[self.places_taken % self.place_count]
@@ -79,7 +79,7 @@ cdef class Schedule:
         return True
 
     def due_times(self, int count):
-        """The next so many moments, for tests: nanoseconds of the monotonic clock."""
+        """Draw and return the next `count` send times, in monotonic nanoseconds. For tests."""
         found = []
         for _ in range(count):
             found.append(self.due_ns)

@@ -1,21 +1,21 @@
-# What a load asks for: which operation on which key, and the frame for it. See workload.pyx.
+# The choice of operations and keys, and their encoding as frames. See workload.pyx.
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-# The operations a workload mixes.
+# The operations that a workload can mix.
 cdef enum OpKind:
     OP_GET
-    OP_PUT                        # of a key that is there
-    OP_INSERT                     # of the next key that is not
+    OP_PUT                        # overwrites an existing key
+    OP_INSERT                     # puts the next new key
     OP_SCAN
-    OP_MODIFY                     # a GET, and once it is answered a PUT of the same key
-    OP_TRANSACT                   # puts of three keys at one revision
+    OP_MODIFY                     # a GET, then a PUT of the same key after the response
+    OP_TRANSACT                   # a transaction that puts three keys
     OP_KINDS
 
 cdef enum Distribution:
     UNIFORM
-    ZIPFIAN                         # some keys are asked for far more often, wherever they lie
-    LATEST                          # the newer a key, the more often
+    ZIPFIAN                         # a few keys, scattered over the key space, are far more popular
+    LATEST                          # newer keys are more popular
 
 
 cdef struct NextOp:
@@ -24,20 +24,20 @@ cdef struct NextOp:
 
 
 cdef class Workload:
-    cdef double[OP_KINDS] cumulative_share        # a random number in [0, 1) below it, and not below the one before, is this kind
+    cdef double[OP_KINDS] cumulative_share        # kind i is chosen for a random number in [share[i - 1], share[i])
     cdef bint transacts
     cdef int distribution
-    cdef uint64_t keys              # that are there from the beginning
-    cdef uint64_t inserted          # that were asked for on top
-    cdef uint64_t visible           # of `keys + inserted`, those whose writes were answered
+    cdef uint64_t keys              # number of keys that exist at the start
+    cdef uint64_t inserted          # number of inserts issued
+    cdef uint64_t visible           # `keys` plus the completed inserts
     cdef uint32_t key_bytes
     cdef uint32_t value_bytes
     cdef bytes value
-    cdef const char* value_at       # into `value`, for use without the GIL
+    cdef const char* value_at       # points into `value`, for use without the GIL
     cdef uint8_t consistency
     cdef uint64_t random_state
-    cdef uint64_t written           # PUT frames so far
-    # Zipf's law over `zipf_keys` ranks
+    cdef uint64_t written           # number of values written
+    # the Zipf distribution over `zipf_keys` ranks
     cdef uint64_t zipf_keys
     cdef double zeta
     cdef double eta

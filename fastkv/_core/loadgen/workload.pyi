@@ -5,16 +5,21 @@ KINDS: tuple[str, ...]
 DISTRIBUTIONS: tuple[str, ...]
 
 class Workload:
-    """What a load asks for. One run uses one up.
+    """The operations and keys of a load. It is stateful: use a new instance for each run.
 
-    `mix` says how large a share of the operations is of which kind: `get`; `put` of one of `keys` keys; `insert` of the
-    next key beyond them; `scan` of 1 to 100 items from a key on; `modify`, a get and then a put of the same key, which
-    together are one operation; `transact`, a transaction that puts three keys. The shares need not add up to 1. Keys
-    are `key-` and a number, `key_bytes` in all, and are drawn by `distribution`: `uniform`; `zipfian`, a few far more
-    often than others; `latest`, the newer the more often. Every value is `value_bytes` long and, from 8 bytes on, like
-    no other. `consistency` as on the wire.
+    `mix` gives the share of each kind of operation; the shares need not add up to 1:
 
-    ValueError for parameters that make no sense.
+    * `get`, and `put` of one of the `keys` existing keys;
+    * `insert` of the next new key;
+    * `scan` of 1 to 100 items, starting at a key;
+    * `modify`: a get and then a put of the same key, counted as one operation;
+    * `transact`: a transaction that puts three keys.
+
+    A key is `key-` and a number, `key_bytes` long in total. `distribution` is `uniform`, `zipfian` (a few keys are far
+    more popular) or `latest` (newer keys are more popular). Every value has `value_bytes` bytes, and is unique if that
+    is at least 8. `consistency` is the value used on the wire.
+
+    Raises ValueError for invalid parameters.
     """
 
     def __init__(

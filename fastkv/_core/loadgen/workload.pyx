@@ -1,9 +1,9 @@
-"""What a load asks for: operations in a mixture, on keys that follow a distribution, as frames.
+"""Workloads: a mix of operations on keys drawn from a distribution, encoded as frames.
 
-The distributions are YCSB's (Cooper et al., "Benchmarking cloud serving systems with YCSB", SoCC 2010). Zipf's law is
-drawn as Gray et al. do ("Quickly generating billion-record synthetic databases", SIGMOD 1994): the ranks' weights are
-summed up once, and a draw costs one power. The popular keys are scattered over all keys, so that they are no neighbours
-in the store; with `latest` the rank is the age of a key instead.
+The distributions are YCSB's (Cooper et al., "Benchmarking cloud serving systems with YCSB", SoCC 2010). Zipf sampling
+follows Gray et al. ("Quickly generating billion-record synthetic databases", SIGMOD 1994): the weights of the ranks are
+summed once, and each draw costs one `pow`. Popular keys are scattered over the key space, so that they are not adjacent
+in the store. With `latest`, a key's rank is its age instead.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING
@@ -18,13 +18,13 @@ from fastkv._core.loadgen.splitmix cimport splitmix64
 cdef enum:
     GET_HEADER_BYTES = 4
     SCAN_HEADER_BYTES = 16
-    SCAN_LIMIT = 100                # items of a scan: from 1 to this, uniformly
+    SCAN_LIMIT = 100                # a scan requests 1 to this many items, uniformly
     SCAN_LIMIT_BYTES = 1048576
     TRANSACTION_KEYS = 3
-    TXN_HEADER_BYTES = 8               # of a transaction: see txn_json.pyx
+    TXN_HEADER_BYTES = 8               # see txn_codec.pyx
     STEP_HEADER_BYTES = 8
 
-cdef double THETA = 0.99            # YCSB's: of 100,000 keys the most popular one gets 8 % of all
+cdef double THETA = 0.99            # as in YCSB: the most popular of 100,000 keys gets 8 % of requests
 cdef double ALPHA = 1 / (1 - THETA)
 cdef double HALF_POWER = pow(0.5, THETA)
 
@@ -35,7 +35,7 @@ DISTRIBUTIONS = ("uniform", "zipfian", "latest")
 cdef class Workload:
     """See `workload.pyi`.
 
-    Counters are written `self.x = self.x + 1`: the debug build's None check of `self.x += 1` would need the GIL.
+    Counters are written `self.x = self.x + 1`, because `self.x += 1` needs the GIL if `nonecheck` is enabled.
     """
 
     def __init__(
@@ -74,14 +74,14 @@ cdef class Workload:
         self.value = bytes(32 + (<int>(splitmix64(&self.random_state) % 95)) for _ in range(value_bytes))
         self.value_at = PyBytes_AS_STRING(self.value)
 
-    # -- choosing ----------------------------------------------------------------------------------------------------
+    # -- sampling ------------------------------------------------------------------------------------------------------
 
     cdef double uniform(self) noexcept nogil:
-        """A random number in [0, 1)."""
+        """Return a random number in [0, 1)."""
         return <double>(splitmix64(&self.random_state) >> 11) / 9007199254740992.0
 
     cdef void grow(self, uint64_t keys) noexcept nogil:
-        """Let Zipf's law be over so many ranks, which are not fewer than before."""
+        """Extend the Zipf distribution to `keys` ranks. The number must not decrease."""
         cdef uint64_t rank
         cdef double both = 1 + HALF_POWER
         for rank in range(self.zipf_keys + 1, keys + 1):
@@ -90,7 +90,7 @@ cdef class Workload:
         self.eta = 0 if keys < 3 else (1 - pow(2.0 / <double>keys, 1 - THETA)) / (1 - both / self.zeta)
 
     cdef uint64_t rank(self) noexcept nogil:
-        """A random rank: from 0, by far the likeliest, to zipf_keys - 1."""
+        """Return a random rank from 0, the most likely, to zipf_keys - 1."""
         cdef double drawn = self.uniform()
         cdef double weight = drawn * self.zeta
         cdef uint64_t found
@@ -122,13 +122,13 @@ cdef class Workload:
             op.number = self.visible - 1 - self.rank()
 
     cdef void insert_completed(self) noexcept nogil:
-        """Note that one more of the inserted keys may be read."""
+        """Make one more inserted key available to reads."""
         self.visible = self.visible + 1
 
-    # -- asking ------------------------------------------------------------------------------------------------------
+    # -- encoding ------------------------------------------------------------------------------------------------------
 
     cdef size_t frame_limit_bytes(self) noexcept nogil:
-        """The length of the longest frame."""
+        """Return the length of the longest frame."""
         cdef size_t put_bytes = COMMAND_HEADER_BYTES + self.key_bytes + self.value_bytes
         cdef size_t longest = max(put_bytes, <size_t>(SCAN_HEADER_BYTES + self.key_bytes))
         if self.transacts:
@@ -167,12 +167,12 @@ cdef class Workload:
         at += COMMAND_HEADER_BYTES + self.key_bytes
         memcpy(at, self.value_at, self.value_bytes)
         if self.value_bytes >= 8:
-            store_u64(at, self.written)         # so that no two writes store the same value
+            store_u64(at, self.written)         # makes every value unique
         self.written = self.written + 1
         return at + self.value_bytes
 
     cdef size_t write_transaction(self, uint8_t* at, uint64_t request_id, uint64_t number) noexcept nogil:
-        """The key, and two that are as far from it and from each other as can be: they are never the same."""
+        """Write a transaction that puts the key and two others, evenly spaced so that all three are distinct."""
         cdef uint8_t* step = at + FRAME_HEADER_BYTES
         cdef uint8_t* end
         memset(step, 0, COMMAND_HEADER_BYTES + TXN_HEADER_BYTES)
@@ -183,7 +183,7 @@ cdef class Workload:
             end = self.write_put_body(step + STEP_HEADER_BYTES, number)
             number = (number + self.keys // TRANSACTION_KEYS) % self.keys
             store_u32(step, <uint32_t>(end - step - STEP_HEADER_BYTES))
-            store_u32(step + 4, Opcode.PUT)     # a byte, and three of 0
+            store_u32(step + 4, Opcode.PUT)     # the opcode and three zero bytes
             step = end
         write_header(at, step - at - FRAME_HEADER_BYTES, Opcode.TXN, request_id)
         return step - at
@@ -203,7 +203,10 @@ cdef class Workload:
     # -- for tests ---------------------------------------------------------------------------------------------------
 
     def sample(self):
-        """The next operation as (kind, number, frame); its request id is the number. An insert counts as answered."""
+        """Return the next operation as (kind, key number, frame).
+
+        The request id is the key number. An insert counts as completed.
+        """
         cdef NextOp op
         cdef size_t nbytes
         cdef bytearray buf = bytearray(self.frame_limit_bytes())

@@ -1,1 +1,1 @@
-"""The log's bytes: entries and batches, AppendEntries, records on disk, and the thread that writes them."""
+"""Log encodings (commands, entries, batches, AppendEntries, WAL records) and the WAL writer thread."""

@@ -1,7 +1,7 @@
-"""The AppendEntries batcher: fills a message to its budgets, writes its body, and takes one apart.
+"""AppendEntries messages: selecting entries within size limits, encoding and parsing.
 
-A message carries batches, each with its term and the checksum that was computed when the batch was made. A follower
-verifies that checksum, keeps the payload as it came, and writes those same bytes to its log: encode once, sum once.
+A message carries batches, each with its term and the checksum computed when the batch was built. A follower verifies
+the checksum and writes the payload to its log unchanged, so a batch is encoded only once.
 
 Body: `u64 term | u64 prev_index | u64 prev_term | u64 commit | u64 low_water | u64 context | u32 batch count | u32 0`,
 then for each batch `u64 term | u32 count | u32 bytes | u64 xxh3_64 of the payload | payload`.
@@ -23,7 +23,7 @@ def encode_append(
     uint64_t term, uint64_t prev_index, uint64_t prev_term, uint64_t commit, uint64_t low_water, uint64_t context,
     list batches not None,
 ):
-    """The body of an APPEND frame; `batches` is a list of (term, EntryBatch)."""
+    """Encode the body of an APPEND frame. `batches` is a list of (term, EntryBatch)."""
     cdef Py_ssize_t nbytes = HEADER_BYTES
     cdef EntryBatch batch
     cdef bytes body
@@ -53,10 +53,10 @@ def encode_append(
 
 
 def parse_append(bytes body not None):
-    """(term, prev_index, prev_term, commit, low_water, context, [(term, EntryBatch)]) of an APPEND frame's body.
+    """Parse an APPEND body into (term, prev_index, prev_term, commit, low_water, context, [(term, EntryBatch)]).
 
-    ValueError where the body is not exactly that: a length or count that does not fit, a payload without its checksum,
-    an index beyond 64 bits, or terms that no log has (they run from `prev_term` up to `term` and never back).
+    Raises ValueError for an inconsistent length or count, a checksum mismatch, an index that overflows 64 bits, or
+    impossible terms: they must lie between `prev_term` and `term` and never decrease.
     """
     cdef Cursor cursor
     cdef uint64_t term = 0, prev_index = 0, prev_term = 0, commit = 0, low_water = 0, context = 0
@@ -99,15 +99,15 @@ cdef tuple parse_batch(Cursor* cursor, uint32_t number):
         or read_u64(cursor, &checksum) < 0 or read_span(cursor, nbytes, &payload) < 0
     ):
         raise ValueError(f"APPEND body is truncated in batch {number}")
-    # The one copy on this side: from the frame into the bytes that the log and the memory keep.
+    # The receiver's only copy: from the frame into the bytes that both the WAL and the in-memory log use.
     return term, EntryBatch(PyBytes_FromStringAndSize(<const char*>payload, nbytes), count, checksum)
 
 
 def fill(segments, uint64_t first_index, Py_ssize_t max_bytes, Py_ssize_t max_entries):
-    """What one message takes of a log, from `first_index` on: slices of `segments`, within both budgets.
+    """Return the slices of `segments` for one message, starting at `first_index` and within both limits.
 
-    `segments` are consecutive runs of entries (`fastkv.raft_log_types.Segment`); those before `first_index` are passed over.
-    At least one entry is taken where there is one, however long it is, so that no entry is ever too large to be sent.
+    `segments` are consecutive `fastkv.raft_log_types.Segment` objects; those before `first_index` are skipped. The
+    first entry is always included, whatever its size, so that no entry is too large to send.
     """
     cdef list taken = []
     cdef Py_ssize_t start, stop

@@ -79,7 +79,7 @@ cdef bint may_write_everything(const User* user) noexcept nogil:
 
 
 def user_id_of(str name not None):
-    """Return the nonzero id under which the log and the store know a user."""
+    """Return the nonzero id that identifies a user in the log and the store."""
     return int.from_bytes(sha256(name.encode()).digest()[:8], "little") or 1
 
 
@@ -87,7 +87,7 @@ def encode_user(uint64_t user_id, writes):
     """Encode a user and the sorted (start, end) ranges that the user may write."""
     cdef bytes start, end, ranges = b""
     for start, end in writes:
-        start, end = start[:MAX_KEY_BYTES + 1], end[:MAX_KEY_BYTES + 1]     # no key can tell longer bounds apart
+        start, end = start[:MAX_KEY_BYTES + 1], end[:MAX_KEY_BYTES + 1]     # longer bounds select the same keys
         ranges += len(start).to_bytes(2, "little") + len(end).to_bytes(2, "little") + start + end
     return user_id.to_bytes(8, "little") + len(ranges).to_bytes(4, "little") + ranges
 

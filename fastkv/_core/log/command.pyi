@@ -1,7 +1,7 @@
 from typing import NamedTuple
 
 class DecodedCommand(NamedTuple):
-    """A command, taken apart to be looked at."""
+    """A decoded command, for inspection and tests."""
 
     kind: int
     key: bytes
@@ -11,7 +11,7 @@ class DecodedCommand(NamedTuple):
     session: tuple[int, int] | None
 
 class InvalidCommand(ValueError):
-    """The bytes are no command; `status` (a `Status`) says why."""
+    """The bytes are not a valid command; `status` (a `Status`) gives the reason."""
 
     status: int
     def __init__(self, status: int) -> None: ...

@@ -1,8 +1,9 @@
-"""Commands as bytes: what a client asks to have done to a key, as the log stores it.
+"""The encoding of write commands, shared by the binary protocol and the log.
 
-The body of a command is, byte for byte, the body of the client's frame: it is checked and copied once on arrival and
-never encoded again. `u16 key length | u8 flags | u8 0 | [u64 compare] | [u64 lease] | [u64 client id, u64 sequence] |
-key | argument`, little-endian; the flags say which of the fields in brackets are there.
+A command is byte for byte the body of the client's frame: it is validated and copied once on arrival, and never
+re-encoded. The layout is little-endian, and the flags specify which bracketed fields are present:
+
+    u16 key length | u8 flags | u8 0 | [u64 compare] | [u64 lease] | [u64 client id, u64 sequence] | key | argument
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -26,12 +27,12 @@ from fastkv._core import codes
 cdef enum:
     COMMON_FLAGS = 0x07                 # COMPARE, WITH_LEASE, WITH_SESSION
 
-# Of a session. So far from the end that no sum of a sequence and a window passes it.
+# The highest sequence number of a session. Low enough that adding the window size cannot overflow.
 cdef uint64_t LAST_SEQUENCE = (<uint64_t>1 << 63) - 1
 
 
 class DecodedCommand(NamedTuple):
-    """A command, taken apart for a person or a test. Not for the hot path."""
+    """A decoded command, for inspection and tests. Not for the hot path."""
 
     kind: int
     key: bytes
@@ -42,7 +43,7 @@ class DecodedCommand(NamedTuple):
 
 
 class InvalidCommand(ValueError):
-    """The bytes are no command; `status` says why."""
+    """The bytes are not a valid command; `status` gives the reason."""
 
     def __init__(self, status):
         super().__init__(f"invalid command: {codes.Status(status).name}")
@@ -50,7 +51,7 @@ class InvalidCommand(ValueError):
 
 
 cdef inline bint is_valid_argument_length(const Operation* operation, size_t nbytes) noexcept nogil:
-    """Whether an argument of that length can be one of the operation."""
+    """Return whether the operation accepts an argument of `nbytes` bytes."""
     if operation.argument == Argument.NOTHING:
         return nbytes == 0
     if operation.argument == Argument.NUMBER:
@@ -123,7 +124,7 @@ cdef int parse_session(const uint8_t* body, size_t nbytes, uint32_t* limit, uint
 
 
 def encode_session(uint32_t limit, uint64_t number=0):
-    """The body of the entry that opens a session: `u8 1 | u8 0 | u16 0 | u32 how many may be open | [u64 number]`."""
+    """Encode the body of an entry that opens a session: `u8 1 | u8 0 | u16 0 | u32 session limit | [u64 number]`."""
     cdef uint8_t[SESSION_WITH_ID_BYTES] body
     if not 0 < limit <= MAX_SESSIONS:
         raise ValueError(f"session limit must be 1 to {MAX_SESSIONS} sessions, got {limit}")
@@ -191,12 +192,13 @@ cdef void write_command(const Command* command, uint8_t* at) noexcept nogil:
 
 
 def encode_command(int kind, bytes key not None, bytes value not None=b"", *, compare=None, lease=None, session=None):
-    """The body of a command: what a client sends and what the log stores.
+    """Encode a command body, as a client sends it and the log stores it.
 
-    `kind` is that of its entry, such as `Kind.ENTRY_PUT`, `value` the operation's argument, `compare` the revision that
-    the key must have (0: it must not exist), `session` a pair (client id, sequence). ValueError for a key that is
-    empty or over MAX_KEY_BYTES, a value where the operation takes none, a kind that is no command's, and a sequence
-    that no session has; OverflowError for a number outside 64 bits.
+    `kind` is the entry kind, such as `Kind.ENTRY_PUT`. `value` is the operation's argument. `compare` is the revision
+    that the key must have (0: it must not exist). `session` is a pair (client id, sequence).
+
+    Raises ValueError for an empty or oversized key, an argument that the operation does not accept, a kind that is not
+    a command, or an invalid sequence number. Raises OverflowError for a number outside 64 bits.
     """
     cdef Command command
     cdef bytes body
@@ -208,7 +210,7 @@ def encode_command(int kind, bytes key not None, bytes value not None=b"", *, co
 
 
 def decode_command(uint8_t kind, bytes body not None, *, size_t value_limit_bytes=0xFFFF_FFFF):
-    """Take a command's body apart. InvalidCommand, which carries the `Status`, where it is none."""
+    """Decode a command body. Raises InvalidCommand, which carries the `Status`, if it is invalid."""
     cdef Command command
     cdef const Operation* operation = operation_by_kind(kind)
     cdef int status = Status.INVALID_REQUEST
@@ -227,6 +229,6 @@ def decode_command(uint8_t kind, bytes body not None, *, size_t value_limit_byte
 
 
 def prefix_end(bytes prefix not None):
-    """The first key behind all those that begin with `prefix`; empty if there is none."""
+    """Return the first key after all keys that start with `prefix`; empty if there is none."""
     kept = prefix.rstrip(b"\xff")
     return kept[:len(kept) - 1] + bytes((kept[len(kept) - 1] + 1,)) if kept else b""

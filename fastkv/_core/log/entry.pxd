@@ -1,4 +1,4 @@
-# How the log is written down: entries, and batches of them. See entry.pyx for the layout.
+# Log entries and batches of entries. See entry.pyx for the layout.
 
 from libc.stdint cimport uint8_t, uint32_t
 
@@ -8,12 +8,12 @@ from fastkv._core.buffer cimport WriteBuffer
 cdef class EntryBatch:
     cdef readonly bytes data
     cdef readonly Py_ssize_t count
-    cdef uint32_t* offsets          # count + 1 entry starts, built on first need by index_entries()
-    cdef object _checksum           # int, or None until asked for
-    cdef readonly bint needs_time        # some command counts from when it is proposed: the log has to say when that is
+    cdef uint32_t* offsets          # count + 1 entry offsets, built lazily by index_entries()
+    cdef object _checksum           # int, or None until first used
+    cdef readonly bint needs_time        # a command has a relative TTL, so the log needs the current time first
 
     cdef int index_entries(self) except -1
-    # Length of the entries [start, stop). The caller keeps to the batch.
+    # Return the size of entries [start, stop). The bounds are not checked.
     cdef Py_ssize_t span_bytes(self, Py_ssize_t start, Py_ssize_t stop) except -1
 
 
@@ -23,5 +23,5 @@ cdef class BatchBuilder:
     cdef bint needs_time
 
     cdef int add(self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes) except -1
-    # Room for the body of one more entry, which the caller fills before it does anything else.
+    # Append an entry header and return the space for its body. Fill it before any other call on the builder.
     cdef uint8_t* reserve_entry(self, uint8_t kind, Py_ssize_t nbytes) except NULL

@@ -3,14 +3,14 @@ from typing import NamedTuple, final
 _Readable = bytes | bytearray | memoryview
 
 class Entry(NamedTuple):
-    """One entry, taken out of its batch to be looked at."""
+    """A decoded entry, for inspection and tests."""
 
     kind: int
     body: bytes
 
 @final
 class EntryBatch:
-    """An immutable run of encoded entries: one Raft index each, consecutive, of one term."""
+    """An immutable run of encoded entries with consecutive Raft indexes and one term."""
 
     @property
     def data(self) -> bytes: ...
@@ -34,7 +34,7 @@ class EntryBatch:
 
 @final
 class BatchBuilder:
-    """The open batch: entries are appended until somebody takes them."""
+    """An open batch, to which entries are appended until `take` is called."""
 
     @property
     def count(self) -> int: ...

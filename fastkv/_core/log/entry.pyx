@@ -1,7 +1,7 @@
-"""The encoding of log entries, and of the batch of entries that travels as one piece.
+"""The encoding of log entries and of batches of entries.
 
-An entry is `u32 body length | u8 kind | u8 0 | u16 0 | body`, little-endian; a batch is entries one after the other.
-The same batch bytes are the WAL record's payload and the APPEND frame's.
+An entry is `u32 body length | u8 kind | u8 0 | u16 0 | body`, little-endian; a batch is a concatenation of entries. The
+same batch bytes are the payload of both the WAL record and the APPEND frame.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -28,7 +28,7 @@ cdef Py_ssize_t MAX_BATCH_BYTES = 0xFFFF_FFFF
 
 
 class Entry(NamedTuple):
-    """One entry of a batch, for a person or a test. Not for the hot path."""
+    """A decoded entry, for inspection and tests. Not for the hot path."""
 
     kind: int
     body: bytes
@@ -37,8 +37,8 @@ class Entry(NamedTuple):
 cdef class EntryBatch:
     """An immutable run of encoded entries.
 
-    `EntryBatch(data, count)` checks that `data` is exactly `count` well-formed entries and raises ValueError where it
-    is not. `checksum`, where the sender's is known, is verified against the data.
+    The constructor raises ValueError unless `data` is exactly `count` well-formed entries and matches the sender's
+    `checksum`, if one is given.
     """
 
     def __cinit__(self):
@@ -50,7 +50,7 @@ cdef class EntryBatch:
 
     def __init__(self, bytes data not None, Py_ssize_t count, checksum=None):
         if self.count:
-            raise TypeError("EntryBatch is immutable")      # and so its index stays true
+            raise TypeError("EntryBatch is immutable")      # `offsets` must stay valid
         check_entries(data, count)
         self.data = data
         self.count = count
@@ -83,7 +83,7 @@ cdef class EntryBatch:
 
     @property
     def nbytes(self):
-        """Length of the encoding."""
+        """The encoded size."""
         return PyBytes_GET_SIZE(self.data)
 
     @property
@@ -95,9 +95,9 @@ cdef class EntryBatch:
 
     @property
     def config(self):
-        """The membership that this batch puts into force: the body of its only entry, an ENTRY_CONFIG; else None.
+        """The encoded membership if the batch is a single ENTRY_CONFIG, otherwise None.
 
-        Such an entry always has a batch of its own, so that looking for one costs nothing on the way of a write.
+        Such an entry always has its own batch, so that finding it costs nothing on the write path.
         """
         cdef const uint8_t* data = <const uint8_t*>PyBytes_AS_STRING(self.data)
         if self.count != 1 or data[4] != Kind.ENTRY_CONFIG:
@@ -105,7 +105,7 @@ cdef class EntryBatch:
         return self.data[ENTRY_HEADER_BYTES:]
 
     def slice(self, Py_ssize_t start, Py_ssize_t stop):
-        """Entries `start` to `stop - 1`, counted from 0, as a batch of their own. IndexError where there are none."""
+        """Return entries [start, stop), counted from 0, as a batch. Raises IndexError for an empty or invalid range."""
         if not 0 <= start < stop <= self.count:
             raise IndexError(f"no entries {start} to {stop} in a batch of {self.count}")
         if start == 0 and stop == self.count:
@@ -114,9 +114,9 @@ cdef class EntryBatch:
         return unchecked(self.data[self.offsets[start]:self.offsets[stop]], stop - start)
 
     def fit(self, Py_ssize_t start, Py_ssize_t max_bytes):
-        """The largest `stop` for which entries `start` to `stop - 1` take at most `max_bytes`; at least `start + 1`.
+        """Return the largest `stop` for which entries [start, stop) fit in `max_bytes`, but at least `start + 1`.
 
-        IndexError where there is no entry `start`.
+        Raises IndexError if there is no entry `start`.
         """
         cdef Py_ssize_t low, high, middle
         if not 0 <= start < self.count:
@@ -134,7 +134,7 @@ cdef class EntryBatch:
         return low
 
     def entries(self):
-        """Every entry, as (kind, body)."""
+        """Return every entry as (kind, body)."""
         cdef Py_ssize_t i
         cdef list entries = []
         self.index_entries()
@@ -145,9 +145,9 @@ cdef class EntryBatch:
         return entries
 
     def check_commands(self, size_t value_limit_bytes):
-        """ValueError unless every entry is what a client may ask for, well-formed: a command, or a new session.
+        """Raise ValueError unless every entry is a valid client request: a command or a new session.
 
-        A value has at most `value_limit_bytes`. Afterwards the batch knows whether it is `needs_time`.
+        Values may have at most `value_limit_bytes`. Also sets `needs_time`.
         """
         cdef const uint8_t* data = <const uint8_t*>PyBytes_AS_STRING(self.data)
         cdef const uint8_t* at
@@ -216,7 +216,7 @@ cdef int check_entries(bytes data, Py_ssize_t count) except -1:
 
 
 cdef EntryBatch unchecked(bytes data, Py_ssize_t count):
-    """A batch of entries that this module has written or checked before."""
+    """Build a batch without validation, from entries that this module has encoded or validated."""
     cdef EntryBatch batch = EntryBatch.__new__(EntryBatch)
     batch.data = data
     batch.count = count
@@ -224,7 +224,7 @@ cdef EntryBatch unchecked(bytes data, Py_ssize_t count):
 
 
 cdef class BatchBuilder:
-    """The open batch: entries are appended until somebody takes them."""
+    """An open batch, to which entries are appended until `take` is called."""
 
     def __cinit__(self):
         self.buffer = WriteBuffer()
@@ -250,19 +250,19 @@ cdef class BatchBuilder:
         return at + ENTRY_HEADER_BYTES
 
     def append(self, uint8_t kind, const uint8_t[::1] body not None):
-        """Add one entry. OverflowError where the batch would reach 4 GiB."""
+        """Add one entry. Raises OverflowError if the batch would reach 4 GiB."""
         self.add(kind, &body[0] if body.shape[0] else NULL, body.shape[0])
 
     @property
     def nbytes(self):
-        """Length of the encoding so far."""
+        """The encoded size so far."""
         return self.buffer.length
 
     def __len__(self):
         return self.count
 
     def take(self):
-        """The entries as a batch; the builder is empty afterwards. ValueError when it is empty."""
+        """Return the entries as a batch and reset the builder. Raises ValueError if it is empty."""
         cdef Py_ssize_t count = self.count
         cdef EntryBatch batch
         if not count:

@@ -1,4 +1,4 @@
-# The inside of a transaction, and what is checked of a command before it goes into the log. See txn_json.pyx.
+# Parsing of transactions, and validation of commands before they are proposed. See txn_codec.pyx.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
@@ -6,14 +6,14 @@ from fastkv._core.cursor cimport Cursor
 from fastkv._core.operations cimport Command, Operation
 
 
-# How a transaction begins: how many comparisons there are, and how many steps for each outcome.
+# The start of a transaction: the number of comparisons, and the number of steps in each branch.
 cdef struct TxnHeader:
     uint16_t compares
     uint16_t then
     uint16_t otherwise
 
 
-# A key, or each one of [key, end), that has to be as it says; an empty `end` is no bound.
+# A condition on one key, or on every key in [key, end); an empty `end` is unbounded.
 cdef struct Compare:
     const uint8_t* key
     const uint8_t* end
@@ -26,7 +26,7 @@ cdef struct Compare:
     uint8_t relation
 
 
-# A request without a number: an opcode and the body that its frame would have.
+# A request without an id: an opcode and a frame body.
 cdef struct Step:
     const uint8_t* body
     uint32_t nbytes
@@ -43,28 +43,28 @@ cdef struct ScanStep:
     uint8_t flags
 
 
-# What a command needs beside a place in the log.
+# What a command requires in order to be executed.
 cdef struct Requirements:
-    bint time                       # it counts from when it is proposed: the cluster's time has to be in the log
-    bint log                        # not so for a transaction that only reads
-    bint deletions                  # it compares when a key was deleted
+    bint time                       # it has a relative TTL, so the log needs the current cluster time
+    bint log                        # false for a read-only transaction
+    bint deletions                  # it compares a key's deletion revision
     bint lease                      # it grants or names a lease
 
 
-# Each reads what comes next: 0, or -1 where the bytes are none.
+# Each reads the next element. Returns 0, or -1 if it is invalid.
 cdef int read_txn_header(Cursor* cursor, TxnHeader* out) noexcept nogil
 cdef int read_compare(Cursor* cursor, Compare* out) noexcept nogil
 cdef int read_step(Cursor* cursor, Step* out) noexcept nogil
-# Likewise, of a whole body.
+# The same, for the whole body of a step.
 cdef int read_get_step(const Step* step, const uint8_t** key, uint16_t* key_len) noexcept nogil
 cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil
 
-# Reads a command, as `parse_command` does, and says whether it can succeed at all. Answers a Status. Needs the GIL, as
-# it uses memory of the module's.
+# Parse a command like `parse_command`, and check that it can succeed at all. Returns a Status. Needs the GIL, because
+# it uses module-level scratch memory.
 cdef int check_command(
     const Operation* operation, const uint8_t* body, size_t nbytes, size_t value_limit, Command* out,
     Requirements* needs,
 ) noexcept
-# Fills in what stands in an entry and is not the client's to say, so that all nodes apply it alike.
+# Write this node's value limit into the appends of an entry that ends at `end`, so that all nodes apply it identically.
 cdef void complete_command(
     const Operation* operation, const Command* command, uint8_t* end, size_t value_limit) noexcept nogil

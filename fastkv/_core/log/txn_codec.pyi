@@ -1,1 +1,1 @@
-"""The inside of transactions, for the other compiled modules: nothing here is for Python."""
+"""Transaction parsing, used by other compiled modules. There is no Python interface."""

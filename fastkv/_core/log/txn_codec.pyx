@@ -1,13 +1,14 @@
-"""The inside of a transaction: comparisons, and the steps for either outcome.
+"""Parsing and validation of an encoded transaction: its comparisons, and the steps of its two branches.
 
     u16 comparisons | u16 steps if all hold | u16 steps otherwise | u16 0 | comparisons | steps | steps
 
-A comparison is `u8 CompareTarget | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u32 0 |
-key | end | operand`: of one key, or with `range` 1 of all from there to the end, if there is one. A step is a request's
-frame without its number, `u32 length | u8 opcode | u8 0 | u16 0 | body`, of GET, SCAN, TXN or an operation on keys.
+A comparison is `u8 CompareTarget | u8 Relation | u16 key length | u16 end length | u16 range | u32 operand length | u32
+0 | key | end | operand`. It applies to one key or, if `range` is 1, to all keys from `key` to the optional `end`. A
+step is a request frame without an id, `u32 length | u8 opcode | u8 0 | u16 0 | body`, for GET, SCAN, TXN or an
+operation on keys.
 
-What can never succeed is refused here, before the log has it: too many steps, steps that are wrong in themselves, and
-two writes of one key that might both be done. Those in opposite branches of a transaction exclude each other.
+A transaction that can never succeed is rejected here, before it reaches the log: one with too many steps, an invalid
+step, or two writes to one key that could both execute. Writes in opposite branches are mutually exclusive.
 """
 
 from libc.stdint cimport UINT32_MAX, uint8_t, uint16_t, uint32_t
@@ -29,21 +30,21 @@ cdef enum:
     BUCKETS = 2048
 
 
-# A key that is written, or a range of them.
+# A key or key range that a step writes.
 cdef struct Write:
     const uint8_t* key
     const uint8_t* end
     uint16_t key_len
     uint16_t end_len
     bint is_range
-    uint16_t next_in_bucket                        # the next single key in its bucket: place + 1
+    uint16_t next_in_bucket                        # index + 1 of the next single-key write in the bucket
     uint16_t depth
-    uint16_t[MAX_DEPTH] branches            # where it stands: 2 × the number of a transaction, + 1 in `otherwise`
+    uint16_t[MAX_DEPTH] branches            # per nesting level: 2 × transaction number, + 1 in `otherwise`
 
 
 cdef struct CheckState:
     Write[MAX_STEPS] writes
-    uint16_t[BUCKETS] buckets               # of single keys: place + 1 of the newest
+    uint16_t[BUCKETS] buckets               # hash table of single-key writes: index + 1 of the newest
     uint16_t count
     uint16_t steps
     uint16_t transactions
@@ -96,7 +97,7 @@ cdef int read_get_step(const Step* step, const uint8_t** key, uint16_t* key_len)
 
 
 cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil:
-    if step.nbytes < 16 or step.body[0] or load_u16(step.body + 6):     # neither a consistency nor a cursor
+    if step.nbytes < 16 or step.body[0] or load_u16(step.body + 6):     # no consistency level, no cursor
         return -1
     out.flags = step.body[1]
     out.start_len, out.end_len = load_u16(step.body + 2), load_u16(step.body + 4)
@@ -108,11 +109,11 @@ cdef int read_scan_step(const Step* step, ScanStep* out) noexcept nogil:
     return 0 if step.nbytes == 16 + <uint32_t>out.start_len + out.end_len else -1
 
 
-# -- what can never succeed --------------------------------------------------------------------------------------------
+# -- validation --------------------------------------------------------------------------------------------------------
 
 
 cdef bint are_exclusive(const Write* a, const Write* b) noexcept nogil:
-    """Whether never more than one of the two is done."""
+    """Return whether two writes are in opposite branches, so that at most one executes."""
     cdef int i
     for i in range(min(a.depth, b.depth)):
         if a.branches[i] != b.branches[i]:
@@ -121,7 +122,7 @@ cdef bint are_exclusive(const Write* a, const Write* b) noexcept nogil:
 
 
 cdef bint starts_before_end(const Write* a, const Write* b) noexcept nogil:
-    """Whether `a` begins before `b` ends."""
+    """Return whether `a` starts before `b` ends."""
     if not b.is_range:
         return compare_keys(a.key, a.key_len, b.key, b.key_len) <= 0
     return not b.end_len or compare_keys(a.key, a.key_len, b.end, b.end_len) < 0
@@ -132,7 +133,7 @@ cdef bint overlap(const Write* a, const Write* b) noexcept nogil:
 
 
 cdef int add_write(const Write* write) noexcept:
-    """Take a write into the survey. WRITTEN_TWICE where it meets another one."""
+    """Record a write. Returns a Status: WRITTEN_TWICE if it conflicts with an earlier write."""
     cdef Write* other
     cdef uint16_t place, i
     cdef uint16_t* bucket = &STATE.buckets[hash_key(write.key, write.key_len) & (BUCKETS - 1)]
@@ -180,7 +181,7 @@ cdef int check_compare(const Compare* compare) noexcept nogil:
 
 
 cdef int check_step(const Step* step, Write* place) noexcept:
-    """Check a step. `place` says where it stands."""
+    """Validate a step. `place` holds its position in the tree of branches."""
     cdef const Operation* operation = operation_by_opcode(step.opcode)
     cdef const uint8_t* key
     cdef uint16_t key_len
@@ -200,7 +201,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
         return check_steps(command.value, command.value_len, place) if status == Status.OK else status
     status = parse_command(operation, step.body, step.nbytes, STATE.value_limit, &command)
     if status == Status.OK and command.flags & ~CommandFlag.WITH_LEASE:
-        status = Status.INVALID_REQUEST     # a transaction has comparisons, and one number for all of it
+        status = Status.INVALID_REQUEST     # conditions and sessions belong to the transaction, not to a step
     if status == Status.OK:
         status = check_lease(operation, &command)
     if status != Status.OK:
@@ -215,7 +216,7 @@ cdef int check_step(const Step* step, Write* place) noexcept:
 
 
 cdef int check_steps(const uint8_t* at, size_t nbytes, const Write* parent) noexcept:
-    """Check a transaction that stands where `parent` says."""
+    """Validate a transaction that is nested at the position in `parent`."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare
@@ -260,7 +261,7 @@ cdef int check_lease(const Operation* operation, const Command* command) noexcep
             return Status.INVALID_TTL
     elif command.flags & CommandFlag.WITH_LEASE:
         if operation.argument == Argument.NOTHING or operation.argument == Argument.RANGE_END or not command.lease:
-            return Status.INVALID_REQUEST       # what is deleted has no lease
+            return Status.INVALID_REQUEST       # a delete cannot have a lease
         if command.lease & TTL_FLAG and not is_valid_expiry(command.lease):
             return Status.INVALID_TTL
     return Status.OK
@@ -290,7 +291,7 @@ cdef int check_command(
     outermost.depth = 0
     status = check_steps(out.value, out.value_len, &outermost)
     needs.time, needs.deletions, needs.lease = STATE.needs_time, STATE.compares_deletions, STATE.names_lease
-    needs.log = STATE.writes_any or needs.deletions        # the first one to ask for them begins their table
+    needs.log = STATE.writes_any or needs.deletions        # the first such comparison starts deletion tracking
     return status
 
 

@@ -1,7 +1,8 @@
-"""Reading the records of the write-ahead log: is what stands here a record, and how far does a run of them go?
+"""Parsing and validation of write-ahead log records, singly and in runs.
 
-docs/architecture/wal.md is the specification, `storage.wal.format` writes them. A quiet cluster's log has one small
-entry a record, a million of them in a few segments, so a start walks along them here and hands out whole runs.
+docs/architecture/wal.md specifies the format, and `storage.wal.format` writes it. A lightly loaded cluster writes one
+small entry per record, so a few segments can hold a million records. Recovery therefore scans them here and receives
+whole runs.
 """
 
 from cpython.buffer cimport PyBUF_READ
@@ -17,14 +18,14 @@ from xxhash import xxh3_64_intdigest
 
 cdef enum:
     HEADER_BYTES = 80
-    CHECKED_BYTES = 72          # of the header, by its own checksum
+    CHECKED_BYTES = 72          # the part of the header that the header checksum covers
     KIND_ENTRIES = 1
     KIND_STATE = 2
     KIND_RESTART = 3
     MAX_BYTES = 1 << 30
     ALIGNMENT = 8               # of every record
-    ENTRY_BYTES = 8             # the least that an entry takes
-    ENTRY_KIND = 4              # where its kind stands
+    ENTRY_BYTES = 8             # the minimum size of an entry
+    ENTRY_KIND = 4              # offset of the kind in an entry
 
 WAL_RECORD_HEADER_BYTES = HEADER_BYTES
 MAX_PAYLOAD_BYTES = MAX_BYTES
@@ -52,7 +53,7 @@ cdef inline uint64_t digest(const uint8_t* data, Py_ssize_t nbytes, object seed)
 
 
 cdef int load(const uint8_t[::1] data, Py_ssize_t offset, uint64_t position, object salt, Record* out) except -1:
-    """1 and the record's fields where `data[offset:]` begins with a record that is self-valid there, else 0."""
+    """Parse the record at `data[offset:]` into `out`. Returns 1 if it is self-valid at `position`, otherwise 0."""
     cdef const uint8_t* at
     cdef Py_ssize_t end, padded
     if offset < 0 or data.shape[0] - offset < HEADER_BYTES:
@@ -61,7 +62,7 @@ cdef int load(const uint8_t[::1] data, Py_ssize_t offset, uint64_t position, obj
     out.length = load_u32(at)
     out.kind = at[4]
     out.position = load_u64(at + 8)
-    # Everything is cheap until the position has matched, and the length is bounded before it is used.
+    # Do nothing expensive before the position matches, and bound the length before using it.
     if out.position != position or out.length > MAX_BYTES:
         return 0
     end = offset + HEADER_BYTES + <Py_ssize_t>out.length
@@ -96,10 +97,10 @@ cdef int load(const uint8_t[::1] data, Py_ssize_t offset, uint64_t position, obj
 
 
 def parse_record(const uint8_t[::1] data not None, Py_ssize_t offset, uint64_t position, uint64_t salt):
-    """The fields of the record at `data[offset:]`, or None unless it is self-valid there, at `position` of the log.
+    """Return the fields of the record at `data[offset:]`, or None unless it is self-valid at log `position`.
 
-    Says nothing of the record before: compare the previous chain for that. Fields: length, kind, position, first
-    index, entry count, term, durable position, commit, payload checksum, previous chain, chain.
+    The link to the previous record is not checked: compare the previous chain for that. Fields: length, kind, position,
+    first index, entry count, term, durable position, commit, payload checksum, previous chain, chain.
     """
     cdef Record record
     memset(&record, 0, sizeof(record))
@@ -112,9 +113,9 @@ def parse_record(const uint8_t[::1] data not None, Py_ssize_t offset, uint64_t p
 
 
 def find_header(const uint8_t[::1] data not None, Py_ssize_t offset, uint64_t position):
-    """The first place, from `offset` on in steps of 8 bytes, where a header may stand that states its own position.
+    """Return the first offset, from `offset` in steps of 8 bytes, at which a header contains its own log position.
 
-    `position` is that of `data[offset]` in the log. -1 where there is none. Says nothing else of what stands there.
+    `position` is the log position of `data[offset]`. Returns -1 if there is none. Nothing else is validated.
     """
     while data.shape[0] - offset >= HEADER_BYTES:
         if load_u64(&data[offset + 8]) == position:
@@ -126,12 +127,13 @@ def find_header(const uint8_t[::1] data not None, Py_ssize_t offset, uint64_t po
 
 def follow_run(const uint8_t[::1] data not None, Py_ssize_t offset, uint64_t position, uint64_t salt, uint64_t chain,
                uint64_t last_index, uint64_t term, *, Py_ssize_t max_bytes):
-    """Walk along the records of entries that go on with `last_index + 1` in the same term, each chained to the last.
+    """Read the run of chained entry records that continues with `last_index + 1` in the same term.
 
-    Ends before a record that does anything else, is not valid, holds an ENTRY_CONFIG, which has a run of its own, or
-    would make the run longer than `max_bytes`. Returns
-    (offset behind the run, its last index, chain, durable position and commit of its last record, payloads one after
-    the other). Where there is no such record, the offset is the one given.
+    Stops before a record that is invalid, does not continue the run, holds an ENTRY_CONFIG (which forms its own run),
+    or would make the run longer than `max_bytes`.
+
+    Returns (offset after the run, last index, chain, durable position and commit of the last record, concatenated
+    payloads). If the run is empty, the offset is unchanged.
     """
     cdef Record record
     cdef Py_ssize_t start = offset

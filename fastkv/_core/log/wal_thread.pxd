@@ -1,17 +1,17 @@
-# The log writer's thread: everything that runs without the GIL, and what it shares with the caller's side.
+# The WAL writer thread: the code that runs without the GIL, and the state that it shares with the caller.
 #
-# Two sides share `Shared`, and only that:
+# The two sides share only `Shared`:
 #
 #   the caller (wal_writer.pyx, holds the GIL)          the thread (here, never touches Python)
-#   submit: fills `staged`, which is the caller's own
-#   kick:   moves `staged` to `queued`, signals `work`  -> takes all of `queued` at once
-#                                                          pwritev, run by run; fdatasync, file by file
-#   notify_at: says which ticket is waited for
-#   collect: reads the eventfd, drops references        <- publishes `durable`, signals `done`; and the eventfd, where
-#                                                          that ticket is among them, or all is over
+#   submit: fills `staged`, private to the caller
+#   kick:   moves `staged` to `queued`, signals `work`  -> takes all of `queued`
+#                                                          pwritev per contiguous run; fdatasync per file
+#   notify_at: sets the ticket to be notified of
+#   collect: reads the eventfd, drops references        <- publishes `durable`, signals `done`; signals the eventfd if
+#                                                          that ticket is durable or a write has failed
 #
-# The lock is held for a few stores and one memcpy on either side, never across a system call of the disk, and no
-# function of these modules is called under it: a debug build's tracing would wait there for the GIL. Header only.
+# Each side holds the lock only for a few stores and one memcpy, never across disk I/O. No function of these modules is
+# called under the lock, because a debug build's tracing would wait for the GIL there. Header only.
 
 from libc.errno cimport EDQUOT, EFBIG, EINTR, EIO, ENOMEM, ENOSPC, errno
 from libc.stddef cimport size_t
@@ -75,21 +75,21 @@ cdef extern from *:
     };
     """
     const uint8_t* ZEROS "FASTKV_WAL_ZEROS"
-    # From a fast NVMe drive to a disk that has lost its way.
+    # From a fast NVMe drive to a failing disk.
     const uint64_t* FSYNC_BOUNDS_NS "FASTKV_WAL_FSYNC_BOUNDS_NS"
 
 cdef enum:
-    BOUNDS = 15             # upper bounds of a histogram's buckets
-    BUCKETS = 16            # one bucket more takes all that lies above
-    VECTORS = 768           # of one pwritev, three a job; Linux takes 1,024
-    MAX_PADDING = 7         # so many zeros there are
-    DISK_FULL_RETRY_NS = 200_000_000     # how often a full disk is asked again
+    BOUNDS = 15             # number of finite histogram bounds
+    BUCKETS = 16            # including the overflow bucket
+    VECTORS = 768           # per pwritev, three per job; Linux allows 1,024
+    MAX_PADDING = 7         # must not exceed the size of ZEROS
+    DISK_FULL_RETRY_NS = 200_000_000     # retry interval while the disk is full
 
-# One write: header, payload and padding, one after the other, at `offset` of `fd`.
+# One write: header, payload and padding, contiguous at `offset` of `fd`.
 cdef struct Job:
     int fd
     uint32_t padding
-    uint32_t entries        # how many log entries are in it; for the statistics only
+    uint32_t entries        # number of log entries; for statistics only
     uint64_t offset
     uint64_t ticket
     const uint8_t* header
@@ -107,13 +107,13 @@ cdef struct Shared:
     pthread_cond_t work
     pthread_cond_t done
     Jobs queued
-    Jobs writing            # the thread's own
+    Jobs writing            # private to the thread
     uint64_t durable
-    uint64_t notify_at      # signal the eventfd once this ticket is durable; 0: nobody waits for one
+    uint64_t notify_at      # signal the eventfd once this ticket is durable; 0: no signal requested
     uint64_t busy_since_ns  # 0 while there is nothing to write
     int error               # errno of the first failure, which is final
-    bint sync_failed        # it was fdatasync that failed, not pwritev
-    bint full               # a write has found no room, and is tried again
+    bint sync_failed        # fdatasync failed, not pwritev
+    bint full               # a write found the disk full and is being retried
     bint stopping
     int event_fd
     uint64_t[BUCKETS] fsync_counts
@@ -129,7 +129,7 @@ cdef inline uint64_t now_ns() noexcept nogil:
 
 
 cdef inline void* run(void* argument) noexcept nogil:
-    """The thread: take, write, sync, publish, until it is told to stop or fails."""
+    """Run the thread: take the queued jobs, write, sync and publish, until it is stopped or fails."""
     cdef Shared* shared = <Shared*>argument
     cdef Jobs taken
     cdef uint64_t started_ns, synced_ns
@@ -167,7 +167,7 @@ cdef inline void set_busy(Shared* shared, uint64_t since_ns) noexcept nogil:
 
 
 cdef inline int write_jobs(Shared* shared, const Job* jobs, size_t count) noexcept nogil:
-    """Write all jobs, a pwritev for each contiguous run. 0 or an errno."""
+    """Write all jobs, with one pwritev per contiguous run. Returns 0 or an errno."""
     cdef iovec[VECTORS] vectors
     cdef size_t done = 0
     cdef size_t first
@@ -189,7 +189,7 @@ cdef inline int write_jobs(Shared* shared, const Job* jobs, size_t count) noexce
 
 
 cdef inline int add_vectors(iovec* vectors, int used, const Job* job) noexcept nogil:
-    """The job's non-empty parts, from `vectors[used]` on. The new number of vectors."""
+    """Append the job's non-empty parts at `vectors[used]`. Returns the new number of vectors."""
     if job.header_bytes:
         vectors[used].iov_base = <void*>job.header
         vectors[used].iov_len = job.header_bytes
@@ -206,10 +206,10 @@ cdef inline int add_vectors(iovec* vectors, int used, const Job* job) noexcept n
 
 
 cdef inline int write_run(Shared* shared, int fd, iovec* vectors, int count, uint64_t offset) noexcept nogil:
-    """Write the vectors at `offset`, however many calls it takes. 0 or an errno.
+    """Write the vectors at `offset`, continuing after short writes. Returns 0 or an errno.
 
-    Where there is no room, the same bytes are tried again at the same place until there is. No sync has failed then,
-    nothing was promised, and nothing else is ever written over what may be there of them.
+    If the disk is full, the same bytes are retried at the same offset until they fit. This is safe because no sync has
+    failed, nothing was acknowledged, and a partial write is only ever overwritten with the same bytes.
     """
     cdef ssize_t written
     cdef int error
@@ -225,7 +225,7 @@ cdef inline int write_run(Shared* shared, int fd, iovec* vectors, int count, uin
         if shared.full:         # only this thread sets it
             set_full(shared, False)
         if written == 0:
-            return EIO          # never for a regular file; and no reason to try for ever
+            return EIO          # impossible for a regular file; avoids an endless loop
         offset += <uint64_t>written
         while count and <size_t>written >= vectors[0].iov_len:
             written -= <ssize_t>vectors[0].iov_len
@@ -244,7 +244,7 @@ cdef inline void set_full(Shared* shared, bint full) noexcept nogil:
 
 
 cdef inline bint wait_for_space(Shared* shared) noexcept nogil:
-    """Wait a while before a write that found no room is tried again. False where the writer is to end instead."""
+    """Wait before retrying a write on a full disk. Returns False if the writer is stopping."""
     cdef uint64_t until_ns = now_ns() + DISK_FULL_RETRY_NS
     cdef timespec until
     cdef bint stopping
@@ -252,7 +252,7 @@ cdef inline bint wait_for_space(Shared* shared) noexcept nogil:
     until.tv_nsec = <long>(until_ns % 1_000_000_000)
     set_full(shared, True)
     pthread_mutex_lock(&shared.lock)
-    while not shared.stopping:          # a kick wakes it as well, and changes nothing
+    while not shared.stopping:          # `kick` also signals `work`; ignore that
         if pthread_cond_timedwait(&shared.work, &shared.lock, &until):
             break
     stopping = shared.stopping
@@ -261,7 +261,7 @@ cdef inline bint wait_for_space(Shared* shared) noexcept nogil:
 
 
 cdef inline int sync_files(const Job* jobs, size_t count) noexcept nogil:
-    """fdatasync every file that the jobs touched, once for each run of jobs of one file. 0 or an errno."""
+    """Call fdatasync once for each run of jobs on the same file. Returns 0 or an errno."""
     cdef size_t i
     for i in range(count):
         if i + 1 < count and jobs[i + 1].fd == jobs[i].fd:
@@ -273,7 +273,7 @@ cdef inline int sync_files(const Job* jobs, size_t count) noexcept nogil:
 
 
 cdef inline void publish(Shared* shared, const Jobs* taken, int error, bint syncing, uint64_t sync_ns) noexcept nogil:
-    """Tell the other side that the jobs are durable, or that they never will be."""
+    """Report to the caller that the jobs are durable, or have failed."""
     cdef uint64_t one = 1
     cdef uint64_t entries = 0
     cdef size_t i
@@ -301,7 +301,7 @@ cdef inline void publish(Shared* shared, const Jobs* taken, int error, bint sync
             shared.batch_total += entries
     pthread_cond_broadcast(&shared.done)
     pthread_mutex_unlock(&shared.lock)
-    # EAGAIN needs 2^64 - 1 unread signals, and then the other side is awake anyway.
+    # EAGAIN needs 2^64 - 1 unread signals, in which case the eventfd is readable anyway.
     while signal and write(shared.event_fd, &one, sizeof(one)) < 0 and errno == EINTR:
         pass
 
@@ -314,7 +314,7 @@ cdef inline int fsync_bucket(uint64_t duration_ns) noexcept nogil:
 
 
 cdef inline int reserve(Jobs* jobs, size_t count) noexcept nogil:
-    """Room for `count` jobs. 0 or ENOMEM."""
+    """Ensure capacity for `count` jobs. Returns 0 or ENOMEM."""
     cdef size_t capacity = jobs.capacity if jobs.capacity else 64
     cdef Job* items
     if count <= jobs.capacity:

@@ -1,4 +1,4 @@
-# The caller's side of the log writer: see wal_writer.pyx, and wal_thread.pxd for the thread's.
+# The caller's side of the WAL writer. See wal_writer.pyx, and wal_thread.pxd for the thread.
 
 from libc.stdint cimport uint64_t
 

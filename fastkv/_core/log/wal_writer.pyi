@@ -6,7 +6,7 @@ BATCH_BOUNDS: tuple[float, ...]
 
 @final
 class WalWriter:
-    """Writes jobs and makes them durable, in order, on a thread of its own."""
+    """Writes and syncs jobs in order, on a dedicated thread."""
 
     @property
     def durable_ticket(self) -> int: ...

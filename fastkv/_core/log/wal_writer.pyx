@@ -1,16 +1,16 @@
 """The thread that makes the write-ahead log durable.
 
-It takes everything that is queued, writes it with as few `pwritev` calls as there are contiguous runs, calls
-`fdatasync` once for each file touched, and publishes the ticket of the last job; where the caller waits for that
-ticket, it signals an eventfd that an event loop can watch. What arrives while the disk works is the next batch: group
-commit without a timer. The thread never takes the GIL, so neither a busy interpreter delays the disk nor a slow disk
-the interpreter.
+It takes all queued jobs, writes each contiguous run with one `pwritev`, calls `fdatasync` once per file, and publishes
+the ticket of the last job. If the caller waits for that ticket, it signals an eventfd that an event loop can watch.
+Jobs that arrive meanwhile form the next batch: group commit without a timer. The thread never takes the GIL, so a busy
+interpreter does not delay the disk, and a slow disk does not delay the interpreter.
 
-The first error is final. After a failed `fdatasync` the kernel may have dropped the dirty pages and forgotten the
-error, so a second call that succeeds proves nothing; and after a failed write nothing may be put over or behind the
-residue. Nothing more is written, no ticket becomes durable, and `collect`, `submit` and `wait` raise. Only EINTR and
-short writes, which are no errors, are gone on with; and a write (never a sync) that finds no room is waited with, and
-then made in the same place with the same bytes: meanwhile the writer is `full`.
+The first error is final. After a failed `fdatasync`, the kernel may have dropped the dirty pages and cleared the error,
+so a successful retry proves nothing. After a failed write, nothing may be written over or after the partial record. So
+nothing more is written, no ticket becomes durable, and `collect`, `submit` and `wait` raise.
+
+EINTR and short writes are not errors, and are continued. A write (never a sync) that finds the disk full is retried
+with the same bytes at the same offset; meanwhile the writer is `full`.
 """
 
 cimport cython
@@ -41,13 +41,13 @@ FSYNC_BOUNDS_S = tuple([FSYNC_BOUNDS_NS[i] / 1e9 for i in range(BOUNDS)])
 BATCH_BOUNDS = tuple([float(1 << power) for power in range(BOUNDS)])
 
 
-# Not cleared by the cycle collector: the thread borrows what `_held` holds until __dealloc__ has joined it.
+# Not cleared by the cycle collector: the thread borrows the bytes in `_held` until __dealloc__ has joined it.
 @cython.no_gc_clear
 cdef class WalWriter:
-    """Writes jobs and makes them durable, in order, on a thread of its own.
+    """Writes and syncs jobs in order, on a dedicated thread.
 
-    One caller: submit, kick, collect, wait and close belong to one thread. Files must stay open until the jobs on them
-    are durable or the writer is closed. `close` it, or use it as a context manager.
+    Call submit, kick, collect, wait and close from one thread only. Files must stay open until their jobs are durable
+    or the writer is closed. Call `close`, or use the writer as a context manager.
     """
 
     def __cinit__(self):
@@ -68,7 +68,7 @@ cdef class WalWriter:
         pthread_cond_init(&self.shared.work, NULL)
         pthread_cond_init(&self.shared.done, &attributes)
         pthread_condattr_destroy(&attributes)
-        # The thread inherits this mask: signals are for the interpreter's main thread.
+        # The thread inherits this mask, which leaves signals to the interpreter's main thread.
         sigfillset(&everything)
         pthread_sigmask(SIG_SETMASK, &everything, &before)
         error = pthread_create(&self.thread, NULL, run, &self.shared)
@@ -92,7 +92,7 @@ cdef class WalWriter:
         free(self.staged.items)
 
     cdef int stop_thread(self) noexcept nogil:
-        """Let the thread finish what is queued, and wait for its end."""
+        """Let the thread finish the queued jobs, and join it."""
         if not self.running:
             return 0
         self.running = False
@@ -104,7 +104,7 @@ cdef class WalWriter:
         return 0
 
     cdef int check(self) except -1:
-        """Raise where the writer cannot be used any more."""
+        """Raise if the writer has failed or is closed."""
         error = self.error
         if error is not None:
             raise error
@@ -121,12 +121,13 @@ cdef class WalWriter:
 
     def submit(self, int fd, uint64_t offset, bytes header not None, bytes payload not None, uint32_t padding,
                uint64_t ticket, uint32_t entries=0):
-        """Queue one write: header, payload and `padding` zero bytes, one after the other, at `offset` of `fd`.
+        """Queue one write: header, payload and `padding` zero bytes, contiguous at `offset` of `fd`.
 
-        Nothing is written before `kick`, so that what is submitted in one go shares one sync. Both byte strings are
-        kept alive until their ticket is durable, and are not copied. Tickets increase; `entries` is how many log
-        entries the payload has, for the statistics. ValueError for a ticket or padding out of bounds; OSError after
-        the first failure.
+        Nothing is written before `kick`, so that jobs submitted together share one sync. Both byte strings are kept
+        alive, not copied, until their ticket is durable. Tickets must increase. `entries` is the number of log entries
+        in the payload, for statistics.
+
+        Raises ValueError for an invalid ticket or padding, and OSError after the first failure.
         """
         cdef Job job
         self.check()
@@ -148,7 +149,7 @@ cdef class WalWriter:
         self.last_ticket = ticket
 
     def kick(self):
-        """Hand everything that was submitted to the thread. Returns at once."""
+        """Pass all submitted jobs to the thread. Does not block."""
         cdef Shared* shared = &self.shared
         cdef uint64_t durable
         cdef int error
@@ -163,21 +164,21 @@ cdef class WalWriter:
         pthread_mutex_unlock(&shared.lock)
         if error:
             raise MemoryError("out of memory queueing log records")
-        pthread_cond_signal(&shared.work)       # behind the lock, or the thread wakes up to wait for it
+        pthread_cond_signal(&shared.work)       # after unlocking, or the thread would wake only to block on the lock
         self.staged.count = 0
         self.release_durable(durable)
 
     cdef int release_durable(self, uint64_t durable) except -1:
-        """Drop the bytes of what is on the disk."""
+        """Release the buffers of the jobs that are durable."""
         held = self._held
         while held and held[0][0] <= durable:
             held.popleft()
         return 0
 
     def notify_at(self, uint64_t ticket):
-        """Signal the eventfd, once, as soon as `ticket` is durable. False where it is already: then there is no signal.
+        """Request one eventfd signal for when `ticket` is durable. Returns False, with no signal, if it already is.
 
-        Of several that are asked for before the signal the lowest ticket counts. A failure is signalled in any case.
+        If several tickets are requested before the signal, the lowest applies. A failure is always signalled.
         """
         cdef Shared* shared = &self.shared
         cdef bint waits
@@ -189,13 +190,13 @@ cdef class WalWriter:
         return waits
 
     def fileno(self):
-        """The eventfd: readable when what `notify_at` was asked for is there, or has failed: then `collect`."""
+        """Return the eventfd. It becomes readable as `notify_at` requested, or on failure; then call `collect`."""
         return self.shared.event_fd
 
     def collect(self):
-        """Take the signal, let go of what is durable by now, and return the durable ticket.
+        """Clear the signal, release the buffers of durable jobs, and return the durable ticket.
 
-        OSError with the first errno where a write or sync has failed.
+        Raises OSError with the first errno if a write or sync has failed.
         """
         cdef uint64_t signals
         if self.shared.event_fd < 0:
@@ -213,9 +214,10 @@ cdef class WalWriter:
         return durable
 
     def wait(self, uint64_t ticket, timeout_s=None):
-        """Wait until the ticket is durable. False when `timeout_s` seconds (None: no bound) have not been enough.
+        """Wait until the ticket is durable. Returns False after `timeout_s` seconds (None: no timeout).
 
-        OSError with the first errno where a write or sync has failed; ValueError for a ticket that nobody has kicked.
+        Raises OSError with the first errno if a write or sync has failed, and ValueError if the ticket has not been
+        passed to the thread with `kick`.
         """
         cdef Shared* shared = &self.shared
         cdef uint64_t until_ns = FOREVER_NS if timeout_s is None else now_ns() + <uint64_t>(timeout_s * 1e9)
@@ -225,7 +227,7 @@ cdef class WalWriter:
         if ticket > self.last_ticket or self.staged.count and ticket >= self.staged.items[0].ticket:
             raise ValueError(f"ticket {ticket} has not been handed to the log writer")
         while True:
-            # In slices, so that Ctrl-C is heard while a disk hangs.
+            # Wait in slices, so that Ctrl-C works while the disk hangs.
             slice_ns = min(until_ns, now_ns() + CHECK_SIGNALS_NS)
             until.tv_sec = <long>(slice_ns // 1_000_000_000)
             until.tv_nsec = <long>(slice_ns % 1_000_000_000)
@@ -247,7 +249,7 @@ cdef class WalWriter:
 
     @property
     def durable_ticket(self):
-        """Every job up to this ticket is on disk. True at this moment: it may be ahead of the last `collect`."""
+        """The ticket up to which every job is on disk. It may be ahead of the last `collect`."""
         cdef uint64_t durable
         pthread_mutex_lock(&self.shared.lock)
         durable = self.shared.durable
@@ -270,7 +272,7 @@ cdef class WalWriter:
 
     @property
     def full(self):
-        """Whether a write has found no room: it is tried again until there is, or until the writer is closed."""
+        """Whether the disk is full. The write is retried until it succeeds or the writer is closed."""
         cdef bint full
         pthread_mutex_lock(&self.shared.lock)
         full = self.shared.full
@@ -278,7 +280,7 @@ cdef class WalWriter:
         return full
 
     def stalled_ns(self):
-        """How long the write and sync under way have taken so far, in ns; 0 when there are none."""
+        """Return how long the current write and sync have taken so far, in nanoseconds; 0 if idle."""
         cdef uint64_t since
         pthread_mutex_lock(&self.shared.lock)
         since = self.shared.busy_since_ns
@@ -287,24 +289,24 @@ cdef class WalWriter:
 
     @property
     def fsync_seconds(self):
-        """How long syncs took: a counter for each bucket of FSYNC_BOUNDS_S and one above, and the sum in seconds.
+        """Histogram of sync durations: the counts for FSYNC_BOUNDS_S plus overflow, and the sum in seconds.
 
-        A sync that failed is not counted.
+        Failed syncs are not counted.
         """
         return [self.shared.fsync_counts[i] for i in range(BUCKETS)], self.shared.fsync_total_ns / 1e9
 
     @property
     def batch_entries(self):
-        """Log entries in one group commit: a counter for each bucket of BATCH_BOUNDS and one above, and the sum.
+        """Histogram of log entries per group commit: the counts for BATCH_BOUNDS plus overflow, and the sum.
 
-        Group commits without entries (a vote, say) are not counted.
+        Group commits without entries, such as a vote, are not counted.
         """
         return [self.shared.batch_counts[i] for i in range(BUCKETS)], float(self.shared.batch_total)
 
     def close(self):
-        """Write and sync what was kicked, end the thread, close the eventfd. Waits for the disk. Idempotent.
+        """Finish the jobs passed to `kick`, stop the thread and close the eventfd. Blocks on the disk. Idempotent.
 
-        Says nothing of success: ask `error` and `durable_ticket`, which stay readable.
+        Does not report failure: check `error` and `durable_ticket`, which remain readable.
         """
         with nogil:
             self.stop_thread()
