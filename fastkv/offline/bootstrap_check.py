@@ -38,20 +38,20 @@ def check_first_start(config: NodeConfig) -> str:
     for found in _find_nested_data(parent, config.node_id):
         if (found.cluster, found.node_id) == (cluster.name, config.node_id):
             raise DataElsewhere(
-                f"there is no data in {path}, but {found.path} has that of {found.node_id} of cluster {found.cluster}: "
-                f"to use it, give {found.path.parent} as the data directory"
+                f"there is no data in {path}, but {found.path} has the data of {found.node_id} of cluster "
+                f"{found.cluster}: to use it, set the data directory to {found.path.parent}"
             )
     if cluster.join:
-        return f"there is no data in {path} yet: the node waits to be added to its cluster"
+        return f"there is no data in {path} yet: the node is waiting to be added to its cluster"
     _check_no_other_cluster(config)
     if config.storage.engine == "postgres":
         from fastkv.offline import postgres  # imports the store, which `cluster up` does not need otherwise
 
         if postgres.must_join(config, postgres.create_mirror(config, disk=0)):
-            return f"there is no data in {path}, but there is in PostgreSQL: the node waits to be added to its cluster"
+            return f"there is no data in {path}, but PostgreSQL has rows: the node is waiting to join its cluster"
     others = ", ".join(name for name in cluster.nodes if name != config.node_id)
-    role = f"as a founder of cluster {cluster.name!r}, with {others}" if others else f"cluster {cluster.name!r} alone"
-    return f"there is no data in {path} yet: {config.node_id} begins {role}"
+    role = f"with {others}" if others else "alone"
+    return f"there is no data in {path} yet: {config.node_id} bootstraps cluster {cluster.name!r} {role}"
 
 
 def check_not_nested(path: Path) -> None:
@@ -60,8 +60,8 @@ def check_not_nested(path: Path) -> None:
     if _is_data_directory(parent) and not _has_any_data(path):
         found = _identify(parent)
         raise DataElsewhere(
-            f"{parent} has the data of {found.node_id} itself, and a node's data is looked for in a directory below, "
-            f"{path}: to use it, give {parent.absolute().parent} as the data directory"
+            f"{parent} already contains the data of {found.node_id}, but a node's data is expected in a subdirectory, "
+            f"{path}: to use it, set the data directory to {parent.absolute().parent}"
         )
 
 
@@ -78,9 +78,9 @@ def _check_no_other_cluster(config: NodeConfig) -> None:
     if conflicting:
         found = conflicting[0]
         raise DataElsewhere(
-            f"{config.node_id} would found a new cluster {cluster.name!r} in {config.data_dir}, beside the data of "
-            f"{found.node_id} of cluster {found.cluster!r}: start it as {found.node_id}, with --join, or with a "
-            "configuration that names the cluster's nodes; a new cluster takes another data directory"
+            f"{config.node_id} would bootstrap a new cluster {cluster.name!r} in {config.data_dir}, next to the data "
+            f"of {found.node_id} of cluster {found.cluster!r}: start it as {found.node_id}, with --join, or with a "
+            "configuration that lists the cluster's nodes; a new cluster needs a different data directory"
         )
 
 

@@ -84,15 +84,15 @@ def locked(path: Path) -> Iterator[None]:
     """
     check_readable(path)
     if not any((path / name).exists() for name in (IDENTITY_FILE, "wal", "store")):
-        raise NoDataDirectory(f"{path} is no data directory of a node: those have a file {IDENTITY_FILE}")
+        raise NoDataDirectory(f"{path} is not a node's data directory: {IDENTITY_FILE} not found")
     lock = path / LOCK_NAME
     try:
         fd = os.open(lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
         chown_to_owner(path, lock)
     except PermissionError as error:
-        raise NotReadable(f"{lock} may not be written: {error.strerror}. {owner_hint(path)}") from None
+        raise NotReadable(f"cannot write {lock}: {error.strerror}. {owner_hint(path)}") from None
     except OSError as error:
-        raise StorageError(f"{lock} cannot be opened: {error.strerror}") from error
+        raise StorageError(f"cannot open {lock}: {error.strerror}") from error
     try:
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -119,7 +119,7 @@ def check(path: Path) -> CheckReport:
     if known and report.store.identity not in (b"", encode_identity(*known)):
         owner = report.store.identity.decode(errors="replace").replace("\0", " / ")
         what = f"it is the store of {owner}"
-        report.corruptions.append(Corruption(STORE, path / "store" / DATA_FILE, 0, what, "it was put there by mistake"))
+        report.corruptions.append(Corruption(STORE, path / "store" / DATA_FILE, 0, what, "the file is misplaced"))
     _check_snapshots(report)
     _check_log_matches_store(report)
     return report
@@ -130,10 +130,10 @@ def _check_identity(report: CheckReport) -> None:
     try:
         report.identity = read_identity(path)
     except FileNotFoundError:
-        means = "it is not known whose data this is"
+        means = "the node and cluster are unknown"
         report.corruptions.append(Corruption(IDENTITY, path, 0, "the file is missing", means))
     except (OSError, StorageError) as error:
-        report.corruptions.append(Corruption(IDENTITY, path, 0, str(error), "it is not known whose data this is"))
+        report.corruptions.append(Corruption(IDENTITY, path, 0, str(error), "the node and cluster are unknown"))
 
 
 def _check_store_file(report: CheckReport, path: Path, part: str) -> StoreReport | None:
@@ -141,22 +141,22 @@ def _check_store_file(report: CheckReport, path: Path, part: str) -> StoreReport
     if not path.exists():
         return None
     means = {
-        STORE: "the state cannot be believed; it can be had again from the log, or from another member",
-        COPY: "the snapshot is of no use; another one will be made or fetched",
+        STORE: "the store is corrupt; it can be rebuilt from the log or from another member",
+        COPY: "the snapshot is unusable; a new one will be created or fetched",
     }[part]
     try:
         found = check_store(path, content_limit_bytes=NO_LIMIT)
     except (OSError, StorageError) as error:
         report.corruptions.append(Corruption(part, path, 0, str(error), means))
         return None
-    report.corruptions += [Corruption(part, path, corruption.offset, corruption.what, means) for corruption in found.corruptions]
+    report.corruptions += [Corruption(part, path, offset, what, means) for offset, what in found.corruptions]
     return found
 
 
 def _check_snapshots(report: CheckReport) -> None:
     path = report.path
     served = sorted((path / "snapshots").glob("*.image"))
-    for file, state in [*((snapshot, "to be served") for snapshot in served), (path / "store.ready" / DATA_FILE, "ready")]:
+    for file, state in [*((image, "to be served") for image in served), (path / "store.ready" / DATA_FILE, "ready")]:
         found = _check_store_file(report, file, COPY)
         if found is not None:
             index = found.meta.applied_index if found.meta else 0
@@ -172,10 +172,11 @@ def _check_log_matches_store(report: CheckReport) -> None:
         return
     log, path = report.log, report.path
     applied = report.store.meta.applied_index if report.store.meta else 0
-    ready = [snapshot for snapshot in report.snapshots if snapshot.state == "ready" and snapshot.applied_index > applied]
+    ready = [file for file in report.snapshots if file.state == "ready" and file.applied_index > applied]
     if applied > log.last_index and not ready:
-        what = f"the log ends with entry {log.last_index}, and the store has applied those up to {applied}"
+        what = f"the log ends at entry {log.last_index}, but the store has applied entries up to {applied}"
         report.corruptions.append(Corruption(LOG, path / "wal", 0, what, "the end of the log is lost"))
     elif applied < log.base_index and not report.awaits_snapshot and not ready:
-        what = f"the store has applied the entries up to {applied}, and the log begins with {log.base_index + 1}"
-        report.corruptions.append(Corruption(STORE, path / "store" / DATA_FILE, 0, what, "the state is lost, or an old one"))
+        what = f"the store has applied entries up to {applied}, but the log starts at {log.base_index + 1}"
+        means = "the store is lost or outdated"
+        report.corruptions.append(Corruption(STORE, path / "store" / DATA_FILE, 0, what, means))

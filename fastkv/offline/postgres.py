@@ -31,7 +31,7 @@ def importing_psycopg() -> Iterator[None]:
     try:
         yield
     except ImportError as error:
-        missing = f"storage.engine needs more than there is: pip install 'fastkv-raft[postgres]' ({error})"
+        missing = f"storage.engine postgres requires psycopg: pip install 'fastkv-raft[postgres]' ({error})"
         raise ConfigError(missing) from None
 
 
@@ -105,7 +105,7 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
     schema = settings.schema_of(config.node_id)
     try:
         meta, corruption = create_mirror(config, disk).verify()
-        problem = corruption and f"{corruption}. After `DELETE FROM {schema}.about`, the node writes them anew from its store"
+        problem = corruption and f"{corruption}. Run `DELETE FROM {schema}.about` to make the node rewrite them"
     except StoreUnavailable as error:
         meta, problem = None, str(error)
     return {
@@ -122,13 +122,13 @@ def rebuild_store_if_lost(store: LmdbStore, mirror: PostgresMirror, directory: D
     segments = find_segments(directory.wal_path)
     if store.meta.applied_index or directory.awaits_snapshot or not segments or segments[0][0] == 1:
         return
-    gone = f"the store in {directory.store_path} is gone, and cannot be made anew"
+    gone = f"the store in {directory.store_path} is missing and cannot be rebuilt"
     try:
         meta, corruption = mirror.verify()
         if corruption:
-            raise StorageError(f"{gone}: {corruption}. After `fastkv repair`, the node gets it from the other members")
+            raise StorageError(f"{gone}: {corruption}. Run `fastkv repair` to fetch it from the other members")
         if meta is not None:
-            log.info("making the store in %s anew from PostgreSQL, %d keys", directory.store_path, meta.key_count)
+            log.info("rebuilding the store in %s from PostgreSQL, %d keys", directory.store_path, meta.key_count)
             mirror.read(store.fill)
     except StoreUnavailable as error:
         raise StorageError(f"{gone} now: {error}") from None

@@ -40,20 +40,20 @@ class RepairPlan:
 def plan_repair(report: CheckReport) -> RepairPlan:
     """What the damages of a directory ask for."""
     path, parts = report.path, report.corrupt_parts
-    snapshots = tuple(sorted({_top_level_entry(path, corruption.path) for corruption in report.corruptions if corruption.part == COPY}))
+    snapshots = tuple(sorted({_top_level_entry(path, found.path) for found in report.corruptions if found.part == COPY}))
     if parts & {LOG, IDENTITY}:
         # First what says whose data it is: without that, a node refuses what is still there.
         names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
         existing = tuple(path / name for name in names if (path / name).exists())
-        return RepairPlan(NEW_MEMBER, existing, "the node has to be removed from the cluster, and added as a new member")
+        return RepairPlan(NEW_MEMBER, existing, "remove the node from the cluster, then add it as a new member")
     if STORE in parts and report.log.base_index == 0:
-        return RepairPlan(REPLAY, (*snapshots, path / "store"), "the node makes its state anew from its log")
+        return RepairPlan(REPLAY, (*snapshots, path / "store"), "the node rebuilds its store from its log")
     if STORE in parts:
         index = report.log.base_index
         then = f"the node keeps its log and its vote, and fetches a snapshot of entry {index} or later from the others"
         return RepairPlan(FETCH, (*snapshots, path / "store"), then)
     if snapshots:
-        return RepairPlan(COPIES, snapshots, "the node goes on as it was; another snapshot is made or fetched where need be")
+        return RepairPlan(COPIES, snapshots, "the node is unaffected; a new snapshot is created or fetched if needed")
     return RepairPlan(NOTHING, (), "there is nothing to repair")
 
 

@@ -135,7 +135,7 @@ def _repair(plan: RepairPlan, report: CheckReport, members: list[MemberOnDisk]) 
     own = report.identity.get("node_id")
     alone = bool(members) and {member["id"] for member in members} == {own}
     from_others = plan.kind == NEW_MEMBER or (report.corrupt_parts & {STORE, LOG} and report.log.base_index > 0)
-    refused = "this node is its cluster's only member: nobody else has what is damaged; restore a backup"
+    refused = "this node is its cluster's only member, so no peer has the lost data; restore a backup"
     return {
         "kind": plan.kind,
         "set_aside": [_name(path, report.path) for path in plan.quarantine],

@@ -70,7 +70,7 @@ class RestoreTarget:
             return f"entry {self.index}"
         if self.revision is not None:
             return f"revision {self.revision}"
-        return "that time" if self.time is not None else "the end"
+        return "the target time" if self.time is not None else "the end"
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,9 @@ class RestorePlan:
 
 
 def restore(
-    plan: RestorePlan, progress: Progress = no_progress, confirm: Callable[[SurvivingNode], object] = lambda survivor: None
+    plan: RestorePlan,
+    progress: Progress = no_progress,
+    confirm: Callable[[SurvivingNode], object] = lambda survivor: None,
 ) -> dict[str, Any]:
     """Make the node's data directory; what is in it, as plain values.
 
@@ -116,7 +118,7 @@ def restore(
     if not plan.file.is_dir():
         return _restore(plan, read_backup(plan.file), progress)
     if plan.file.resolve() == plan.config.data_dir.resolve():
-        raise RestoreRefused(f"{plan.file} stays as it is: give the new cluster another data directory")
+        raise RestoreRefused(f"cannot restore {plan.file} in place: give the new cluster another data directory")
     with locked(plan.file):
         survivor = SurvivingNode(plan.file)
         _validate(plan, survivor, plan.config.data_dir)
@@ -137,15 +139,15 @@ def _restore(plan: RestorePlan, source: Source, progress: Progress) -> dict[str,
                 return _build_directory(plan, source, directory, target, progress)
         except lmdb.Error as error:
             if is_io_error(error) and not can_grow(directory.store_path / DATA_FILE):
-                raise StoreFull(f"no room for the store: {error}") from error     # a write that fell short
+                raise StoreFull(f"no space left for the store: {error}") from error     # a write that fell short
             raise
         finally:
             shutil.rmtree(unfinished, ignore_errors=True)
     except (OSError, lmdb.Error, StoreFull) as error:
         if is_no_space(error) or isinstance(error, StoreFull):
-            raise NoSpace(f"there is no room to restore in {target.parent}: nothing was kept") from error
+            raise NoSpace(f"no space left to restore in {target.parent}; nothing was kept") from error
         if isinstance(error, lmdb.Error):
-            raise StorageError(f"the restored store cannot be written: {error}") from error
+            raise StorageError(f"cannot write the restored store: {error}") from error
         raise
 
 
@@ -153,33 +155,35 @@ def _validate(plan: RestorePlan, source: Source, target: Path) -> None:
     old, new = source.cluster, plan.config.cluster.name
     what = "is a backup" if isinstance(source, Backup) else "has the data"
     if isinstance(source, SurvivingNode) and plan.archive is not None:
-        raise RestoreRefused(f"{plan.file} has its own log: an archive goes on from a backup")
+        raise RestoreRefused(f"{plan.file} has its own log: an archive can only be applied to a backup")
     if isinstance(source, PostgresSource) and plan.archive is not None:
         raise RestoreRefused(f"an archive continues a backup, and cannot be applied to {plan.file}")
     if plan.from_cluster and old != plan.from_cluster:
         raise RestoreRefused(f"{plan.file} {what} of cluster {old!r}, not of {plan.from_cluster!r}")
     if plan.keep_name and old != new:
-        raise RestoreRefused(f"{plan.file} {what} of cluster {old!r}, and the configuration is of {new!r}")
+        raise RestoreRefused(f"{plan.file} {what} of cluster {old!r}, but the configuration names {new!r}")
     if not plan.keep_name and old == new:
         raise RestoreRefused(
             f"{plan.file} {what} of cluster {old!r}, and the configuration gives the new cluster the same name: "
-            "nodes of the old one could talk to it. Set another cluster.name, or say --keep-name where none is left"
+            "old nodes could connect to it. Set another cluster.name, or pass --keep-name if no old node is left"
         )
     _check_empty(target)
     check_not_nested(target)
     if plan.target != RestoreTarget() and plan.archive is None:
-        raise RestoreRefused(f"to go on to {plan.target}, the archive of the log is needed")
+        raise RestoreRefused(f"restoring to {plan.target} requires the log archive: pass --archive")
 
 
 def _check_empty(target: Path) -> None:
     if not target.exists():
         return
     if not target.is_dir() or any(target.iterdir()):
-        _check_not_in_use(target, f"a node runs on {target}")
-        raise RestoreRefused(f"{target} is not empty: restore into a directory that is not there yet")
+        _check_not_in_use(target, f"a node is running on {target}")
+        raise RestoreRefused(f"{target} is not empty: restore into a new directory")
 
 
-def _build_directory(plan: RestorePlan, source: Source, directory: DataDirectory, target: Path, progress: Progress) -> dict[str, Any]:
+def _build_directory(
+    plan: RestorePlan, source: Source, directory: DataDirectory, target: Path, progress: Progress
+) -> dict[str, Any]:
     config, store = plan.config, directory.store_path
     cluster, node_id = config.cluster.name, config.node_id
     if isinstance(source, Backup):
@@ -234,7 +238,7 @@ def _build_directory(plan: RestorePlan, source: Source, directory: DataDirectory
 def _remove_leftover(unfinished: Path) -> None:
     """Remove what a restore has left that was killed. RestoreRefused where one is under way."""
     if unfinished.exists():
-        _check_not_in_use(unfinished, "another restore is under way")
+        _check_not_in_use(unfinished, "another restore is in progress")
         shutil.rmtree(unfinished)
 
 
@@ -292,7 +296,7 @@ def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> A
     """The run that goes on where the backup ends, and farthest. BadArchive where there is none."""
     runs = find_runs(directory)
     if not runs:
-        raise BadArchive(f"{directory} is no archive of a log")
+        raise BadArchive(f"{directory} is not a log archive")
     found: list[ArchivedLog] = []
     problems: list[str] = []
     for run in runs:
@@ -302,15 +306,15 @@ def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> A
             problems.append(str(error))
             continue
         if archive.cluster != backup.cluster:
-            problems.append(f"{run} is of cluster {archive.cluster!r}, and the backup of {backup.cluster!r}")
+            problems.append(f"{run} is from cluster {archive.cluster!r}, but the backup is from {backup.cluster!r}")
         elif not archive.first - 1 <= backup.index <= archive.last:
             problems.append(
-                f"{run} has entries {archive.first} to {archive.last}, and the backup ends with {backup.index}"
+                f"{run} has entries {archive.first} to {archive.last}, but the backup ends at {backup.index}"
             )
         else:
             found.append(archive)
     if not found:
-        raise BadArchive("no archive goes on where the backup ends: " + "; ".join(problems))
+        raise BadArchive("no archive continues from the end of the backup: " + "; ".join(problems))
     if target.time is not None:
         dated = [archive for archive in found if archive.index_at(target.time) >= backup.index]
         return max(dated or found, key=lambda archive: archive.index_at(target.time or 0.0))
@@ -325,9 +329,9 @@ def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> 
     elif target.time is not None:
         last = min(last, archive.index_at(target.time))
     elif target.revision is not None and target.revision < backup.revision:
-        raise RestoreRefused(f"the backup is of revision {backup.revision} already; take an older one")
+        raise RestoreRefused(f"the backup is already at revision {backup.revision}; use an older backup")
     if last < backup.index:
-        raise RestoreRefused(f"the backup goes up to entry {backup.index}, and {target} is before; take an older one")
+        raise RestoreRefused(f"{target} is before the end of the backup (entry {backup.index}); use an older backup")
     if last > archive.last:
         raise BadArchive(f"the archive in {archive.path} ends with entry {archive.last}, before {target}")
     return last

@@ -30,14 +30,14 @@ class SurvivingNode:
         report = check(path)
         if report.corruptions:
             first = report.corruptions[0]
-            raise RestoreRefused(f"{path} is damaged: {first.path}: {first.what}. `fastkv check` shows all of it")
+            raise RestoreRefused(f"{path} is corrupt: {first.path}: {first.what}. Run `fastkv check` for details")
         meta = report.store.meta
         is_behind = meta is None or meta.applied_index < report.log.base_index
         found = scan(path / "wal", log_identity(str(report.identity["cluster"]), str(report.identity["node_id"])))
         if meta is None or is_behind or found is None:
             raise RestoreRefused(
-                f"{path} has no whole state: its node waits for a snapshot. One that is here already is taken when the "
-                "node is started; then stop it, and try again"
+                f"{path} has no complete state: its node is waiting for a snapshot. If the snapshot has already "
+                "arrived, start the node to install it, then stop the node and retry"
             )
         self._index, self._salt = found.index, found.salt
         self.cluster, self.node = str(report.identity["cluster"]), str(report.identity["node_id"])

@@ -126,7 +126,7 @@ class LogArchive:
                         self._changed.wait_for(lambda: self._closing, self._interval_s)
             else:
                 if self.problem:
-                    log.info("the log is being archived again")
+                    log.info("log archiving has resumed")
                 self.problem = ""
         if self._copy is not None:
             self._copy.close()
@@ -135,7 +135,7 @@ class LogArchive:
         return self._closing or self._offered.position >> 32 > self.next_segment
 
     def _handle_failure(self, error: OSError) -> None:
-        problem = f"the log cannot be archived in {self._run}, and is kept until it can: {error.strerror or error}"
+        problem = f"cannot archive the log in {self._run}; segments are kept meanwhile: {error.strerror or error}"
         if problem != self.problem:
             log.error("%s", problem)
         self.problem = problem
@@ -185,7 +185,7 @@ class _SegmentCopy:
         while self._offset < stop:
             data = os.pread(self._source, min(COPY_BYTES, stop - self._offset), self._offset)
             if not data:
-                raise OSError(f"{self._path.name} is shorter than its log says")
+                raise OSError(f"log segment {self._path.name} is shorter than expected")
             self._offset += os.pwrite(self._target, data, self._offset)
             unsynced += len(data)
             if unsynced >= WRITEBACK_BYTES:     # little by little, so that the log's own syncs are not held up

@@ -45,7 +45,7 @@ def read_base_index(path: Path, segment_id: int) -> int:
     position = log_position(segment_id, SEGMENT_HEADER_BYTES)
     record = parse_record(head, SEGMENT_HEADER_BYTES, position, header.salt) if header else None
     if record is None:
-        raise BadArchive(f"{path} is damaged: its beginning cannot be read")
+        raise BadArchive(f"{path} is corrupt: cannot read its header or first record")
     return parse_state(head[SEGMENT_HEADER_BYTES + WAL_RECORD_HEADER_BYTES :][: record.length]).end_index
 
 
@@ -84,7 +84,7 @@ class ArchivedLog:
             ) if segments else None
         except DamagedLog as error:
             what = str(error).removesuffix(with_repair_hint(""))
-            raise BadArchive(f"the archive in {run} is not whole: {what}") from error
+            raise BadArchive(f"the archive in {run} is corrupt or incomplete: {what}") from error
         except StorageError as error:
             raise BadArchive(str(error)) from error
         if found is None:
@@ -121,7 +121,7 @@ def _read_metadata(run: Path) -> dict[str, str]:
         metadata = json.loads((run / METADATA_FILE).read_bytes())
         return {"cluster": str(metadata["cluster"]), "node_id": str(metadata["node_id"])}
     except (OSError, ValueError, LookupError, TypeError) as error:
-        raise BadArchive(f"{run / METADATA_FILE} does not say whose log it is: {error}") from error
+        raise BadArchive(f"cannot read the cluster and node ID from {run / METADATA_FILE}: {error}") from error
 
 
 def _read_times(run: Path) -> list[tuple[float, int]]:

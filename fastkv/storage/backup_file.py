@@ -69,7 +69,7 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
             while done < backup.image_bytes:
                 got = min(os.preadv(source, [buffer], done), backup.image_bytes - done)
                 if not got:
-                    raise BadBackup(f"{path} has ended after {done} bytes while it was read")
+                    raise BadBackup(f"{path} is truncated: unexpected end of file after {done} bytes")
                 with buffer[:got] as chunk:
                     checksum.update(chunk)
                     if target >= 0:
@@ -81,7 +81,7 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
     finally:
         os.close(source)
     if f"{checksum.intdigest():016x}" != backup.image_checksum:
-        raise BadBackup(f"{path} was altered: its checksum is not {backup.image_checksum}")
+        raise BadBackup(f"{path} is corrupt: checksum mismatch (expected {backup.image_checksum})")
 
 
 def verify_state(path: Path, backup: Backup) -> None:
@@ -90,7 +90,7 @@ def verify_state(path: Path, backup: Backup) -> None:
     expected = (backup.index, backup.term, backup.revision, backup.keys, backup.state_hash, backup.cluster, backup.node)
     found = (meta.applied_index, meta.applied_term, meta.revision, meta.key_count, f"{meta.state_hash:016x}")
     if expected != (*found, cluster, node):
-        raise BadBackup(f"{path} is not what it says that it is")
+        raise BadBackup(f"{path} is corrupt: its content does not match its trailer")
 
 
 def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
@@ -98,9 +98,9 @@ def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
     try:
         found = verify(path, content_limit_bytes=NO_LIMIT, is_compacted=True)
     except StorageError as error:
-        raise BadBackup(f"{path} is not whole: {error}") from error
+        raise BadBackup(f"{path} failed verification: {error}") from error
     if found.meta is None:
-        raise BadBackup(f"{path} is no store of fastkv")
+        raise BadBackup(f"{path} is not a fastkv store")
     cluster, _, node = found.identity.decode(errors="replace").partition("\0")
     return found.meta, cluster, node
 
@@ -162,7 +162,7 @@ class BackupWriter:
         try:
             self._writer.flush()
             if self.nbytes != info.nbytes:
-                raise BadBackup(f"{self.nbytes} bytes were received, and {info.nbytes} announced")
+                raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {info.nbytes}")
             meta, cluster, node = _verify_store(path)
             backup = describe_state(info, meta, cluster, node, self._checksum.intdigest(), made_at)
             self._writer.write(encode_trailer(backup))
@@ -189,4 +189,4 @@ class BackupWriter:
     def _handle_failure(self, error: OSError) -> None:
         self.abort()
         if is_disk_full(error):
-            raise NoSpace(f"there is no room for the backup in {self._directory}: nothing was kept") from error
+            raise NoSpace(f"no space left for the backup in {self._directory}; nothing was kept") from error

@@ -81,19 +81,19 @@ def read_backup(path: Path) -> Backup:
         file.seek(max(0, nbytes - TRAILER_BYTES))
         page = file.read(TRAILER_BYTES)
     if len(page) < TRAILER_BYTES or page[:8] != MAGIC:
-        raise BadBackup(f"{path} is no backup of fastkv, or its end is missing: it has {nbytes} bytes")
+        raise BadBackup(f"{path} is not a fastkv backup, or is truncated ({nbytes} bytes)")
     if xxh3_64_intdigest(page[:-_CHECKSUM_BYTES]).to_bytes(_CHECKSUM_BYTES, "little") != page[-_CHECKSUM_BYTES:]:
-        raise BadBackup(f"{path} was altered: its description has a wrong checksum")
+        raise BadBackup(f"{path} is corrupt: trailer checksum mismatch")
     _, version, length = _HEAD.unpack_from(page)
     if version != VERSION:
-        raise BadBackup(f"{path} has format {version}; this fastkv reads format {VERSION}")
+        raise BadBackup(f"{path} has unsupported format {version}; this release reads format {VERSION}")
     try:
         end = _HEAD.size + length
         backup = Backup(**json.loads(page[_HEAD.size : end]), time_lag_ms=_LAG.unpack_from(page, end)[0])
     except (TypeError, ValueError, struct.error) as error:
-        raise BadBackup(f"{path} says of itself what no fastkv has written: {error}") from None
+        raise BadBackup(f"{path} has an invalid trailer: {error}") from None
     if nbytes != backup.file_bytes:
-        raise BadBackup(f"{path} has {nbytes} bytes, and {backup.file_bytes} when it was made")
+        raise BadBackup(f"{path} is corrupt: it has {nbytes} bytes, expected {backup.file_bytes}")
     return backup
 
 
@@ -115,14 +115,14 @@ class StreamInfo:
 def check_kind(info: StreamInfo) -> None:
     """Raise BadBackup unless this release knows the layout of the stream."""
     if info.kind != KIND:
-        raise BadBackup(f"the node makes snapshots of kind {info.kind!r}; this fastkv knows {KIND!r}")
+        raise BadBackup(f"the node sent a snapshot of unsupported kind {info.kind!r}; this release supports {KIND!r}")
 
 
 def describe_state(info: StreamInfo, meta: StoreMeta, cluster: str, node: str, checksum: int, made_at: str) -> Backup:
     """Describe a received state. Raises BadBackup if it is not the announced one."""
     announced = (info.applied_index, info.applied_term, info.state_hash)
     if (meta.applied_index, meta.applied_term, meta.state_hash) != announced:
-        raise BadBackup("what was received is not the snapshot that was announced")
+        raise BadBackup("the received snapshot does not match the announced index, term and state hash")
     return Backup(
         cluster, node, meta.applied_index, meta.applied_term, meta.revision, meta.key_count,
         f"{meta.state_hash:016x}", info.nbytes, f"{checksum:016x}", info.kind, made_at, info.time_lag_ms,
@@ -134,10 +134,10 @@ def rename_no_replace(unfinished: Path, final: Path) -> None:
     try:
         os.link(unfinished, final)      # unlike a rename, it takes no other file's place
     except FileExistsError:
-        raise BackupExists(f"{final} is there already, and is left as it is") from None
+        raise BackupExists(f"{final} already exists and was not overwritten") from None
     except OSError as error:
         if error.errno not in _NO_LINKS:
             raise
         if final.exists():              # a file system without links
-            raise BackupExists(f"{final} is there already, and is left as it is") from None
+            raise BackupExists(f"{final} already exists and was not overwritten") from None
         unfinished.rename(final)

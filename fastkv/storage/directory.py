@@ -111,20 +111,22 @@ class DataDirectory:
         expected: dict[str, object] = {"format": FORMAT, "cluster": cluster, "node_id": node_id, "disk": new_disk_id}
         if not path.exists():
             if self.wal_path.exists() or self.store_path.exists():
-                raise StorageError(f"{self.path} has data, but no identity.json that says whose it is")
+                raise StorageError(f"{self.path} has data but no identity.json, so its node and cluster are unknown")
             write_identity(path, expected)
             self.disk = new_disk_id
             return
         stored = read_identity(path)
         for name, what in (("node_id", "node"), ("cluster", "cluster")):
             if stored[name] != expected[name]:
-                raise WrongDirectory(f"{self.path} belongs to {what} {stored[name]!r}, not to {what} {expected[name]!r}")
+                raise WrongDirectory(
+                    f"{self.path} belongs to {what} {stored[name]!r}, not to {what} {expected[name]!r}"
+                )
         if "disk" not in stored:        # made by a version that did not draw one
             stored["disk"] = new_disk_id
             write_identity(path, stored)
         disk = stored["disk"]
         if not isinstance(disk, int) or disk <= 0:
-            raise StorageError(f"{path} says disk {disk!r}, which is no number of a directory")
+            raise StorageError(f"{path} has an invalid disk ID: {disk!r}")
         self.disk = disk
         self.joins = stored.get("joins") is True
         self.restored = str(stored.get("restored", ""))

@@ -41,16 +41,16 @@ def check_readable(path: Path) -> None:
 
 def _raise_unless_disk_error(path: Path, error: OSError) -> None:
     if error.errno not in DISK_ERRORS:
-        raise NotReadable(f"{path} may not be read: {error.strerror}. {owner_hint(path)}") from None
+        raise NotReadable(f"cannot read {path}: {error.strerror}. {owner_hint(path)}") from None
 
 
 def owner_hint(path: Path) -> str:
     """A sentence for an error: which user may read the file."""
     try:
         owner = path.stat().st_uid
-        return f"It belongs to user {pwd.getpwuid(owner).pw_name}: run this as that one"
+        return f"It is owned by user {pwd.getpwuid(owner).pw_name}; run fastkv as that user"
     except (OSError, KeyError):
-        return "Run this as the user to whom the directory belongs"
+        return "Run fastkv as the user who owns the data directory"
 
 
 def chown_to_owner(path: Path, *created: Path) -> None:

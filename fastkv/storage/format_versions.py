@@ -39,8 +39,8 @@ def check_format_versions(path: Path) -> None:
             found = newer(file)
         if found:
             raise NewerVersion(
-                f"{file} has {what} {found}, and this release (fastkv {__version__}) knows those up to {known}: a "
-                "newer one wrote it. Start the node with the release that wrote it, or a later one. Nothing was changed"
+                f"{file} has {what} {found}, but this release (fastkv {__version__}) supports formats up to {known}. "
+                "Start the node with the release that wrote the file, or a later one. Nothing was changed"
             )
 
 
@@ -52,7 +52,7 @@ def _files(path: Path) -> Iterator[tuple[Path, str, Callable[[Path], int], int]]
     snapshots = sorted((path / "snapshots").glob("*.image"))
     for store in (path / "store" / lmdb_format.DATA_FILE, path / "store.ready" / lmdb_format.DATA_FILE, *snapshots):
         if store.exists():
-            yield store, "LMDB's format", lmdb_verify.newer_lmdb_format, lmdb_verify.VERSION
+            yield store, "LMDB format", lmdb_verify.newer_lmdb_format, lmdb_verify.VERSION
             yield store, "format", _newer_store, lmdb_format.FORMAT
 
 

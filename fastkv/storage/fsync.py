@@ -25,7 +25,7 @@ def sync_file(fd: int, *, data_only: bool = False) -> None:
     try:
         os.fdatasync(fd) if data_only else os.fsync(fd)
     except OSError as error:
-        raise SyncFailed(error.errno, f"a sync has failed: {error.strerror}") from error
+        raise SyncFailed(error.errno, f"fsync failed: {error.strerror}") from error
 
 
 def sync_directory(directory: Path) -> None:

@@ -35,11 +35,11 @@ def read_identity(path: Path) -> dict[str, object]:
     except ValueError as error:
         raise StorageError(f"{path} cannot be read: {error}{_REPAIR_HINT}") from error
     if not isinstance(identity, dict) or not identity.keys() >= {"format", "cluster", "node_id"}:
-        raise StorageError(f"{path} does not say whose data this is{_REPAIR_HINT}")
+        raise StorageError(f"{path} does not identify a node and cluster{_REPAIR_HINT}")
     checksum = identity.pop("checksum", None)      # one of an older version has none
     is_intact = checksum in (None, _checksum(identity)) and identity.keys() <= _KEYS
     if identity["format"] != FORMAT or not is_intact:
-        raise StorageError(f"{path} is damaged: it is not what was written{_REPAIR_HINT}")
+        raise StorageError(f"{path} is corrupt: invalid checksum, format or fields{_REPAIR_HINT}")
     return identity
 
 
@@ -55,7 +55,7 @@ def newer_format(path: Path) -> int:
 
 
 _KEYS = {"format", "cluster", "node_id", "disk", "joins", "restored"}
-_REPAIR_HINT = ". `fastkv check` with the directory says more; to go on from the other nodes, use `fastkv repair`"
+_REPAIR_HINT = ". Run `fastkv check` on the data directory for details, and `fastkv repair` to repair from peers"
 
 
 def write_identity(path: Path, identity: dict[str, object]) -> None:

@@ -77,7 +77,7 @@ class PortableBackupWriter:
         """Check the received state, append the trailer and name the file. Raises BadBackup and BackupExists."""
         try:
             if self.nbytes != self._info.nbytes:
-                raise BadBackup(f"{self.nbytes} bytes were received, and {self._info.nbytes} announced")
+                raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {self._info.nbytes}")
             meta, cluster, node = _read_meta(self._file, self._unfinished)
             backup = describe_state(self._info, meta, cluster, node, self._checksum.intdigest(), made_at)
             self._file.seek(0, os.SEEK_END)
@@ -107,7 +107,7 @@ class PortableBackupWriter:
     def _raise_if_full(self, error: OSError) -> None:
         if is_disk_full(error):
             self.abort()
-            raise NoSpace(f"there is no room for the backup in {self._directory}: nothing was kept") from error
+            raise NoSpace(f"no space left for the backup in {self._directory}; nothing was kept") from error
 
 
 def _read_meta(file: BinaryIO, path: Path) -> tuple[StoreMeta, str, str]:

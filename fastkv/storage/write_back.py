@@ -89,6 +89,6 @@ def write_back(fd: int, throttle: Throttle, urgent: Callable[[], bool] = lambda:
             if number == errno.ENOSYS:
                 return          # some sandboxes have no such call
             # The kernel tells a failure once: the sync that follows would not hear of it.
-            raise SyncFailed(number, f"writing a file back has failed: {os.strerror(number)}")
+            raise SyncFailed(number, f"sync_file_range failed: {os.strerror(number)}")
         if time.monotonic() - began > CLEAN_S and not urgent() and (pause_s := throttle.pause_s()):
             time.sleep(pause_s)

@@ -148,6 +148,7 @@ def test_what_may_not_be_read_is_not_called_damaged(data: Path, name: str) -> No
     for one in ended:
         assert "Permission denied" in one.stderr
         assert "damaged" not in one.stdout + one.stderr.replace(str(data), "").replace("cluster damaged", "")
+        assert "corrupt" not in one.stdout + one.stderr.replace(str(data), "")
     assert content(data) == before
 
 

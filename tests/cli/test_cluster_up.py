@@ -234,7 +234,7 @@ def test_there_is_no_cluster_within_a_node_s_directory(fastkv: Fastkv) -> None:
     DataDirectory.open(node, cluster="fastkv", node_id="node-1").close()
     before = sorted(node.iterdir())
     status, text = fastkv.run("cluster", "up", "--detach", "--data-dir", str(node))
-    assert (status, f"to use it, give {fastkv.data} as the data directory" in text) == (1, True), text
+    assert (status, f"to use it, set the data directory to {fastkv.data}" in text) == (1, True), text
     assert sorted(node.iterdir()) == before
 
 

@@ -55,7 +55,7 @@ def test_every_setting_with_its_value_and_its_source() -> None:
 def test_for_a_person() -> None:
     lines = run("--config", "c.yaml", "--node-id", "node-1").stdout.splitlines()
     assert ["raft.election_timeout_ms", "300", "c.yaml:7"] in [line.split() for line in lines]
-    assert "node-1 begins as a founder of cluster 'shop', with node-2" in lines[-1]
+    assert "node-1 bootstraps cluster 'shop' with node-2" in lines[-1]
 
 
 def test_what_a_start_would_refuse(tmp_path: Path) -> None:

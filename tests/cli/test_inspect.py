@@ -183,7 +183,7 @@ def metric(node: Node, name: str) -> float:
 def test_a_directory_that_is_none_or_in_use(cluster: Cluster, tmp_path: Path) -> None:
     status, _, error = fastkv("", "inspect", "raft", "--data-dir", str(tmp_path))
     assert status != 0
-    assert "no data directory" in error
+    assert "is not a node's data directory" in error
     node = cluster.leader()
     status, _, error = fastkv("", "inspect", "raft", "--data-dir", str(node.data_path))
     assert status != 0

@@ -196,7 +196,7 @@ def test_what_is_refused_leaves_everything_as_it_was(old: Cluster, backup: Path,
         str(running.data_path.parent),
     )  # fmt: skip
     assert (status, said["code"]) == (1, "RESTORE_REFUSED")
-    assert "runs" in said["error"]
+    assert "a node is running" in said["error"]
     assert running.get("key-1")[0] == 200
 
 

@@ -84,7 +84,7 @@ def test_its_node_serves_nothing_from_then_on(full: Opened, tmp_path: Path) -> N
         ((*_, body),) = FrameReader(1 << 20).feed(encode_snapshot_request(SnapshotRequest(1, 0, 0, 0, 1000)))
         server.asked("node-2", body)
         full.run_one()
-        assert "data.mdb is damaged" in audit.alarm
+        assert "data.mdb is corrupt" in audit.alarm
         ((_, _, code, _, _),) = FrameReader(1 << 20).feed(sent[0])
         assert code == Status.KEY_NOT_FOUND, "it has none to give"
         server.close()
@@ -93,7 +93,7 @@ def test_its_node_serves_nothing_from_then_on(full: Opened, tmp_path: Path) -> N
 def test_an_altered_store_is_not_believed(full: Opened, tmp_path: Path) -> None:
     full.store.close()
     alter(tmp_path / "one" / "store")
-    with pytest.raises(DamagedStore, match="the content has the hash"):
+    with pytest.raises(DamagedStore, match="state hash mismatch"):
         Opened(tmp_path / "one" / "store")
 
 
@@ -133,7 +133,7 @@ def test_a_snapshot_of_a_store_that_is_not_whole_is_not_taken_in(full: Opened, t
     with Opened(tmp_path / "two" / "store") as opened:
         error = received(opened, info, content)
         assert isinstance(error, SnapshotRefused)
-        assert "is damaged" in str(error)
+        assert "is corrupt" in str(error)
         assert sorted(path.name for path in (tmp_path / "two").iterdir()) == ["store"]
 
 

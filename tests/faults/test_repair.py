@@ -134,7 +134,7 @@ def test_a_damaged_store_is_fetched_and_the_member_stays_itself(cluster: Cluster
     assert odd.stop() == 0
     disk = stored_disk(odd)
     damage_store(odd)
-    refused(odd, "data.mdb is damaged")
+    refused(odd, "data.mdb is corrupt")
     before = fastkv_command("check", str(odd.data_path), status=1)
     assert {damage["part"] for damage in before["damages"]} == {"store"}
     assert before["repair"]["kind"] == "fetch"
@@ -183,7 +183,7 @@ def test_a_damaged_log_makes_it_a_new_member(cluster: Cluster) -> None:
     disk = stored_disk(odd)
     damage_log(odd)
     damage_store(odd)
-    refused(odd, "is damaged")
+    refused(odd, "is corrupt")
     endpoints = ",".join(node.endpoint for node in others)
     repaired = fastkv_command("repair", str(odd.data_path), "--yes", "--endpoints", endpoints)
     assert repaired["repair"]["kind"] == "new member"
@@ -226,7 +226,7 @@ def test_a_store_whose_log_is_whole_is_made_anew_from_it(tmp_path: Path) -> None
         before = hash_of(node)
         assert node.stop() == 0
         damage_store(node)
-        refused(node, "data.mdb is damaged")
+        refused(node, "data.mdb is corrupt")
         assert fastkv_command("repair", str(node.data_path), "--yes")["repair"]["kind"] == "replay"
         node.start()
         cluster.leader()

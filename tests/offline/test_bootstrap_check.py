@@ -32,27 +32,27 @@ def look(data_dir: Path, node_id: str, text: str = "", **flags: str) -> str:
 
 def test_a_first_start_says_what_begins_and_a_later_one_nothing(tmp_path: Path) -> None:
     data = tmp_path / "data"
-    assert look(data, "node-1").endswith(f"in {data}/node-1 yet: node-1 begins cluster 'fastkv' alone")
-    assert look(data, "node-2", THREE).endswith("node-2 begins as a founder of cluster 'shop', with node-1, node-3")
-    assert "waits to be added" in look(data, "node-4", join="true")
+    assert look(data, "node-1").endswith(f"in {data}/node-1 yet: node-1 bootstraps cluster 'fastkv' alone")
+    assert look(data, "node-2", THREE).endswith("node-2 bootstraps cluster 'shop' with node-1, node-3")
+    assert "is waiting to be added" in look(data, "node-4", join="true")
     found(data / "node-1", "fastkv", "node-1")
     assert look(data, "node-1") == ""
 
 
 def test_the_nodes_own_directory_is_not_the_one_above_it(tmp_path: Path) -> None:
     found(tmp_path / "data" / "node-1", "fastkv", "node-1")
-    with pytest.raises(DataElsewhere, match=f"has the data of node-1 itself.* give {tmp_path}/data as"):
+    with pytest.raises(DataElsewhere, match=f"already contains the data of node-1.* directory to {tmp_path}/data$"):
         look(tmp_path / "data" / "node-1", "node-1")
-    with pytest.raises(DataElsewhere, match=f"but {tmp_path}/data/node-1 has that of node-1.* give {tmp_path}/data as"):
+    with pytest.raises(DataElsewhere, match=f"but {tmp_path}/data/node-1 has the data of node-1.* to {tmp_path}/data$"):
         look(tmp_path, "node-1")
 
 
 def test_nobody_founds_a_cluster_beside_the_one_that_is_there(tmp_path: Path) -> None:
     found(tmp_path / "node-1", "shop", "node-1")
-    with pytest.raises(DataElsewhere, match="beside the data of node-1 of cluster 'shop'"):
+    with pytest.raises(DataElsewhere, match="next to the data of node-1 of cluster 'shop'"):
         look(tmp_path, "node-2")
     renamed = THREE.replace("node-", "kv-")
-    with pytest.raises(DataElsewhere, match="beside the data of node-1"):
+    with pytest.raises(DataElsewhere, match="next to the data of node-1"):
         look(tmp_path, "kv-1", renamed)
     assert look(tmp_path, "node-2", THREE), "the others of one machine find each other's data"
     assert look(tmp_path, "kv-1", renamed.replace("shop", "books")), "another cluster's data is none of its business"
@@ -68,7 +68,7 @@ from fastkv.offline.bootstrap_check import check_first_start
 print(check_first_start(load_config(None, {{}}, {{"data_dir": {str(tmp_path)!r}}})))
 """
     command = [*(CLOSED_TO_ROOT if os.geteuid() == 0 else ()), sys.executable, "-c", script]
-    assert "begins cluster" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
+    assert "bootstraps cluster" in subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
 def test_data_from_before_is_used_wherever_it_is(tmp_path: Path) -> None:

@@ -178,7 +178,7 @@ def test_on_to_a_time(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
         for at, index in ((200.0, 40), (299.0, 40), (300.5, 60)):
             one = replace(plan, config=config_in(tmp_path / str(at)), target=RestoreTarget(time=at))
             assert restored(one) == old.states[index]
-        with pytest.raises(RestoreRefused, match="that time is before; take an older one"):
+        with pytest.raises(RestoreRefused, match=r"the target time is before the end .*; use an older backup"):
             restore(replace(plan, target=RestoreTarget(time=150.0)))
     finally:
         times.write_text(before)
@@ -187,9 +187,9 @@ def test_on_to_a_time(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("target", "error", "says"),
     [
-        (RestoreTarget(index=BACKUP_AT - 1), RestoreRefused, "take an older one"),
+        (RestoreTarget(index=BACKUP_AT - 1), RestoreRefused, "use an older backup"),
         (RestoreTarget(index=LAST + 1), BadArchive, f"ends with entry {LAST}, before entry {LAST + 1}"),
-        (RestoreTarget(revision=3), RestoreRefused, "take an older one"),
+        (RestoreTarget(revision=3), RestoreRefused, "use an older backup"),
         (RestoreTarget(revision=10_000), BadArchive, "ends with revision"),
     ],
 )
@@ -199,16 +199,16 @@ def test_a_target_that_cannot_be_reached(
     with pytest.raises(error, match=says):
         restore(replace(plan, archive=old.archive, target=target))
     assert_nothing_left(plan)
-    with pytest.raises(RestoreRefused, match="the archive of the log is needed"):
+    with pytest.raises(RestoreRefused, match="requires the log archive"):
         restore(replace(plan, target=target))
 
 
 def test_archives_that_do_not_go_on_where_the_backup_ends(old: Old, plan: RestorePlan, tmp_path: Path) -> None:
-    with pytest.raises(BadArchive, match="is no archive"):
+    with pytest.raises(BadArchive, match="is not a log archive"):
         restore(replace(plan, archive=tmp_path))
     with archived(tmp_path / "wal", tmp_path / "short") as kept:
         kept.fill(BACKUP_AT - 1)
-    with pytest.raises(BadArchive, match=r"has entries \d+ to 29, and the backup ends with 30"):
+    with pytest.raises(BadArchive, match=r"has entries \d+ to 29, but the backup ends at 30"):
         restore(replace(plan, archive=tmp_path / "short"))
     about = the_run(tmp_path / "short") / "archive.json"
     about.write_text(about.read_text().replace('"cluster"', '"was"').replace("{", '{"cluster": "till", ', 1))
@@ -256,7 +256,7 @@ def test_a_directory_that_is_not_empty_is_left_as_it_is(plan: RestorePlan) -> No
 def test_there_is_no_node_within_a_node_s_directory(plan: RestorePlan) -> None:
     restore(plan)
     there = plan.config.data_dir
-    with pytest.raises(DataElsewhere, match=f"has the data of {NODE} itself"):
+    with pytest.raises(DataElsewhere, match=f"already contains the data of {NODE}"):
         restore(replace(plan, config=replace(plan.config, cluster=replace(plan.config.cluster, data_dir=there))))
     assert not (there / NODE).exists()
 
@@ -264,7 +264,7 @@ def test_there_is_no_node_within_a_node_s_directory(plan: RestorePlan) -> None:
 def test_what_a_killed_restore_has_left_is_removed(old: Old, plan: RestorePlan) -> None:
     left = plan.config.data_dir.with_name(f".{NODE}.restoring")
     with DataDirectory.open(left, cluster="new", node_id=NODE):
-        with pytest.raises(RestoreRefused, match="another restore is under way"):
+        with pytest.raises(RestoreRefused, match="another restore is in progress"):
             restore(plan)
         assert left.exists()
     assert restored(plan) == old.states[BACKUP_AT]

@@ -185,7 +185,7 @@ def test_an_older_schema_is_brought_up_to_date(
         copy.read(lambda changes, there: None)
         copy.close()
     assert server.ask(f"SELECT note FROM {schema_name}.about") == [(None,)]
-    with pytest.raises(StoreUnavailable, match="has format 2, of a newer release; this one knows 1"):
+    with pytest.raises(StoreUnavailable, match="has format 2 from a newer release; this one supports 1"):
         write(copy, 1, 2, {})
 
 

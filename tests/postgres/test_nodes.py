@@ -81,7 +81,7 @@ def test_the_tables_follow_and_the_server_may_go(server: Server, tmp_path: Path)
         assert inspected.count(" postgres ") == 3
         assert f"{leader.node_id}: PostgreSQL at" in inspected
         assert Scrape(leader)["store_away"] == 1
-        eventually(lambda: "checkpoints wait: PostgreSQL at" in leader.log_text(), within_s=60, what="a line")
+        eventually(lambda: "checkpoints are blocked: PostgreSQL at" in leader.log_text(), within_s=60, what="a line")
         assert PASSWORD not in leader.log_text()
         leader.kill()
         kv.put("and a leader too", "2")
@@ -142,16 +142,16 @@ def test_a_node_finds_its_store_there_again(server: Server, tmp_path: Path) -> N
         shutil.rmtree(node.data_path / "store")
 
         server.stop()
-        assert "is gone, and cannot be made anew now: PostgreSQL at" in refusal_of(node)
+        assert "is missing and cannot be rebuilt now: PostgreSQL at" in refusal_of(node)
         assert "onnection refused" in checked(node, status=1)
         server.start()
         server.ask("UPDATE node_1.kv SET value = upper(value) WHERE key = 'key-0007' RETURNING key")
-        assert "are not as the node wrote them" in refusal_of(node)
+        assert "do not match their state hash" in refusal_of(node)
         server.ask("UPDATE node_1.kv SET value = lower(value) RETURNING key")
         node.start()
         with fastkv.connect(node.endpoint, timeout=60) as kv:
             assert {item.key.decode(): item.value.decode() for item in kv.scan()} == values
-        assert "anew from PostgreSQL, 3000 keys" in node.log_text()
+        assert "store from PostgreSQL, 3000 keys" in node.log_text()
     finally:
         cluster.close()
 

@@ -128,7 +128,7 @@ def test_tables_of_format_1_are_restored(server: Server, tmp_path: Path, monkeyp
         ("DELETE FROM node_1.about", "no checkpoint found"),
         ("DROP SCHEMA node_1 CASCADE", "no checkpoint found"),
         ("DROP TABLE node_1.state", '"state" does not exist'),
-        ("UPDATE node_1.format SET number = 99", "of a newer release"),
+        ("UPDATE node_1.format SET number = 99", "from a newer release"),
     ],
 )
 def test_an_incomplete_schema_is_not_restored(server: Server, tmp_path: Path, change: str, error: str) -> None:

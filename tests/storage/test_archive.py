@@ -147,7 +147,7 @@ def test_an_archive_that_cannot_be_written_is_said_and_the_log_is_kept(tmp_path:
         run_directory.rename(away)
         kept.fill(60)
         kept.offer()
-        eventually(lambda: "cannot be archived" in kept.archive.problem, "a problem")
+        eventually(lambda: "cannot archive the log" in kept.archive.problem, "a problem")
         kept.wal.compact(kept.wal.last_index)
         assert kept.wal.first_segment <= kept.archive.next_segment
         assert kept.wal.first_index < 60, "a file that was open could still be written, and no more"

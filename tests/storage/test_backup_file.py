@@ -97,7 +97,7 @@ def test_a_file_with_more_behind_it_is_none(tmp_path: Path, made: bytes) -> None
     for behind in (b"\0", bytes(4096), made):
         path.write_bytes(made + behind)
         if behind == made:          # its end is a whole description, of a file that is shorter
-            with pytest.raises(BadBackup, match=r"has \d+ bytes, and"):
+            with pytest.raises(BadBackup, match=r"has \d+ bytes, expected"):
                 read_backup(path)
         with pytest.raises(BadBackup):
             verify_backup(path)
@@ -125,7 +125,7 @@ def test_a_description_of_another_state_is_not_believed(
     path.write_bytes(made)
     backup = replace(read_backup(path), **changed)      # type: ignore[arg-type]
     path.write_bytes(made[:-TRAILER_BYTES] + encode_trailer(backup))
-    with pytest.raises(BadBackup, match="not what it says"):
+    with pytest.raises(BadBackup, match="does not match its trailer"):
         verify_backup(path)
 
 
@@ -142,7 +142,7 @@ def test_another_format_is_named(tmp_path: Path, made: bytes) -> None:
 
 def test_no_other_file_is_overwritten(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
     (tmp_path / "b").write_text("mine")
-    with pytest.raises(BackupExists, match="left as it is"):
+    with pytest.raises(BackupExists, match="already exists and was not overwritten"):
         save(tmp_path, *sent)
     assert (tmp_path / "b").read_text() == "mine"
     assert names(tmp_path) == ["b"]
@@ -151,10 +151,10 @@ def test_no_other_file_is_overwritten(tmp_path: Path, sent: tuple[StreamInfo, by
 def test_what_did_not_arrive_whole_is_not_kept(tmp_path: Path, sent: tuple[StreamInfo, bytes]) -> None:
     info, content = sent
     for wrong in (content[:-1], content + b"\0", b""):
-        with pytest.raises(BadBackup, match="bytes were received, and"):
+        with pytest.raises(BadBackup, match="backup size mismatch"):
             save(tmp_path, info, wrong)
     for announced in (replace(info, applied_index=701), replace(info, applied_term=2), replace(info, state_hash=1)):
-        with pytest.raises(BadBackup, match="not the snapshot that was announced"):
+        with pytest.raises(BadBackup, match="does not match the announced"):
             save(tmp_path, announced, content)
     with pytest.raises(BadBackup, match="kind 'other'"):
         save(tmp_path, replace(info, kind="other"), content)
@@ -166,7 +166,7 @@ def test_a_store_that_is_not_whole_is_not_kept(tmp_path: Path, sent: tuple[Strea
     info, content = sent
     at = content.index(b"0 of 1500")
     altered = content[:at] + b"7" + content[at + 1 :]
-    with pytest.raises(BadBackup, match="not whole"):
+    with pytest.raises(BadBackup, match="failed verification"):
         save(tmp_path, info, altered)
     assert names(tmp_path) == []
 

@@ -79,9 +79,9 @@ def test_another_nodes_directory(tmp_path: Path) -> None:
     [
         ("", "cannot be read"),
         ("{", "cannot be read"),
-        ("[]", "whose data"),
-        ('{"format": 1}', "whose data"),
-        ('{"format": 2, "cluster": "c", "node_id": "node-1"}', "has format 2, .* knows those up to 1"),
+        ("[]", "does not identify a node"),
+        ('{"format": 1}', "does not identify a node"),
+        ('{"format": 2, "cluster": "c", "node_id": "node-1"}', "has format 2, .* supports formats up to 1"),
     ],
 )
 def test_an_identity_that_says_nothing_useful(tmp_path: Path, content: str, says: str) -> None:

@@ -124,13 +124,13 @@ def newer_lmdb(data: Path) -> Path:
 
 
 KINDS: dict[str, tuple[Callable[[Path], Path], str]] = {
-    "identity": (newer_identity, "format 2, and this release (fastkv {}) knows those up to 1"),
-    "segment": (newer_segment, "format 2, and this release (fastkv {}) knows those up to 1"),
-    "seal": (newer_seal, "format 2, and this release (fastkv {}) knows those up to 1"),
-    "store": (newer_store, "format 4, and this release (fastkv {}) knows those up to 3"),
-    "fetched snapshot": (newer_fetched_snapshot, "format 4, and this release (fastkv {}) knows those up to 3"),
-    "snapshot": (newer_snapshot, "format 4, and this release (fastkv {}) knows those up to 3"),
-    "LMDB": (newer_lmdb, "LMDB's format 2, and this release (fastkv {}) knows those up to 1"),
+    "identity": (newer_identity, "format 2, but this release (fastkv {}) supports formats up to 1"),
+    "segment": (newer_segment, "format 2, but this release (fastkv {}) supports formats up to 1"),
+    "seal": (newer_seal, "format 2, but this release (fastkv {}) supports formats up to 1"),
+    "store": (newer_store, "format 4, but this release (fastkv {}) supports formats up to 3"),
+    "fetched snapshot": (newer_fetched_snapshot, "format 4, but this release (fastkv {}) supports formats up to 3"),
+    "snapshot": (newer_snapshot, "format 4, but this release (fastkv {}) supports formats up to 3"),
+    "LMDB": (newer_lmdb, "LMDB format 2, but this release (fastkv {}) supports formats up to 1"),
 }
 kinds = pytest.mark.parametrize(("make", "says"), KINDS.values(), ids=KINDS.keys())
 
@@ -146,7 +146,7 @@ def test_a_start_a_check_and_a_look_refuse_it(data: Path, make: Callable[[Path],
     path = make(data)
     (data / "left.tmp").touch()         # what a start would have tidied up
     before = everything(data)
-    text = f"{path} has {says.format(__version__)}: a newer one wrote it. Start the node with the release that wrote it"
+    text = f"{path} has {says.format(__version__)}. Start the node with the release that wrote the file"
     with pytest.raises(NewerVersion) as refused:
         DataDirectory.open(data, cluster=CLUSTER, node_id=NODE)
     assert str(refused.value).startswith(text)
@@ -198,7 +198,7 @@ def test_a_version_that_its_checksum_does_not_vouch_for_is_damage(data: Path) ->
     identity_file = data / identity.IDENTITY_FILE
     whole = identity_file.read_text()
     identity_file.write_text(whole.replace('"format": 1', '"format": 3'))
-    with pytest.raises(StorageError, match="is damaged: it is not what was written"):
+    with pytest.raises(StorageError, match="is corrupt: invalid checksum"):
         DataDirectory.open(data, cluster=CLUSTER, node_id=NODE)
     identity_file.write_text(whole)
     flip(data / "wal" / wal_seal.FILE, 7)
@@ -223,9 +223,11 @@ def test_a_fetched_snapshot_of_a_newer_release_is_refused(data: Path, tmp_path: 
     store = tmp_path / "joins" / "store"
     store.mkdir(parents=True)
     info = SnapshotInfo(1, 1, len(content), xxh3_64_intdigest(content), "lmdb-0.9")
-    incoming = LmdbIncomingSnapshot(store, info, cluster=CLUSTER, node_id="node-2", post_to_loop=lambda done, error: done(error))
+    incoming = LmdbIncomingSnapshot(
+        store, info, cluster=CLUSTER, node_id="node-2", post_to_loop=lambda done, error: done(error)
+    )
     incoming.write(content)
-    with pytest.raises(NewerVersion, match="a newer one wrote it"):
+    with pytest.raises(NewerVersion, match="written by a newer release"):
         read_meta(snapshot)
     results: queue.Queue[BaseException | None] = queue.Queue()
     incoming.finish(results.put)

@@ -112,7 +112,7 @@ def test_one_that_is_begun_where_the_map_has_to_grow_is_ended_too(tmp_path: Path
         assert "map is full" in str(opened.checkpoint(more, StoreMeta(2)))
         answers: list[BaseException | None] = []
         opened.store.stream(lambda stream, error: answers.append(error))
-        assert "no snapshot is being made" in str(opened.checkpoint(more, StoreMeta(2)))
+        assert "a snapshot or backup is in progress" in str(opened.checkpoint(more, StoreMeta(2)))
         while not answers:
             opened.run_one()
         (error,) = answers
@@ -168,7 +168,7 @@ def test_one_that_nobody_takes_is_let_go_of(tmp_path: Path, monkeypatch: pytest.
         stream.on_end = ends.append
         stream.join()
         opened.run_one()
-        assert "nobody has taken it" in str(ends[0])
+        assert "waiting for the download to start" in str(ends[0])
         late = Taker(stream)                    # whoever comes now finds the end, and no bytes
         stream.close("too late")
         assert late.take(1) == b""

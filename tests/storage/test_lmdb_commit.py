@@ -115,7 +115,7 @@ def test_who_still_has_the_store_open_does_not_bring_the_commit_back(tmp_path: P
 
 def test_pages_that_cannot_be_written_back_are_no_checkpoint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*arguments: object) -> None:
-        raise SyncFailed(5, "writing a file back has failed")
+        raise SyncFailed(5, "sync_file_range failed")
 
     with Opened(tmp_path / "store") as opened:
         assert checkpoint(opened, 1) is None

@@ -173,14 +173,14 @@ from tests.storage.stores import Opened
 with Opened(pathlib.Path(sys.argv[1]), map_bytes=1 << 24) as opened:
     opened.write({b"kept": b"1"}, 1)
     changes = {b"%05d" % number: bytes(1000) for number in range(20_000)}
-    assert "grows to 33554432 bytes" in str(opened.checkpoint(changes, StoreMeta(2)))
+    assert "growing it to 33554432 bytes" in str(opened.checkpoint(changes, StoreMeta(2)))
     with open("/proc/self/statm") as statm:
         used = int(statm.read().split()[0]) * resource.getpagesize()
     soft, hard = resource.getrlimit(resource.RLIMIT_AS)
     resource.setrlimit(resource.RLIMIT_AS, (used + (8 << 20), hard))
     for _ in range(2):
         error = opened.checkpoint(changes, StoreMeta(2))
-        assert isinstance(error, StoreFull) and "33554432 addresses" in str(error), repr(error)
+        assert isinstance(error, StoreFull) and "33554432 bytes: out of address space" in str(error), repr(error)
         assert opened.store.get(b"kept") == b"1"
         assert opened.contents() == {b"kept": b"1"}
     resource.setrlimit(resource.RLIMIT_AS, (soft, hard))

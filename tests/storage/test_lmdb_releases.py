@@ -30,7 +30,7 @@ def test_a_start_with_an_unfit_release_touches_nothing(
     release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lmdb, "__version__", release)
-    with pytest.raises(StorageError, match=f"lmdb {release} is installed, and .*pip install --upgrade lmdb"):
+    with pytest.raises(StorageError, match=f"lmdb {release} is not supported: .*pip install --upgrade lmdb"):
         DataDirectory.open(tmp_path / "data", cluster="c", node_id="n")
     assert not (tmp_path / "data").exists()
 

@@ -149,10 +149,10 @@ def test_a_disk_that_fails_under_a_copy_is_told_from_a_full_one(
 @pytest.mark.parametrize(
     ("change", "says"),
     [
-        (lambda content: content[:-1], "bytes, and"),
-        (lambda content: content + b"x", "bytes, and"),
-        (lambda content: content[:5000] + bytes([content[5000] ^ 1]) + content[5001:], "checksum is wrong"),
-        (lambda content: content[4096:8192] + content[:4096] + content[8192:], "checksum is wrong"),
+        (lambda content: content[:-1], "size mismatch"),
+        (lambda content: content + b"x", "size mismatch"),
+        (lambda content: content[:5000] + bytes([content[5000] ^ 1]) + content[5001:], "checksum mismatch"),
+        (lambda content: content[4096:8192] + content[:4096] + content[8192:], "checksum mismatch"),
     ],
     ids=["cut", "longer", "altered", "swapped"],
 )
@@ -175,7 +175,7 @@ def test_another_index_than_announced_is_refused(tmp_path: Path, sent: tuple[Sna
     with receiver(tmp_path) as opened:
         error = finish(opened, dataclasses.replace(info, applied_index=701), content)
         assert isinstance(error, SnapshotRefused)
-        assert "ends with entry 700 of term 3, and 701 of term 3 was announced" in str(error)
+        assert "ends with entry 700 of term 3, but entry 701 of term 3 was announced" in str(error)
 
 
 def test_another_cluster_s_is_refused(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
@@ -183,13 +183,13 @@ def test_another_cluster_s_is_refused(tmp_path: Path, sent: tuple[SnapshotInfo, 
     with Opened(tmp_path / "receiver" / "store", cluster="other") as opened:
         error = finish(opened, info, content)
         assert isinstance(error, SnapshotRefused)
-        assert "is of cluster 'c', and this node belongs to 'other'" in str(error)
+        assert "is from cluster 'c', but this node is in 'other'" in str(error)
 
 
 def test_older_snapshots_and_other_kinds_are_refused_at_once(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     info, _ = sent
     with receiver(tmp_path) as opened:
-        with pytest.raises(SnapshotRefused, match="ends with entry 5, this store with 5"):
+        with pytest.raises(SnapshotRefused, match="ends at entry 5, and the store at 5"):
             opened.store.receive(dataclasses.replace(info, applied_index=5))
         with pytest.raises(SnapshotRefused, match="kind 'lmdb-7'"):
             opened.store.receive(dataclasses.replace(info, kind="lmdb-7"))
@@ -201,7 +201,7 @@ def test_bytes_that_are_no_store_are_refused(tmp_path: Path, sent: tuple[Snapsho
         sent[0], nbytes=len(content), checksum=lmdb_snapshot.xxh3_64(content).intdigest()
     )
     with receiver(tmp_path) as opened:
-        assert "is damaged: at byte 0 there is no meta page" in str(finish(opened, info, content))
+        assert "is corrupt: at byte 0 there is no meta page" in str(finish(opened, info, content))
 
 
 def test_it_goes_on_after_a_break_and_after_a_restart(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
@@ -293,7 +293,7 @@ def test_no_room_for_a_snapshot_is_said(tmp_path: Path, monkeypatch: pytest.Monk
         opened.run_one()
         ((snapshot, error),) = answers
         assert snapshot is None
-        assert "no room for a snapshot" in str(error)
+        assert "no space left for a snapshot" in str(error)
         monkeypatch.undo()
         snapshot_of(opened).close()
 

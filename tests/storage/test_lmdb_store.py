@@ -109,7 +109,7 @@ def test_another_nodes_store_is_refused(tmp_path: Path, cluster: str, node_id: s
 def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
     Opened(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.put(META_KEY, struct.pack("<IIQQQQ", 1, 0, 1, 1, 1, 1)))
-    with pytest.raises(StorageError, match=r"has format 1; this version of fastkv reads format 3"):
+    with pytest.raises(StorageError, match=r"has format 1; this release reads format 3"):
         Opened(tmp_path)
 
 
@@ -117,14 +117,14 @@ def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
 def test_a_meta_record_of_another_length_is_refused(tmp_path: Path, stored: bytes) -> None:
     Opened(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.put(META_KEY, stored))
-    with pytest.raises(StorageError, match=f"a meta record of {len(stored)} bytes"):
+    with pytest.raises(StorageError, match=f"an invalid meta record of {len(stored)} bytes"):
         Opened(tmp_path)
 
 
 def test_a_store_that_does_not_say_how_far_it_goes_is_refused(tmp_path: Path) -> None:
     Opened(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.delete(META_KEY))
-    with pytest.raises(StorageError, match="does not say how far it goes"):
+    with pytest.raises(StorageError, match="has no meta record"):
         Opened(tmp_path)
 
 
@@ -261,7 +261,7 @@ def test_the_map_does_not_grow_under_an_open_view(tmp_path: Path) -> None:
         for _ in range(2):
             error = opened.checkpoint(changes, StoreMeta(2))
             assert isinstance(error, StoreFull)
-            assert "listings hold it open" in str(error)
+            assert "until open scans finish" in str(error)
         assert list(view.range(b"", b"", False)) == [(b"kept", b"1")]
         assert opened.store.get(b"kept") == b"1"
         view.close()
@@ -292,7 +292,7 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
         assert "map is full" in str(opened.checkpoint(changes, StoreMeta(2)))
         error = opened.checkpoint(changes, StoreMeta(2))
         assert isinstance(error, StoreFull)
-        assert "no snapshot is being made" in str(error)
+        assert "a snapshot or backup is in progress" in str(error)
         go_on.set()
         opened.run_one()
         (snapshot,) = snapshots

@@ -43,11 +43,11 @@ def test_an_invalid_stream_leaves_no_file(tmp_path: Path, sent: Sent) -> None:
     info, content = sent
     counters = META.applied_index.to_bytes(8, "little") + META.applied_term.to_bytes(8, "little")
     for announced, received, message in (
-        (info, content[:-1], "bytes were received"),
+        (info, content[:-1], "backup size mismatch"),
         (info, bytes(len(content)), "not an LMDB file"),
         (info, content[:8192].ljust(len(content), b"\0"), "cannot read its meta record"),
         (info, content.replace(counters, bytes(16)), "wrong checksum"),
-        (replace(info, state_hash=1), content, "not the snapshot that was announced"),
+        (replace(info, state_hash=1), content, "does not match the announced"),
         (replace(info, kind="other"), content, "snapshots of kind 'other'"),
     ):
         with pytest.raises(BadBackup, match=message):

@@ -127,7 +127,7 @@ def test_a_conflict_and_its_continuation_are_one_record(tmp_path: Path) -> None:
 def test_entries_that_leave_a_gap_are_refused(tmp_path: Path, first: int) -> None:
     with opened(tmp_path) as wal:
         write(wal, run(1, 1, b"a", b"b", b"c"))
-        with pytest.raises(ValueError, match="cannot end"):
+        with pytest.raises(ValueError, match="cannot truncate"):
             wal.append(None, [run(first, 1, b"x")])
 
 
@@ -167,7 +167,7 @@ def test_what_is_read_back_is_checked(tmp_path: Path) -> None:
         data = path.read_bytes()
         path.write_bytes(data.replace(b"bbb", b"bcb", 1))
         assert wal.read(1, 1, 100) == [run(1, 1, b"a" * 100)]
-        with pytest.raises(DamagedLog, match=r"0001\.wal is damaged at byte .* entries 2 to 2 .*repair from peers"):
+        with pytest.raises(DamagedLog, match=r"0001\.wal is corrupt at byte .* entries 2 to 2 .*repair from peers"):
             wal.read(1, 2, 1000)
         path.write_bytes(data)
 
@@ -217,7 +217,7 @@ def test_an_unknown_version(tmp_path: Path) -> None:
     header[8] = 2
     header[56:] = xxh3_64_intdigest(bytes(header[:56])).to_bytes(8, "little")
     (tmp_path / f"{1:016x}.wal").write_bytes(bytes(header) + bytes(SMALL_BYTES - 64))
-    with pytest.raises(StorageError, match="version 2; this fastkv reads version 1"), opened(tmp_path):
+    with pytest.raises(StorageError, match="version 2; this release reads version 1"), opened(tmp_path):
         pass
 
 
@@ -234,7 +234,7 @@ def test_a_log_that_does_not_go_with_the_store(tmp_path: Path, keep_above: int) 
 
 
 def test_a_log_that_is_gone_while_the_store_is_not(tmp_path: Path) -> None:
-    with pytest.raises(DamagedLog, match="is empty, and the store beside it"), opened(tmp_path, keep_above=1):
+    with pytest.raises(DamagedLog, match="is empty, but the store has applied"), opened(tmp_path, keep_above=1):
         pass
     assert not list(tmp_path.iterdir())
 

@@ -86,7 +86,7 @@ def test_a_file_that_was_cut_is_damage_at_every_byte(one: Path, tmp_path: Path) 
     data = segment(one, 1).read_bytes()
     for at in range(len(data)):
         segment(path, 1).write_bytes(data[:at])
-        with pytest.raises(DamagedLog, match=f"is damaged at byte {at}: it has {at} bytes"):
+        with pytest.raises(DamagedLog, match=f"is corrupt at byte {at}: it has {at} bytes"):
             found(path)
 
 
@@ -96,7 +96,7 @@ def test_a_large_segment_that_was_cut_or_has_grown(tmp_path: Path, nbytes: int) 
         write(wal, run(1, 1, b"only"))
     with segment(tmp_path, 1).open("r+b") as file:
         file.truncate(nbytes)
-    with pytest.raises(DamagedLog, match=f"it has {nbytes} bytes of its 12288"):
+    with pytest.raises(DamagedLog, match=f"it has {nbytes} bytes, expected 12288"):
         found(tmp_path)
 
 
@@ -109,11 +109,11 @@ def test_a_log_that_was_closed_and_has_lost_its_end(tmp_path: Path) -> None:
     data = segment(path, 1).read_bytes()
     for start, _, _ in records(segment(path, 1))[1:]:
         segment(path, 1).write_bytes(data[:start] + bytes(len(data) - start))
-        with pytest.raises(DamagedLog, match=rf"at byte {start}: the log went on to byte .* when it was closed"):
+        with pytest.raises(DamagedLog, match=rf"at byte {start}: the log reached byte .* when it was closed"):
             found(path)
     for file in path.glob("*.wal"):
         file.unlink()
-    with pytest.raises(DamagedLog, match=r"the segments of the log in .* are gone"), opened(path):
+    with pytest.raises(DamagedLog, match=r"all log segments in .* are missing"), opened(path):
         pass
 
 
@@ -169,7 +169,7 @@ def test_leftover_files_are_removed(three: Path, tmp_path: Path) -> None:
 def test_a_foreign_file(one: Path, tmp_path: Path) -> None:
     path = copied(one, tmp_path / "wal")
     (path / "copy of 1.wal").write_bytes(b"")
-    with pytest.raises(StorageError, match="no file of this log"):
+    with pytest.raises(StorageError, match="is not a log segment"):
         found(path)
 
 
@@ -307,7 +307,7 @@ def test_a_record_in_sequence_that_contradicts_the_log(
     """The chain vouches for it, so it is no torn write, and nothing to be cut off silently."""
     path = copied(one, tmp_path / "wal")
     at_the_end(path, forged(path, payload=payload, **fields))
-    with pytest.raises(DamagedLog, match=r"contradicts|are none"):
+    with pytest.raises(DamagedLog, match=r"contradicts|are invalid"):
         found(path)
 
 

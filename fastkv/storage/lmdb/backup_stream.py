@@ -30,7 +30,7 @@ from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 IDLE_TIMEOUT_S = 60.0
 """A stream that nobody takes within so long is given up."""
 
-TOO_SLOW = "the store needs the room that it holds open: a faster disk or network for it helps"
+TOO_SLOW = "the store needs the space that the backup pins; retry with a faster disk or network"
 CLOSING = "the store is closed"
 
 StreamDone = Callable[["LmdbStream | None", BaseException | None], None]
@@ -124,7 +124,7 @@ class LmdbStream:
         try:
             receiver = self._receivers.get(timeout=IDLE_TIMEOUT_S)
         except queue.Empty:
-            raise StreamAborted(f"nobody has taken it for {IDLE_TIMEOUT_S:g} s") from None
+            raise StreamAborted(f"timed out after {IDLE_TIMEOUT_S:g} s waiting for the download to start") from None
         if receiver is None:
             raise StreamAborted(self._abort_reason)
         self._environment.copyfd(receiver.fileno(), compact=True, txn=transaction)

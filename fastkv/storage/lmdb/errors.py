@@ -47,4 +47,4 @@ def can_grow(data: Path) -> bool:
 
 def open_error(path: Path, error: lmdb.Error) -> StorageError:
     """What LMDB has against the file."""
-    return StorageError(f"the store in {path} cannot be opened: {error}")
+    return StorageError(f"cannot open the store in {path}: {error}")

@@ -57,15 +57,16 @@ def newer_meta_format(stored: bytes) -> int:
     """
     body, checksum = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
     version = int.from_bytes(body[:4], "little")
-    return version if version > FORMAT and checksum == xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little") else 0
+    intact = checksum == xxh3_64_intdigest(body).to_bytes(_CHECKSUM_BYTES, "little")
+    return version if version > FORMAT and intact else 0
 
 
 def decode_meta(stored: bytes, path: Path) -> StoreMeta:
     """NewerVersion for that of a newer release; StorageError for what is no meta record, or a damaged one."""
     if newer := newer_meta_format(stored):
         raise NewerVersion(
-            f"the store in {path} has format {newer}, and this release (fastkv {__version__}) knows formats up to "
-            f"{FORMAT}: a newer one wrote it"
+            f"the store in {path} has format {newer}, but this release (fastkv {__version__}) supports formats up to "
+            f"{FORMAT}: it was written by a newer release"
         )
     version = int.from_bytes(stored[:4], "little")
     if version == FORMAT:
@@ -73,11 +74,11 @@ def decode_meta(stored: bytes, path: Path) -> StoreMeta:
         if checksum != xxh3_64_intdigest(stored).to_bytes(_CHECKSUM_BYTES, "little"):
             raise StorageError(f"the store in {path} has a meta record with a wrong checksum")
     elif len(stored) >= 4 and version != UNCHECKED_FORMAT:
-        raise StorageError(f"the store in {path} has format {version}; this version of fastkv reads format {FORMAT}")
+        raise StorageError(f"the store in {path} has format {version}; this release reads format {FORMAT}")
     if len(stored) < _META.size:
-        raise StorageError(f"the store in {path} has a meta record of {len(stored)} bytes")
+        raise StorageError(f"the store in {path} has an invalid meta record of {len(stored)} bytes")
     _, membership_bytes, applied_index, applied_term, revision, key_count, state_hash = _META.unpack_from(stored)
     membership = stored[_META.size :]
     if len(membership) != membership_bytes:
-        raise StorageError(f"the store in {path} has a meta record of {len(stored)} bytes")
+        raise StorageError(f"the store in {path} has an invalid meta record of {len(stored)} bytes")
     return StoreMeta(applied_index, applied_term, revision, key_count, state_hash, membership)

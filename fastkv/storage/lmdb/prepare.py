@@ -28,9 +28,9 @@ FIRST_MAP_BYTES = 1 << 20
 """Of a new store; whoever opens it says how large it may become."""
 
 BROKEN_VERSIONS = {
-    "2.1.0": "it damages stores with values of 2,000 bytes and more",
-    "2.2.0": "a store that has grown cannot be written any more",
-    "2.2.1": "a store that has grown cannot be written any more",
+    "2.1.0": "it corrupts stores that have values of 2,000 bytes or more",
+    "2.2.0": "it cannot write to a store whose map has grown",
+    "2.2.1": "it cannot write to a store whose map has grown",
 }
 """Releases of the package that are not to be used, and why; pyproject.toml excludes them."""
 
@@ -41,7 +41,7 @@ ENGINE: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.partition(".
 def check_lmdb_version() -> None:
     """StorageError where the installed package is not to be trusted with a store."""
     if reason := BROKEN_VERSIONS.get(lmdb.__version__):
-        raise StorageError(f"lmdb {lmdb.__version__} is installed, and {reason}: `pip install --upgrade lmdb`")
+        raise StorageError(f"lmdb {lmdb.__version__} is not supported: {reason}. Run `pip install --upgrade lmdb`")
 
 
 def make_durable(store: Path) -> bool:

@@ -121,7 +121,7 @@ def _copy(environment: lmdb.Environment, transaction: lmdb.Transaction[bytes], t
         sync_file(fd)
     except lmdb.Error as error:
         if is_io_error(error):      # each of these writes is a sync, too
-            raise SyncFailed(errno.EIO, f"the copy of the store has failed: {error}") from error
+            raise SyncFailed(errno.EIO, f"cannot copy the store: {error}") from error
         raise
     finally:
         os.close(fd)
@@ -142,17 +142,17 @@ def read_meta(path: Path) -> tuple[StoreMeta, bytes]:
     try:
         environment = lmdb.open(str(path), subdir=False, readonly=True, lock=False, max_dbs=4)
     except lmdb.Error as error:
-        raise StorageError(f"{path} is no store: {error}") from error
+        raise StorageError(f"{path} is not an LMDB file: {error}") from error
     try:
         meta_db = environment.open_db(b"meta", create=False)
         with environment.begin(db=meta_db) as transaction:
             stored, identity = transaction.get(META_KEY), transaction.get(IDENTITY_KEY)
     except lmdb.Error as error:
-        raise StorageError(f"{path} is no store of fastkv: {error}") from error
+        raise StorageError(f"{path} is not a fastkv store: {error}") from error
     finally:
         environment.close()
     if stored is None or identity is None:
-        raise StorageError(f"{path} does not say what it is a store of")
+        raise StorageError(f"{path} has no meta record or no identity record")
     return decode_meta(stored, path), identity
 
 
@@ -223,7 +223,7 @@ class LmdbIncomingSnapshot:
     def _classify_failure(self, failure: BaseException) -> BaseException:
         """What is to be said of a failed `_verify`."""
         if is_no_space(failure):
-            return StoreFull(f"no room for a snapshot: {failure}")
+            return StoreFull(f"no space left for a snapshot: {failure}")
         if isinstance(failure, OSError) or is_io_error(failure):
             return failure
         shutil.rmtree(self._part, ignore_errors=True)
@@ -236,17 +236,17 @@ class LmdbIncomingSnapshot:
         self.close()
         digest, nbytes = _checksum(data)
         if nbytes != info.nbytes:
-            raise SnapshotRefused(f"the snapshot has {nbytes} bytes, and {info.nbytes} were announced")
+            raise SnapshotRefused(f"snapshot size mismatch: received {nbytes} bytes, expected {info.nbytes}")
         if digest != info.checksum:
-            raise SnapshotRefused("the snapshot's checksum is wrong: it was altered on its way, or on a disk")
+            raise SnapshotRefused("snapshot checksum mismatch: it was corrupted in transit or on disk")
         verify(data, content_limit_bytes=NO_LIMIT)
         meta, identity = read_meta(data)
         cluster = identity.decode(errors="replace").partition("\0")[0]
         if cluster != self._cluster:
-            raise SnapshotRefused(f"the snapshot is of cluster {cluster!r}, and this node belongs to {self._cluster!r}")
+            raise SnapshotRefused(f"the snapshot is from cluster {cluster!r}, but this node is in {self._cluster!r}")
         if (meta.applied_index, meta.applied_term) != (info.applied_index, info.applied_term):
             raise SnapshotRefused(
-                f"the snapshot ends with entry {meta.applied_index} of term {meta.applied_term}, and "
+                f"the snapshot ends with entry {meta.applied_index} of term {meta.applied_term}, but entry "
                 f"{info.applied_index} of term {info.applied_term} was announced"
             )
         _set_identity(self._part, encode_identity(self._cluster, self._node_id))

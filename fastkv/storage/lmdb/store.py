@@ -220,7 +220,7 @@ class LmdbStore:
             cluster, _, node_id = found.decode(errors="replace").partition("\0")
             raise WrongDirectory(f"the store in {self._path} belongs to node {node_id!r} of cluster {cluster!r}")
         if stored is None:
-            raise StorageError(f"the store in {self._path} does not say how far it goes")
+            raise StorageError(f"the store in {self._path} has no meta record")
         return decode_meta(stored, self._path)
 
     # -- reading -----------------------------------------------------------------------------------------------------
@@ -278,14 +278,14 @@ class LmdbStore:
     def _grow(self) -> None:
         """Make the map larger. StoreFull where that cannot be done now; then the old one is as good as before."""
         if self._views:
-            raise StorePinned("the store's map has to grow, and listings hold it open; they expire")
+            raise StorePinned("cannot grow the store's map until open scans finish or expire")
         self._streams.abort_all(TOO_SLOW)     # whoever is too slow begins again; writes have nowhere else to go
         if self._snapshot_waiters or self._streams.reading:  # a thread reads the map that would be taken away under it
-            raise StoreFull("the store's map has to grow, once no snapshot is being made of it")
+            raise StoreFull("cannot grow the store's map while a snapshot or backup is in progress")
         if self._fetching is not None:      # likewise, and only for a moment
             wait([self._fetching])
         if not can_map(self._wanted_map_bytes):
-            raise StoreFull(f"the store's map has to grow, and there is no room for {self._wanted_map_bytes} addresses")
+            raise StoreFull(f"cannot grow the store's map to {self._wanted_map_bytes} bytes: out of address space")
         self._reader.abort()
         self._environment.set_mapsize(self._wanted_map_bytes)
         self._renew_reader()
@@ -308,7 +308,7 @@ class LmdbStore:
             except Exception as failure:        # whatever it is, the loop has to hear of it
                 short = is_io_error(failure) and not self._has_space(changes, free_bytes)
                 no_space = short or is_no_space(failure)
-                error = StoreFull(f"no room for a checkpoint: {failure}") if no_space else failure
+                error = StoreFull(f"no space left for a checkpoint: {failure}") if no_space else failure
             self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
@@ -373,10 +373,10 @@ class LmdbStore:
             return          # posted just before `close`: durable or not, the next start will see
         if (failure := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
             self._mirror_error = failure
-            log.warning("%s", f"checkpoints wait: {failure}" if failure else "checkpoints reach PostgreSQL again")
+            log.warning("%s", f"checkpoints are blocked: {failure}" if failure else "checkpoints have resumed")
         if isinstance(error, lmdb.MapFullError):
             self._wanted_map_bytes = 2 * self._environment.info()["map_size"]
-            error = StoreFull(f"the store's map is full; it grows to {self._wanted_map_bytes} bytes")
+            error = StoreFull(f"the store's map is full; growing it to {self._wanted_map_bytes} bytes")
         elif error is None:
             self._reader.abort()
             self._renew_reader()
@@ -405,7 +405,7 @@ class LmdbStore:
             if self._snapshot is not None and self._snapshot[0] != created[0]:
                 self._snapshot[0].unlink(missing_ok=True)      # whoever still reads it has it open
         except Exception as failure:        # whatever it is, the loop has to hear of it
-            error = StoreFull(f"no room for a snapshot: {failure}") if is_no_space(failure) else failure
+            error = StoreFull(f"no space left for a snapshot: {failure}") if is_no_space(failure) else failure
         self._post_to_loop(self._on_snapshot_done, created, error)
 
     def _on_snapshot_done(self, created: tuple[Path, SnapshotInfo] | None, error: BaseException | None) -> None:
@@ -430,10 +430,11 @@ class LmdbStore:
     def receive(self, info: SnapshotInfo) -> LmdbIncomingSnapshot:
         """Begin to take in another node's snapshot, or go on; see `kv.store.Store`."""
         if info.kind != KIND:
-            raise SnapshotRefused(f"a snapshot of kind {info.kind!r} is of no use here; this node's are {KIND!r}")
+            raise SnapshotRefused(f"unsupported snapshot kind {info.kind!r}; this node uses {KIND!r}")
         if info.applied_index <= self._meta.applied_index:
             raise SnapshotRefused(
-                f"the snapshot ends with entry {info.applied_index}, this store with {self._meta.applied_index}"
+                f"the snapshot is obsolete: it ends at entry {info.applied_index}, and the store at "
+                f"{self._meta.applied_index}"
             )
         owner = {"cluster": self._cluster, "node_id": self._node_id}
         return LmdbIncomingSnapshot(self._path, info, **owner, post_to_loop=self._post_to_loop, throttle=self._throttle)

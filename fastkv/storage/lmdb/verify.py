@@ -148,8 +148,8 @@ def corruption_message(path: Path, corruptions: list[Corruption]) -> str:
     shown = "; ".join(f"at byte {corruption.offset} {corruption.what}" for corruption in corruptions[:MAX_REPORTED])
     more = f"; and {len(corruptions) - MAX_REPORTED} more" if len(corruptions) > MAX_REPORTED else ""
     return (
-        f"{path} is damaged: {shown}{more}. Nothing was changed. `fastkv check` with the node's data directory says "
-        "what all is damaged; to go on, repair from peers: `fastkv repair` sets it aside, and the node gets it back"
+        f"{path} is corrupt: {shown}{more}. Nothing was changed. Run `fastkv check` on the node's data directory to "
+        "list all corruption, and `fastkv repair` to quarantine the file and repair from peers"
     )
 
 
@@ -203,7 +203,8 @@ def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]
         if data.root != NO_PAGE:
             walk.walk(data.root, data.depth, leased=found)
         if walk.corruption_count:
-            raise DamagedStore(corruption_message(path, [Corruption(page * meta.page_bytes, what) for page, what in walk.corruptions()]))
+            corruptions = [Corruption(page * meta.page_bytes, what) for page, what in walk.corruptions()]
+            raise DamagedStore(corruption_message(path, corruptions))
     finally:
         os.close(fd)
     return each_leased(found.take())
@@ -266,7 +267,7 @@ def read_metas(fd: int, file_bytes: int, *, unconfirmed: bool = False) -> list[M
     page_bytes = first.page_bytes if isinstance(first, MetaPage) else _second_meta_offset(fd)
     second = _read_meta(fd, page_bytes, 1, unconfirmed)
     if isinstance(first, MetaPage) and isinstance(second, MetaPage) and second.page_bytes != page_bytes:
-        second = f"says that pages have {second.page_bytes} bytes, and the first one {page_bytes}"
+        second = f"the meta pages disagree on the page size: {page_bytes} and {second.page_bytes} bytes"
     return [first, second]
 
 
@@ -276,7 +277,7 @@ def _read_meta(fd: int, offset: int, number: int, unconfirmed: bool) -> MetaPage
     except OSError as error:
         return f"the meta page cannot be read: {error.strerror}"
     if len(raw) < PAGE_HEADER_BYTES + _META.size:
-        return "the meta page is cut off"
+        return "the meta page is truncated"
     if not unconfirmed:
         raw = confirmed_sector(raw)
     page, _, flags, _, _ = _PAGE.unpack_from(raw)
@@ -288,9 +289,9 @@ def _read_meta(fd: int, offset: int, number: int, unconfirmed: bool) -> MetaPage
     found = MetaPage(0, Tree._make(_TREE.unpack(free)), Tree._make(_TREE.unpack(main)), last_page, transaction)
     page_bytes = found.free.pad         # where LMDB keeps it
     if not MIN_PAGE_BYTES <= page_bytes <= MAX_PAGE_BYTES or page_bytes & (page_bytes - 1):
-        return f"the meta page says that pages have {page_bytes} bytes"
+        return f"the meta page has an invalid page size of {page_bytes} bytes"
     if transaction and transaction & 1 != number:
-        return f"the meta page is of transaction {transaction}, which has its place in the other one"
+        return f"the meta page has transaction {transaction}, which belongs in the other meta page"
     return found._replace(page_bytes=page_bytes)
 
 
@@ -342,7 +343,7 @@ class _StoreChecker:
         entries = 0
         for name, flags, value in named:
             if name not in NAMES or flags != SUBTREE_FLAG or len(value) != _TREE.size:
-                self._report(f"the main tree has an entry {name!r}, which is no tree of fastkv")
+                self._report(f"the main tree has an unknown or invalid entry {name!r}")
                 continue
             tree = Tree._make(_TREE.unpack(value))
             kept = None if name == b"data" else records[name]
@@ -352,7 +353,7 @@ class _StoreChecker:
         for page, what in walk.corruptions():
             result.corruptions.append(Corruption(page * meta.page_bytes, f"page {page} {what}"))
         if walk.corruption_count > len(walk.corruptions()):
-            self._report(f"{walk.corruption_count - len(walk.corruptions())} more pages are damaged")
+            self._report(f"{walk.corruption_count - len(walk.corruptions())} more pages are corrupt")
         result.used_pages = walk.used_count
         result.compacted_pages = walk.used_count - list_pages
         result.page_bytes = meta.page_bytes
@@ -376,8 +377,8 @@ class _StoreChecker:
             self._digest = (self._digest + digest) & NO_PAGE
         if found != expected and walk.corruption_count == before:
             self._report(
-                f"{what} has {found[0]} branch, {found[1]} leaf, {found[2]} overflow pages and {found[3]} entries, and "
-                f"is said to have {expected[0]}, {expected[1]}, {expected[2]} and {expected[3]}"
+                f"{what} has {found[0]} branch, {found[1]} leaf, {found[2]} overflow pages and {found[3]} entries; "
+                f"expected {expected[0]}, {expected[1]}, {expected[2]} and {expected[3]}"
             )
 
     def _check_free(self, walk: PageWalk, lists: list[tuple[bytes, int, bytes]], meta: MetaPage) -> None:
@@ -387,23 +388,23 @@ class _StoreChecker:
         for key, _, value in lists:
             count = int.from_bytes(value[:8], "little")
             if count * 8 + 8 > len(value):
-                self._report(f"the list of pages freed by transaction {int.from_bytes(key, 'little')} is cut off")
+                self._report(f"the list of pages freed by transaction {int.from_bytes(key, 'little')} is truncated")
                 continue
             numbers = struct.unpack_from(f"<{count}Q", value, 8)
             listed += count
             free.update(numbers)
             for page in numbers:
                 if page < META_PAGES or page > meta.last_page:
-                    self._report(f"page {page} is listed as free, and no page of this file")
+                    self._report(f"page {page} is listed as free but is out of range")
                 elif walk.is_used(page):
-                    self._report(f"page {page} is listed as free, and is used", page * self._page_bytes)
+                    self._report(f"page {page} is listed as free but is in use", page * self._page_bytes)
         if listed > len(free):
             self._report(f"{listed - len(free)} pages are listed as free twice")
         self._result.free_pages = len(free)
         # A page of the last transaction that was given up within it may never have been written.
         unwritten = meta.last_page + 1 - self._result.pages
         if unwritten > 0 and unwritten != sum(page >= self._result.pages for page in free):
-            self._report(f"the file ends before page {meta.last_page}, its last", self._result.nbytes)
+            self._report(f"the file is truncated before its last page, {meta.last_page}", self._result.nbytes)
 
     def _check_records(
         self, meta: dict[bytes, bytes], sessions: list[tuple[bytes, int, bytes]], entries: int
@@ -412,7 +413,7 @@ class _StoreChecker:
         result.identity = meta.get(IDENTITY_KEY, b"")
         if META_KEY not in meta or IDENTITY_KEY not in meta:
             if meta or sessions or entries:
-                self._report("the store does not say how far it goes, or whose it is")
+                self._report("the store has no meta record or no identity record")
             return                  # else it was made a moment ago, and a crash came before its first record
         try:
             result.meta = found = decode_meta(meta[META_KEY], self._path)
@@ -423,12 +424,12 @@ class _StoreChecker:
             self._report(f"a record cannot be read: {error}")
             return
         if found.key_count != entries:
-            self._report(f"there are {entries} keys, and the meta record says {found.key_count}")
+            self._report(f"key count mismatch: found {entries}, but the meta record has {found.key_count}")
         elif self._content:
             digest = (self._digest + sum(part.digest for part in parts)) & NO_PAGE
             if digest != found.state_hash:
                 self._report(
-                    f"the content has the hash {digest:016x}, and had {found.state_hash:016x} when it was written: "
-                    "some record is not what it was"
+                    f"state hash mismatch: computed {digest:016x}, expected {found.state_hash:016x}; "
+                    "at least one record is corrupt"
                 )
             result.content_checked = True

@@ -41,7 +41,9 @@ def write_in_batches(
                 cursor.delete()
 
 
-def throttled_batches(items: Items, urgent: Callable[[], bool]) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
+def throttled_batches(
+    items: Items, urgent: Callable[[], bool]
+) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
     """The items in bursts of (what is written, keys that are deleted), with a rest behind each that has taken long.
 
     A burst is short in number and, but for a single long record, in bytes.

@@ -100,7 +100,7 @@ class PostgresMirror:
             stored = self._own_meta(tables) if tables else None
             if tables is None or stored is None or tables.is_intact(stored):
                 return stored, ""
-        return stored, f"the tables of schema {self._schema} at {self._settings.location} are not as the node wrote them"
+        return stored, f"the tables of schema {self._schema} at {self._settings.location} do not match their state hash"
 
     def discard(self) -> bool:
         """Delete all rows if this data directory wrote them, and return whether it did."""
@@ -152,8 +152,9 @@ class PostgresMirror:
         """Make sure that nobody else writes into the schema while this connection is open."""
         encoding = connection.info.parameter_status("server_encoding")
         if encoding != "UTF8":
-            raise StoreUnavailable(f"the database {self._settings.location} has the encoding {encoding}: make one with UTF8")
-        if connection.execute("SELECT pg_try_advisory_lock(%s)", (advisory_lock_key(self._schema),)).fetchone() != (True,):
+            raise StoreUnavailable(f"database {self._settings.location} has encoding {encoding}, but UTF8 is required")
+        lock_key = advisory_lock_key(self._schema)
+        if connection.execute("SELECT pg_try_advisory_lock(%s)", (lock_key,)).fetchone() != (True,):
             raise StoreUnavailable(f"schema {self._schema} at {self._settings.location} is in use by another node")
         with transaction(connection, self._schema):
             migrate(connection, self._schema)

@@ -55,7 +55,9 @@ def migrate(connection: psycopg.Connection, schema: str) -> None:
     """Create or migrate the tables, within a `transaction` on the schema. Raises StoreUnavailable for a newer format."""
     number = stored_format(connection, schema)
     if number > len(MIGRATIONS):
-        raise StoreUnavailable(f"schema {schema} has format {number}, of a newer release; this one knows {len(MIGRATIONS)}")
+        raise StoreUnavailable(
+            f"schema {schema} has format {number} from a newer release; this one supports {len(MIGRATIONS)}"
+        )
     if number < len(MIGRATIONS):
         connection.execute(sql.SQL("CREATE SCHEMA IF NOT EXISTS {}").format(sql.Identifier(schema)))
         connection.execute("CREATE TABLE IF NOT EXISTS format (number integer NOT NULL)")

@@ -31,6 +31,7 @@ from fastkv.storage.wal.recovery import ScanResult, is_config_entry, records_aft
 from fastkv.storage.wal.seal import read_seal
 
 HEXADECIMAL = 16
+INVALID_RECORD = "the data is not a valid record"
 
 
 class LogProblem(NamedTuple):
@@ -117,11 +118,11 @@ class _LogChecker:
             if len(path.stem) == HEXADECIMAL and set(path.stem) <= set("0123456789abcdef"):
                 found.append((int(path.stem, HEXADECIMAL), path))
             else:
-                self._report(path, 0, "the file is none of this log's", "somebody has put it there: move it away")
+                self._report(path, 0, "the file is not a log segment", "move it out of the log directory")
         for (before, _), (after, path) in pairwise(found):
             if after != before + 1:
                 lost = segment_path(self._directory, before + 1)
-                what = f"the file is missing, and the log goes on in {path.name}"
+                what = f"the file is missing, but the log continues in {path.name}"
                 self._report(lost, 0, what, "its entries are lost")
         return found
 
@@ -134,7 +135,7 @@ class _LogChecker:
         segment = SegmentReport(path, segment_id, len(data))
         self.result.segments.append(segment)
         if len(data) < MIN_SEGMENT_BYTES:
-            self._report(path, len(data), f"the file has {len(data)} bytes: it was cut", "what it held behind is lost")
+            self._report(path, len(data), f"the file is truncated to {len(data)} bytes", "later records are lost")
         header = parse_segment_header(data)
         if header is not None:
             self._check_header(path, segment_id, header, len(data))
@@ -142,7 +143,7 @@ class _LogChecker:
             segment.begun = False           # prepared for later, or recycled
             return
         elif len(data) >= SEGMENT_HEADER_BYTES:
-            self._report(path, 0, "the beginning of the segment cannot be read", "what it belongs to is not known")
+            self._report(path, 0, "the segment header is invalid", "the segment cannot be matched to a log")
         if self._salt is not None:
             self._check_records(segment, data, first=first)
 
@@ -151,14 +152,14 @@ class _LogChecker:
 
     def _check_header(self, path: Path, segment_id: int, header: SegmentHeader, nbytes: int) -> None:
         if header.segment_id != segment_id:
-            self._report(path, 0, f"it holds segment {header.segment_id:016x}", "it was renamed or copied")
+            self._report(path, 0, f"it contains segment {header.segment_id:016x}", "it was renamed or copied")
         if self._identity is not None and header.identity != self._identity:
-            self._report(path, 0, "it is the log of another node or cluster", "it was put there by mistake")
+            self._report(path, 0, "it is the log of another node or cluster", "the file is misplaced")
         if self._salt is not None and header.salt != self._salt:
-            self._report(path, 0, "it is of another log than those before it", "it was put there by mistake")
+            self._report(path, 0, "it belongs to another log than the previous segments", "the file is misplaced")
         if header.capacity not in (0, nbytes) and nbytes >= MIN_SEGMENT_BYTES:
-            what = f"the file has {nbytes} bytes, and had {header.capacity}"
-            self._report(path, min(nbytes, header.capacity), what, "what it held behind is lost")
+            what = f"the file has {nbytes} bytes, expected {header.capacity}"
+            self._report(path, min(nbytes, header.capacity), what, "later records are lost")
         if self._chain is not None and header.previous_chain != self._chain:
             before = self.result.segments[-2]
             means = "the last records of that segment are lost"
@@ -176,10 +177,10 @@ class _LogChecker:
                 following = next(records_after(data, segment_id, offset, self._salt), None)
                 if following is None:
                     break
-                self._add_gap(segment, offset, f"up to byte {following.position & 0xFFFF_FFFF} nothing can be read", first)
+                self._add_gap(segment, offset, f"no valid record before byte {following.position & 0xFFFF_FFFF}", first)
                 record, offset = following, following.position & 0xFFFF_FFFF
             elif self._chain is not None and record.previous_chain != self._chain:
-                self._add_gap(segment, offset, "the record does not follow the one before it", first)
+                self._add_gap(segment, offset, "the record breaks the checksum chain", first)
             self._chain = record.chain
             self._durable = max(self._durable, record.durable_position)
             segment.records += 1
@@ -194,7 +195,7 @@ class _LogChecker:
             offset += record_bytes(record.length)
         segment.end = offset
         if not segment.records or not is_zero(view[offset:]):
-            self._add_gap(segment, offset, "what stands there is no record", first and not segment.records)
+            self._add_gap(segment, offset, INVALID_RECORD, first and not segment.records)
         elif offset < len(data):
             self._gaps.append((log_position(segment_id, offset), LogProblem(segment.path, offset, "", "")))
 
@@ -210,12 +211,12 @@ class _LogChecker:
         last = max((s.segment_id for s in self.result.segments if s.begun and s.records), default=0)
         for position, problem in self._gaps:
             at_the_end = position >> 32 >= last and position == self._gaps[-1][0]
-            inside = problem.what != "what stands there is no record" and problem.what != ""
+            inside = problem.what != INVALID_RECORD and problem.what != ""
             if (inside or at_the_end) and self._durable > position:
-                what = problem.what or "there are zeros"
-                self._report(problem.path, problem.offset, what, "records are lost that had been durable")
+                what = problem.what or "the data is zeroed"
+                self._report(problem.path, problem.offset, what, "durable records are lost")
             elif (inside or at_the_end) and problem.what and self.result.torn is None:
-                self.result.torn = problem._replace(means="a write was torn; nobody was told that it had succeeded")
+                self.result.torn = problem._replace(means="a torn write that was never acknowledged")
 
     def _run_recovery_scan(self, exists: bool) -> None:
         """What a start makes of the log; it must not find anything that was not found here."""
@@ -227,7 +228,7 @@ class _LogChecker:
         except (StorageError, OSError) as error:
             if not result.corruptions:
                 what = str(error).partition(". Nothing was changed")[0]
-                self._report(self._directory, 0, what, "a node does not start with it")
+                self._report(self._directory, 0, what, "the node cannot start with this log")
             return
         if found is not None:
             self._copy_scan_result(found)

@@ -203,18 +203,18 @@ def encode_state(hard_state: HardState, end_index: int, end_term: int) -> bytes:
     """The payload of a STATE record. ValueError for a node id of more than 65535 bytes."""
     vote = hard_state.vote.encode()
     if len(vote) > MAX_VOTE_BYTES:
-        raise ValueError(f"a node id has at most {MAX_VOTE_BYTES} bytes, not {len(vote)}")
+        raise ValueError(f"a node ID must have at most {MAX_VOTE_BYTES} bytes, got {len(vote)}")
     return _STATE.pack(hard_state.term, hard_state.commit, end_index, end_term, len(vote)) + vote
 
 
 def parse_state(payload: Buffer) -> StateRecord:
     """Take a STATE record's payload apart. ValueError where it is none."""
     if len(payload) < _STATE.size:
-        raise ValueError(f"a state record of {len(payload)} bytes")
+        raise ValueError(f"truncated state record of {len(payload)} bytes")
     term, commit, end_index, end_term, vote_bytes = _STATE.unpack_from(payload)
     vote = bytes(payload[_STATE.size :])
     if len(vote) != vote_bytes:
-        raise ValueError(f"a state record with a vote of {len(vote)} bytes announces {vote_bytes}")
+        raise ValueError(f"invalid state record: the vote has {len(vote)} bytes, expected {vote_bytes}")
     return StateRecord(HardState(term, vote.decode(), commit), end_index, end_term)
 
 

@@ -72,7 +72,7 @@ class LogIndex:
     def truncate(self, last_index: int) -> None:
         """Forget the entries above `last_index`. ValueError where that is not an index of this log or its base."""
         if not self.base_index <= last_index <= self.last_index:
-            raise ValueError(f"the log of {self.base_index + 1} to {self.last_index} cannot end with {last_index}")
+            raise ValueError(f"cannot truncate the log of {self.base_index + 1} to {self.last_index} at {last_index}")
         extents = self._extents
         if last_index == self.last_index:
             return
@@ -97,7 +97,7 @@ class LogIndex:
     def find(self, index: int) -> Extent:
         """The extent with the entry `index`. IndexError where there is none."""
         if not self.base_index < index <= self.last_index:
-            raise IndexError(f"no entry {index} in a log of {self.base_index + 1} to {self.last_index}")
+            raise IndexError(f"entry {index} not found in the log of {self.base_index + 1} to {self.last_index}")
         return self._extents[bisect_right(self._firsts, index) - 1]
 
     def term_at(self, index: int) -> int:

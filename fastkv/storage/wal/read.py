@@ -37,7 +37,7 @@ def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: 
         at = extent.start + offset
         record = parse_record(data, offset, log_position(file.segment_id, at), salt)
         if record is None or record.first_index > first:
-            what = f"{file.path} is damaged at byte {at}: log entries {first} to {last} cannot be read"
+            what = f"{file.path} is corrupt at byte {at}: log entries {first} to {last} cannot be read"
             raise DamagedLog(with_repair_hint(what))
         if record.kind == ENTRIES and record.last_index >= first:
             payload = data[offset + WAL_RECORD_HEADER_BYTES :][: record.length]

@@ -121,7 +121,7 @@ def scan(
     seal = read_seal(directory)
     if not paths:
         if seal is not None:
-            raise DamagedLog(with_repair_hint(f"the segments of the log in {directory} are gone"))
+            raise DamagedLog(with_repair_hint(f"all log segments in {directory} are missing"))
         return None
     scanner = _LogScanner(identity, keep_above, keep_bytes)
     contents = ((segment_id, path, read_into_memory(path)) for segment_id, path in paths)
@@ -146,13 +146,13 @@ def find_segments(directory: Path) -> list[tuple[int, Path]]:
     for path in directory.glob("*.wal"):
         match = _SEGMENT_NAME.fullmatch(path.name)
         if match is None:
-            raise StorageError(f"{path} is no file of this log: the names of segments are 16 hexadecimal digits")
+            raise StorageError(f"{path} is not a log segment: segment names are 16 hexadecimal digits")
         found.append((int(match[1], 16), path))
     found.sort()
     for (before, _), (after, path) in pairwise(found):
         if after != before + 1:
             missing = segment_path(directory, before + 1)
-            raise DamagedLog(with_repair_hint(f"{missing} is missing, and the log goes on in {path.name}"))
+            raise DamagedLog(with_repair_hint(f"{missing} is missing, but the log continues in {path.name}"))
     return found
 
 
@@ -225,7 +225,7 @@ class _Tail:
         try:
             batch = EntryBatch(b"".join(self._payloads), self._last_index - self._first_index + 1)
         except ValueError as error:
-            raise ValueError(f"entries {self._first_index} to {self._last_index} are none: {error}") from error
+            raise ValueError(f"entries {self._first_index} to {self._last_index} are invalid: {error}") from error
         self._runs.append(Segment(self._first_index, self._term, batch))
         self._runs_bytes += batch.nbytes
         self._payloads.clear()
@@ -273,7 +273,7 @@ class _LogScanner:
                 self._apply_record(segment_id, path, record, offset, end, view)
             except (ValueError, IndexError) as error:
                 # The chain vouches for it, so this is no torn write.
-                what = f"{path}: the record at byte {offset} contradicts those before it ({error})"
+                what = f"{path}: the record at byte {offset} contradicts the previous records ({error})"
                 raise DamagedLog(with_repair_hint(what)) from error
             offset = end if record.kind in (STATE, RESTART) else self._scan_run(segment_id, record, offset, end, data)
             record = self._next_record(view, segment_id, offset)
@@ -302,13 +302,14 @@ class _LogScanner:
 
     def _check_header(self, path: Path, segment_id: int, header: SegmentHeader) -> None:
         if header.version != VERSION:
-            raise StorageError(f"{path} has format version {header.version}; this fastkv reads version {VERSION}")
+            raise StorageError(f"{path} has format version {header.version}; this release reads version {VERSION}")
         if header.identity != self._identity:
             raise WrongDirectory(f"{path} is the log of another node or cluster")
         if header.segment_id != segment_id:
-            raise DamagedLog(with_repair_hint(f"{path} holds segment {header.segment_id:016x}: it was renamed or copied"))
+            what = f"{path} contains segment {header.segment_id:016x}: it was renamed or copied"
+            raise DamagedLog(with_repair_hint(what))
         if self.result.files and header.salt != self.result.salt:
-            raise DamagedLog(with_repair_hint(f"{path} is of another log than the segments before it"))
+            raise DamagedLog(with_repair_hint(f"{path} belongs to another log than the previous segments"))
 
     def _next_record(self, view: memoryview, segment_id: int, offset: int) -> RecordHeader | None:
         record = parse_record(view, offset, log_position(segment_id, offset), self.result.salt)
@@ -345,7 +346,7 @@ class _LogScanner:
             # off and written again, in this one, from below where that one begins.
             result.index = LogIndex(state.end_index, state.end_term)
         elif index.term_at(state.end_index) != state.end_term:
-            raise ValueError(f"entry {state.end_index} is not of term {state.end_term}")
+            raise ValueError(f"entry {state.end_index} does not have term {state.end_term}")
         else:
             index.truncate(state.end_index)
         if not result.files or result.files[-1].segment_id != segment_id:
@@ -356,7 +357,7 @@ class _LogScanner:
         """A snapshot took the place of the log: it goes on behind it, in a segment that begins with this record."""
         result = self.result
         if result.files and result.files[-1].segment_id == segment_id:
-            raise ValueError("a log restarts only where a segment begins")
+            raise ValueError("a RESTART record must be the first in its segment")
         self._tail.clear()
         result.configurations.clear()
         result.index = LogIndex(state.end_index, state.end_term)
@@ -460,31 +461,33 @@ def overwrite(region: Region, content: bytes | None) -> None:
 
 
 def _corrupt_start_error(path: Path, offset: int) -> DamagedLog:
-    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {offset}: the beginning of the log cannot be read"))
+    return DamagedLog(with_repair_hint(f"{path} is corrupt at byte {offset}: the beginning of the log cannot be read"))
 
 
 def _truncated_error(path: Path, nbytes: int, capacity: int = 0) -> DamagedLog:
     """The error for a segment that was cut: no torn write, because a segment has its full size from the beginning."""
-    expected = f"of its {capacity}" if capacity else f"and the smallest segment has {MIN_SEGMENT_BYTES}"
-    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {nbytes}: it has {nbytes} bytes {expected}"))
+    expected = f"{capacity}" if capacity else f"at least {MIN_SEGMENT_BYTES}"
+    what = f"{path} is corrupt at byte {nbytes}: it has {nbytes} bytes, expected {expected}"
+    return DamagedLog(with_repair_hint(what))
 
 
 def _lost_end_error(result: ScanResult, sealed: int) -> DamagedLog:
     path, offset = result.files[-1].path, result.end & 0xFFFF_FFFF
     until = f"byte {sealed & 0xFFFF_FFFF} of segment {sealed >> 32:016x}"
-    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {offset}: the log went on to {until} when it was closed"))
+    what = f"{path} is corrupt at byte {offset}: the log reached {until} when it was closed"
+    return DamagedLog(with_repair_hint(what))
 
 
 def _corruption_error(path: Path, result: ScanResult, witness: RecordHeader) -> DamagedLog:
     first, last = result.index.last_index + 1, witness.first_index - 1
     lost = f"log entries {first} to {last}" if first <= last else f"records before log entry {witness.first_index}"
     offset = result.end & 0xFFFF_FFFF
-    return DamagedLog(with_repair_hint(f"{path} is damaged at byte {offset}: {lost} had been durable and cannot be read"))
+    return DamagedLog(with_repair_hint(f"{path} is corrupt at byte {offset}: {lost} were durable but cannot be read"))
 
 
 def with_repair_hint(what: str) -> str:
     """The text of an error: what is wrong with the log, and what to do."""
     return (
-        f"{what}. Nothing was changed. `fastkv check` with the node's data directory says all that is damaged; to go "
-        "on, repair from peers: `fastkv repair` sets what is damaged aside, and says how the node gets it back"
+        f"{what}. Nothing was changed. Run `fastkv check` on the node's data directory to list all corruption, and "
+        "`fastkv repair` to quarantine the corrupt files and repair from peers"
     )

@@ -86,7 +86,9 @@ class Wal:
         StorageError for an unknown format, OSError where the disk fails or is full.
         """
         if not MIN_SEGMENT_BYTES <= segment_bytes <= MAX_SEGMENT_BYTES or segment_bytes % MIN_SEGMENT_BYTES:
-            raise ValueError(f"segment_bytes is a multiple of {MIN_SEGMENT_BYTES}, not {segment_bytes}")
+            raise ValueError(
+                f"segment_bytes must be a multiple of {MIN_SEGMENT_BYTES} up to 4 GiB, got {segment_bytes}"
+            )
         self._directory = directory
         self._identity = log_identity(cluster, node_id)
         self._segment_bytes = segment_bytes
@@ -122,12 +124,14 @@ class Wal:
             found.tail, found.configurations, found.hard_state = [], [], self._hard_state
         self.recovered = self._recovered(found)
 
-    def _recover(self, keep_above: int, keep_bytes: int, restart_at: tuple[int, int] | None, any_base: bool) -> ScanResult:
+    def _recover(
+        self, keep_above: int, keep_bytes: int, restart_at: tuple[int, int] | None, any_base: bool
+    ) -> ScanResult:
         directory = self._directory
         found = scan(directory, self._identity, keep_above=keep_above, keep_bytes=keep_bytes)
         if found is None:
             if keep_above and restart_at is None:
-                what = f"{directory} is empty, and the store beside it has applied log entries up to {keep_above}"
+                what = f"{directory} is empty, but the store has applied log entries up to {keep_above}"
                 raise DamagedLog(with_repair_hint(what))
             first = encode_initial_segment(FIRST_SEGMENT, self._identity, self._segment_bytes)
             create_first_segment(directory, FIRST_SEGMENT, self._segment_bytes, first)
@@ -136,7 +140,7 @@ class Wal:
         low, high = 0 if any_base else found.index.base_index, found.index.last_index
         if restart_at is None and not low <= keep_above <= high:
             entries = f"entries {found.index.base_index + 1} to {found.index.last_index}"
-            what = f"the log in {directory} has {entries}, and the store beside it has applied those up to {keep_above}"
+            what = f"the log in {directory} has {entries}, but the store has applied entries up to {keep_above}"
             raise DamagedLog(with_repair_hint(what))
         repair(directory, found)
         return found
@@ -188,7 +192,7 @@ class Wal:
         batch, first = segment.batch, segment.first_index
         nbytes = record_bytes(batch.nbytes)
         if batch.nbytes > MAX_PAYLOAD_BYTES:
-            raise ValueError(f"a run of entries has at most {MAX_PAYLOAD_BYTES} bytes, not {batch.nbytes}")
+            raise ValueError(f"a run of entries must have at most {MAX_PAYLOAD_BYTES} bytes, got {batch.nbytes}")
         self._index.truncate(first - 1)
         # A segment has no entries below where it begins: only so any number of the oldest can be removed.
         if nbytes > self._current.capacity - self._offset or first <= self._current.base_index:
