@@ -25,12 +25,12 @@ cdef class Batch:
     """Requests of one opcode with consecutive ids, and the result of each."""
 
     cdef readonly int opcode
-    cdef readonly Py_ssize_t outstanding        # requests without a response
+    cdef readonly Py_ssize_t outstanding    # requests without a response
     cdef readonly Py_ssize_t max_body_bytes
-    cdef readonly Py_ssize_t succeeded       # writes with status OK
-    cdef readonly Py_ssize_t created    # writes that created their key
-    cdef readonly uint64_t revision     # the highest revision of the successful writes
-    cdef readonly int flags             # the union of the flags of all responses
+    cdef readonly Py_ssize_t succeeded      # writes with status OK
+    cdef readonly Py_ssize_t created        # writes that created their key
+    cdef readonly uint64_t revision         # the highest revision of the successful writes
+    cdef readonly int flags                 # the union of the flags of all responses
     cdef readonly bytes frames
     # For each request: None until its response arrives; then the item read, True for a successful write, or (status,
     # flags, body) for anything else.
@@ -38,7 +38,7 @@ cdef class Batch:
     cdef uint64_t first_id
     cdef list keys
     cdef ItemFactory factory
-    cdef list futures                   # one future per request, or None
+    cdef list futures                       # one future per request, or None
 
     def __len__(self):
         return len(self.results)

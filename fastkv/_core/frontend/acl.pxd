@@ -22,9 +22,9 @@ cdef class Grants:
     cdef KeyRange[MAX_RANGES] writes
     cdef int read_count
     cdef int write_count
-    cdef tuple merged_ranges                     # keeps alive the bytes that the ranges point to
+    cdef tuple merged_ranges    # keeps alive the bytes that the ranges point to
     cdef readonly uint64_t user_id
-    cdef bytes user                     # the user id and write ranges, encoded for ENTRY_AS_USER
+    cdef bytes user             # the user id and write ranges, encoded for ENTRY_AS_USER
 
     cdef bint may_read(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
     # Check every key and range that a command touches, in both branches of a transaction. The command must have passed

@@ -11,19 +11,19 @@ cdef class BaseConnection(Sink):
     cdef WriteBuffer out
     cdef object transport
     cdef int fd
-    cdef bint direct                # no TLS, so replies can be written directly to the socket
-    cdef bint queued                # the transport holds bytes that the kernel has not accepted
+    cdef bint direct                    # no TLS, so replies can be written directly to the socket
+    cdef bint queued                    # the transport holds bytes that the kernel has not accepted
     cdef bint reading
-    cdef bint output_full                  # the transport holds more than `output_limit_bytes`
+    cdef bint output_full               # the transport holds more than `output_limit_bytes`
     cdef Py_ssize_t output_limit_bytes
-    cdef object timer               # runs `_check_output` while the transport holds bytes
-    cdef uint64_t queued_bytes      # total passed to the transport
-    cdef uint64_t drained_bytes     # how many of those bytes were sent at the last check
-    cdef int stalled_checks         # consecutive checks without progress
-    cdef RateLimiter user_limiter             # None if the user is not limited
-    cdef RateLimiter address_limiter          # None if the client's address is not limited
-    cdef bint limited               # at least one limiter is set
-    cdef uint32_t in_flight         # requests counted by the limiters and not yet answered
+    cdef object timer                   # runs `_check_output` while the transport holds bytes
+    cdef uint64_t queued_bytes          # total passed to the transport
+    cdef uint64_t drained_bytes         # how many of those bytes were sent at the last check
+    cdef int stalled_checks             # consecutive checks without progress
+    cdef RateLimiter user_limiter       # None if the user is not limited
+    cdef RateLimiter address_limiter    # None if the client's address is not limited
+    cdef bint limited                   # at least one limiter is set
+    cdef uint32_t in_flight             # requests counted by the limiters and not yet answered
 
     cdef int set_limiters(self, caller, RateLimiter address) except -1
     # Count a request on a `limited` connection. Returns False if it exceeds a limit; it must be answered either way.

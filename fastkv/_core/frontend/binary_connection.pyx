@@ -39,7 +39,7 @@ cpdef enum Role:
     CLIENT = 1
     PEER = 2
     CLOSING = 3     # nothing more is read
-    DRAINING = 4     # a client whose accepted requests are still answered; no new ones are read
+    DRAINING = 4    # a client whose accepted requests are still answered; no new ones are read
 
 
 cdef inline bint starts_with_resp(const uint8_t* data, Py_ssize_t nbytes) noexcept nogil:

@@ -20,24 +20,24 @@ cdef class Ingress:
     cdef readonly Table table
     cdef readonly object on_wake
     cdef WriteBatch writes
-    cdef WriteBatch deferred               # writes that need a newer protocol version than the cluster's
+    cdef WriteBatch deferred                # writes that need a newer protocol version than the cluster's
     cdef ReadBatch reads
     cdef ReadBatch lease_reads
     cdef bint awake
-    cdef bint clock_read                      # a connection has read the clock since the node last ran
+    cdef bint clock_read                    # a connection has read the clock since the node last ran
     cdef Py_ssize_t value_limit_bytes
     cdef readonly Py_ssize_t open_limit_bytes
     cdef public Py_ssize_t wake_from_bytes  # a write wakes the node only once the open batch has this size
     cdef public uint8_t protocol_version    # the version that the cluster uses
-    cdef public uint8_t newest_version  # the highest version it can reach; newer operations are rejected
-    cdef public uint32_t session_limit   # maximum open sessions, recorded in each session entry
-    cdef public uint16_t refuse_writes   # Status with which every write is rejected; OK to accept writes
-    cdef public uint16_t refuse_reads    # the same for reads of any consistency
-    cdef public uint64_t applied_index   # reported with a stale read
-    cdef public uint32_t age_ms          # age of that state at age_measured_ns, or AGE_UNKNOWN
+    cdef public uint8_t newest_version      # the highest version it can reach; newer operations are rejected
+    cdef public uint32_t session_limit      # maximum open sessions, recorded in each session entry
+    cdef public uint16_t refuse_writes      # Status with which every write is rejected; OK to accept writes
+    cdef public uint16_t refuse_reads       # the same for reads of any consistency
+    cdef public uint64_t applied_index      # reported with a stale read
+    cdef public uint32_t age_ms             # age of that state at age_measured_ns, or AGE_UNKNOWN
     cdef public int64_t age_measured_ns
-    cdef public object clock             # returns nanoseconds, on the same clock as age_measured_ns
-    cdef public object random_bits              # random_bits(n) returns an unpredictable n-bit number
+    cdef public object clock                # returns nanoseconds, on the same clock as age_measured_ns
+    cdef public object random_bits          # random_bits(n) returns an unpredictable n-bit number
 
     cdef int wake(self) except -1
     cdef int wake_for(self, WriteBatch batch) except -1

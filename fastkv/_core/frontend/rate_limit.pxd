@@ -6,11 +6,11 @@ from fastkv._core.frontend.request_metrics cimport RequestStats
 
 
 cdef class RateLimiter:
-    cdef RequestStats stats                    # supplies the clock
-    cdef uint64_t per_s                 # 0: unlimited
-    cdef uint64_t tokens                # in millionths of a request
-    cdef uint32_t refilled_us           # time of the last refill
-    cdef uint32_t max_in_flight        # 0: unlimited
+    cdef RequestStats stats         # supplies the clock
+    cdef uint64_t per_s             # 0: unlimited
+    cdef uint64_t tokens            # in millionths of a request
+    cdef uint32_t refilled_us       # time of the last refill
+    cdef uint32_t max_in_flight     # 0: unlimited
     cdef readonly uint32_t in_flight
     cdef readonly uint64_t refused
 

@@ -37,13 +37,13 @@ from fastkv._core.frontend.rate_limit import RATE_LIMITED_MESSAGE as _RATE_LIMIT
 from fastkv._core.frontend.resp import RespProtocolError
 
 cdef enum:
-    MAX_WRITE_BYTES = 1 << 18         # in flight per connection; a longer pipeline waits instead of being rejected
-    INITIAL_VALUE_BYTES = 1 << 18    # the assumed value size before any value was read
+    MAX_WRITE_BYTES = 1 << 18       # in flight per connection; a longer pipeline waits instead of being rejected
+    INITIAL_VALUE_BYTES = 1 << 18   # the assumed value size before any value was read
     MAX_IN_FLIGHT = 1 << 12         # GETs and PINGs without a reply
-    SLICE_BYTES = 1 << 18           # of a backlog, handled before other connections are served
+    SLICE_BYTES = 1 << 18           # backlog bytes handled before other connections are served
     LONG_REPLY_BYTES = 1 << 20      # longer replies are not copied into `out`
-    CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline into several writes only next to this many bytes
-    SEGMENT_BYTES = 512             # and TCP only after this many
+    CLIENT_BUFFER_BYTES = 4096      # clients split a pipeline only next to a write of at least this size
+    SEGMENT_BYTES = 512             # TCP splits a write only after this many bytes
 
 # How long LOADING is held back, in case the rest of a pipeline follows.
 cdef double HOLD_S = 0.05
@@ -68,11 +68,11 @@ cdef class RedisConnection(BaseConnection):
     cdef object owner
     cdef bint busy                      # the owner is executing a command
     cdef bint closing                   # no more commands are dispatched
-    cdef bint draining                 # the connection is closed once the backlog is rejected
+    cdef bint draining                  # the connection is closed once the backlog is rejected
     cdef bint yielded                   # a slice was used up, and `_resume` is scheduled
     cdef bint holding                   # a LOADING reply is held back, and `_release` is scheduled
-    cdef bint eof                 # the client has shut down its sending side
-    cdef bint fast_path                     # fast-path commands bypass the owner
+    cdef bint eof                       # the client has shut down its sending side
+    cdef bint fast_path                 # fast-path commands bypass the owner
     cdef bint stale                     # reads may be served from this node's local state
     cdef public bint wrote              # the client made a write that this node may not have applied yet
     cdef bint pipelined                 # the client has sent several commands without waiting for a reply
@@ -87,11 +87,11 @@ cdef class RedisConnection(BaseConnection):
     cdef Py_ssize_t batch_bytes         # their size, including the expected replies
     cdef bint batch_reads               # whether they are reads
     cdef int batch_ticks                # how often `tick` has found them unanswered
-    cdef Py_ssize_t value_bytes        # estimated size of the next value, from recent values
-    cdef uint64_t dispatched                 # number of commands dispatched
-    cdef uint64_t replied              # how many of them have their replies in `out`, or sent
-    cdef dict out_of_order                     # replies that wait for earlier ones, by command number
-    cdef Py_ssize_t out_of_order_bytes         # their total length
+    cdef Py_ssize_t value_bytes         # estimated size of the next value, from recent values
+    cdef uint64_t dispatched            # number of commands dispatched
+    cdef uint64_t replied               # how many of them have their replies in `out`, or sent
+    cdef dict out_of_order              # replies that wait for earlier ones, by command number
+    cdef Py_ssize_t out_of_order_bytes  # their total length
 
     def __init__(
         self, Outbox outbox not None, Ingress ingress not None, owner, *,

@@ -30,8 +30,8 @@ cdef int64_t MAX_TTL_ARGUMENT = <int64_t>1 << 40        # far above any valid TT
 cdef struct Row:
     uint64_t name
     uint8_t opcode
-    uint8_t arguments               # including the command name
-    int16_t factor                      # the sign of an increment, or milliseconds per TTL unit
+    uint8_t arguments   # including the command name
+    int16_t factor      # the sign of an increment, or milliseconds per TTL unit
 
 
 cdef inline uint64_t pack_name(const uint8_t* text, Py_ssize_t nbytes) noexcept nogil:

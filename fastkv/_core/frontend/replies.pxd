@@ -16,10 +16,10 @@ cdef class Outbox:
 
 cdef class Sink:
     cdef Outbox outbox
-    cdef RequestStats stats                    # shared with the outbox
+    cdef RequestStats stats         # shared with the outbox
     cdef bint marked
-    cdef readonly object caller         # the principal, as defined by the service layer
-    cdef Grants grants                  # the principal's key permissions; None if unrestricted
+    cdef readonly object caller     # the principal, as defined by the service layer
+    cdef Grants grants              # the principal's key permissions; None if unrestricted
 
     # Accept the reply to a request that arrived at `received_us`. The payload is `head` followed by `body`; either may
     # be empty (NULL, 0).

@@ -22,9 +22,9 @@ cdef enum:
 # The clock is cached in `now_us`: it is read once per event-loop iteration and once per batch of replies, never per
 # operation. It has 32 bits, to fit in a `Waiter`, and so wraps every 71 minutes.
 cdef struct Counts:
-    uint64_t[64][64] replies           # by opcode and status
-    uint64_t[64][17] latency_buckets               # by opcode and bucket
-    uint64_t[64] latency_sum_us                # by opcode
+    uint64_t[64][64] replies            # by opcode and status
+    uint64_t[64][17] latency_buckets    # by opcode and bucket
+    uint64_t[64] latency_sum_us         # by opcode
     uint32_t now_us
     uint32_t last_us                    # the last latency and its bucket: those of a batch are often equal
     uint32_t last_bucket

@@ -6,11 +6,11 @@ from fastkv._core.frontend.recv_buffer cimport RecvBuffer
 
 
 cdef enum:
-    MAX_ARGUMENTS = 1 << 20        # per request
-    MAX_LINE_BYTES = 1 << 16          # of an inline command, or of a length line
-    MAX_SKIPPED_BYTES = 1 << 29       # per argument of an oversized request: Redis's own limit
-    MAX_UNAUTHENTICATED_ARGUMENTS = 10        # per request
-    MAX_UNAUTHENTICATED_BYTES = 1 << 14       # per argument
+    MAX_ARGUMENTS = 1 << 20                 # per request
+    MAX_LINE_BYTES = 1 << 16                # of an inline command, or of a length line
+    MAX_SKIPPED_BYTES = 1 << 29             # per argument of an oversized request: Redis's own limit
+    MAX_UNAUTHENTICATED_ARGUMENTS = 10      # per request
+    MAX_UNAUTHENTICATED_BYTES = 1 << 14     # per argument
 
 
 # The position of an argument, relative to the start of its request.
@@ -21,12 +21,12 @@ cdef struct Argument:
 
 cdef class RequestReader(RecvBuffer):
     cdef Argument* arguments        # of the request that begins at `start`
-    cdef Py_ssize_t slots            # allocated length of `arguments`
+    cdef Py_ssize_t slots           # allocated length of `arguments`
     cdef Py_ssize_t count           # arguments parsed so far
-    cdef Py_ssize_t expected_count       # arguments declared by the array header; 0 before it is parsed
-    cdef Py_ssize_t parsed_bytes            # bytes of the request parsed so far
-    cdef Py_ssize_t needed_bytes         # lower bound of the request's length
-    cdef bint complete                 # the request is fully parsed
+    cdef Py_ssize_t expected_count  # arguments declared by the array header; 0 before it is parsed
+    cdef Py_ssize_t parsed_bytes    # bytes of the request parsed so far
+    cdef Py_ssize_t needed_bytes    # lower bound of the request's length
+    cdef bint complete              # the request is fully parsed
     cdef bint skips                 # an oversized request is skipped instead of raising RespProtocolError
     cdef bint oversized             # this request is being skipped: `arguments` must not be used
     cdef bytes oversized_name       # its first argument, unless that was skipped too

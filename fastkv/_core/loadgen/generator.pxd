@@ -20,15 +20,15 @@ cdef struct Slot:
 
 
 cdef struct Link:
-    int fd                          # -1 once it is closed
-    void* ssl_handle                   # OpenSSL's SSL*; NULL without TLS
-    bint blocked                    # a send was incomplete; waiting for EPOLLOUT
-    bint unsent                     # the link is in the generator's `to_send` list
+    int fd              # -1 once it is closed
+    void* ssl_handle    # OpenSSL's SSL*; NULL without TLS
+    bint blocked        # a send was incomplete; waiting for EPOLLOUT
+    bint unsent         # the link is in the generator's `to_send` list
     uint32_t depth
-    uint32_t head_have              # bytes received of the current header
-    uint32_t body_left              # bytes of the current body still to skip
+    uint32_t head_have  # bytes received of the current header
+    uint32_t body_left  # bytes of the current body still to skip
     uint8_t[FRAME_HEADER_BYTES] head
-    uint8_t* out                    # space for one frame per slot
+    uint8_t* out        # space for one frame per slot
     size_t out_bytes
     size_t out_sent
     Slot* slots

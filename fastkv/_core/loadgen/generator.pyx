@@ -40,10 +40,10 @@ from fastkv._core.loadgen import workload as workloads
 
 cdef enum:
     RECEIVE_BYTES = 262144
-    READY_LINKS = 64                # links served per epoll_wait
-    TICK_MS = 100                   # how often signals and the deadline are checked
+    READY_LINKS = 64                    # links served per epoll_wait
+    TICK_MS = 100                       # how often signals and the deadline are checked
     OUTPUT_LIMIT_BYTES = 1073741824     # 1 GiB, for all connections together
-    RESPONSE_LIMIT_BYTES = 67108864       # 64 MiB
+    RESPONSE_LIMIT_BYTES = 67108864     # 64 MiB
 
 cdef uint64_t DRAIN_NS = 5_000_000_000      # how long to wait for responses after the deadline
 

@@ -14,7 +14,7 @@ cdef class Schedule:
     cdef readonly uint64_t due_ns   # when the next request is due, on CLOCK_MONOTONIC
     cdef uint64_t random_state
     cdef int timer                  # a timerfd
-    cdef SlotRef* places              # FIFO ring of free slots, so that all connections are used
+    cdef SlotRef* places            # FIFO ring of free slots, so that all connections are used
     cdef uint64_t place_count
     cdef uint64_t places_taken
     cdef uint64_t places_freed

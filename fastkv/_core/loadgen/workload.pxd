@@ -24,19 +24,19 @@ cdef struct NextOp:
 
 
 cdef class Workload:
-    cdef double[OP_KINDS] cumulative_share        # kind i is chosen for a random number in [share[i - 1], share[i])
+    cdef double[OP_KINDS] cumulative_share  # kind i is chosen for a random number in [share[i - 1], share[i])
     cdef bint transacts
     cdef int distribution
-    cdef uint64_t keys              # number of keys that exist at the start
-    cdef uint64_t inserted          # number of inserts issued
-    cdef uint64_t visible           # `keys` plus the completed inserts
+    cdef uint64_t keys                      # number of keys that exist at the start
+    cdef uint64_t inserted                  # number of inserts issued
+    cdef uint64_t visible                   # `keys` plus the completed inserts
     cdef uint32_t key_bytes
     cdef uint32_t value_bytes
     cdef bytes value
-    cdef const char* value_at       # points into `value`, for use without the GIL
+    cdef const char* value_at               # points into `value`, for use without the GIL
     cdef uint8_t consistency
     cdef uint64_t random_state
-    cdef uint64_t written           # number of values written
+    cdef uint64_t written                   # number of values written
     # the Zipf distribution over `zipf_keys` ranks
     cdef uint64_t zipf_keys
     cdef double zeta

@@ -18,10 +18,10 @@ from fastkv._core.loadgen.splitmix cimport splitmix64
 cdef enum:
     GET_HEADER_BYTES = 4
     SCAN_HEADER_BYTES = 16
-    SCAN_LIMIT = 100                # a scan requests 1 to this many items, uniformly
+    SCAN_LIMIT = 100        # a scan requests 1 to this many items, uniformly
     SCAN_LIMIT_BYTES = 1048576
     TRANSACTION_KEYS = 3
-    TXN_HEADER_BYTES = 8               # see txn_codec.pyx
+    TXN_HEADER_BYTES = 8    # see txn_codec.pyx
     STEP_HEADER_BYTES = 8
 
 cdef double THETA = 0.99            # as in YCSB: the most popular of 100,000 keys gets 8 % of requests

@@ -10,7 +10,7 @@ cdef class EntryBatch:
     cdef readonly Py_ssize_t count
     cdef uint32_t* offsets          # count + 1 entry offsets, built lazily by index_entries()
     cdef object _checksum           # int, or None until first used
-    cdef readonly bint needs_time        # a command has a relative TTL, so the log needs the current time first
+    cdef readonly bint needs_time   # a command has a relative TTL, so the log needs the current time first
 
     cdef int index_entries(self) except -1
     # Return the size of entries [start, stop). The bounds are not checked.

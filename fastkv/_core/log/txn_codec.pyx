@@ -37,9 +37,9 @@ cdef struct Write:
     uint16_t key_len
     uint16_t end_len
     bint is_range
-    uint16_t next_in_bucket                        # index + 1 of the next single-key write in the bucket
+    uint16_t next_in_bucket         # index + 1 of the next single-key write in the bucket
     uint16_t depth
-    uint16_t[MAX_DEPTH] branches            # per nesting level: 2 × transaction number, + 1 in `otherwise`
+    uint16_t[MAX_DEPTH] branches    # per nesting level: 2 × transaction number, + 1 in `otherwise`
 
 
 cdef struct CheckState:

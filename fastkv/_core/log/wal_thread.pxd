@@ -79,11 +79,11 @@ cdef extern from *:
     const uint64_t* FSYNC_BOUNDS_NS "FASTKV_WAL_FSYNC_BOUNDS_NS"
 
 cdef enum:
-    BOUNDS = 15             # number of finite histogram bounds
-    BUCKETS = 16            # including the overflow bucket
-    VECTORS = 768           # per pwritev, three per job; Linux allows 1,024
-    MAX_PADDING = 7         # must not exceed the size of ZEROS
-    DISK_FULL_RETRY_NS = 200_000_000     # retry interval while the disk is full
+    BOUNDS = 15                         # number of finite histogram bounds
+    BUCKETS = 16                        # including the overflow bucket
+    VECTORS = 768                       # per pwritev, three per job; Linux allows 1,024
+    MAX_PADDING = 7                     # must not exceed the size of ZEROS
+    DISK_FULL_RETRY_NS = 200_000_000    # retry interval while the disk is full
 
 # One write: header, payload and padding, contiguous at `offset` of `fd`.
 cdef struct Job:
