@@ -230,7 +230,7 @@ def test_the_cause_is_named(server: Server, tmp_path: Path) -> None:
         ({"password_file": str(wrong)}, "password authentication failed"),
         ({"password_file": str(tmp_path / "none")}, "No such file"),
         ({"database": "nowhere"}, 'database "nowhere" does not exist'),
-        ({"database": "latin"}, "has the encoding LATIN1: make one with UTF8"),
+        ({"database": "latin"}, "has encoding LATIN1, but UTF8 is required"),
         ({"port": 1}, "onnection refused"),
     ):
         away = PostgresMirror(replace(settings(server, "s"), **more), cluster="c", node_id="n", disk=1)  # type: ignore[arg-type]
