@@ -143,6 +143,7 @@ def test_an_event_source_receives_its_position_in_an_event_with_data(node: NodeF
         assert events.event() == progress(before + 1)
 
 
+@pytest.mark.interpreted
 @pytest.mark.parametrize(("refusal", "status"), [(Status.NO_LEADER, 503), (Status.TOO_MANY_WATCHES, 429)])
 def test_a_temporary_error_makes_an_event_source_reconnect(
     node: NodeFace, monkeypatch: pytest.MonkeyPatch, refusal: Status, status: int
