@@ -72,6 +72,6 @@ class MemberUpdater:
     def propose_updates(self, now: int) -> None:
         """Note what is due. Called every few ticks, and once something was committed: a new cluster waits."""
         self._members.record_disks()
-        if not self._admin.has_scheduled_change:       # a change that is about to be proposed would be refused behind this one
+        if not self._admin.has_scheduled_change:       # it would be refused while one of these is in progress
             self._addresses.propose_update(now)
             self._versions.maybe_raise_version(now)

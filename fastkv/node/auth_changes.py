@@ -83,10 +83,12 @@ class AuthChanges:
         """Answer what is applied, or lost with leadership."""
         for waiting in list(self._waiting) if self._waiting else ():
             if self._raft.term != waiting.term:
-                self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "leadership was lost before it was committed"})
+                lost = "leadership was lost before it was committed"
+                self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": lost})
             elif waiting.index <= self._machine.applied_index:
                 done = self._machine.table.auth.document == waiting.document
-                self._complete(waiting, Status.OK if done else Status.CHANGE_REFUSED, {} if done else {"error": CONCURRENT_CHANGE})
+                status = Status.OK if done else Status.CHANGE_REFUSED
+                self._complete(waiting, status, {} if done else {"error": CONCURRENT_CHANGE})
 
     def expire(self, now: int) -> None:
         """Called each tick: begin what was asked too early, and give up what is not committed in time."""

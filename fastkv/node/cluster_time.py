@@ -260,7 +260,8 @@ class ClusterTime:
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
-        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + max_keys.to_bytes(4 if max_keys else 0, "little"))
+        limit = max_keys.to_bytes(4 if max_keys else 0, "little")
+        builder.append(Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + limit)
         self._last_index, _ = self._raft.propose(builder.take())
         self._last_ms, self._grants_index = now_ms, None
 

@@ -160,4 +160,5 @@ def _parse_clocks(fields: Any) -> ClockReading | None:
     """Decode the clocks of a status; None if an older release sent it."""
     if fields is None:
         return None
-    return ClockReading(str(fields[0]), int(fields[1]), int(fields[2]), {str(peer): int(ns) for peer, ns in fields[3].items()})
+    echoes = {str(peer): int(ns) for peer, ns in fields[3].items()}
+    return ClockReading(str(fields[0]), int(fields[1]), int(fields[2]), echoes)

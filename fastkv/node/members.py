@@ -47,7 +47,7 @@ class Members:
         self._raft = raft
         self._gossip = gossip
         self._identities = PeerIdentities(parameters.node_id, parameters.disk)
-        self._refusals: dict[str, str] = {}
+        self._rejections: dict[str, str] = {}
         self._confirmed: set[tuple[str, int]] = set()
         self._on_members = on_members
         self._on_removed = on_removed
@@ -62,7 +62,7 @@ class Members:
     @property
     def refusal(self) -> str:
         """Why another node refuses links from this one; empty if none does."""
-        return next(iter(self._refusals.values()), "")
+        return next(iter(self._rejections.values()), "")
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
         """Answer a node that wants to link to this one: OK, or why not, as a `Status` and a text for its operator."""
@@ -70,7 +70,8 @@ class Members:
         status, text = self._identities.hello(
             node_id, disk, address, self._raft.membership, self.applied, confirmed=self._is_confirmed(node_id, disk)
         )
-        if status == Status.OK and (known != address or node_id in self.wrong_disk_ids or node_id in self.unverified_ids):
+        was_suspect = node_id in self.wrong_disk_ids or node_id in self.unverified_ids
+        if status == Status.OK and (known != address or was_suspect):
             self.changed()      # it may be a new node, or one that has moved
         return status, text
 
@@ -85,7 +86,7 @@ class Members:
             self._on_removed(f"{node_id} says: {text}")
         lost = status in (Status.REMOVED, Status.WRONG_DISK)
         if lost or status in (Status.WRONG_ADDRESS, Status.WRONG_CLUSTER, Status.UNSUPPORTED_VERSION):
-            self._refusals[node_id] = f"{node_id} says: {text}"
+            self._rejections[node_id] = f"{node_id} says: {text}"
             if lost and self._raft.membership.members and not self._raft.log.last_index:
                 # This node has lost its data. Several such nodes could found the cluster again, without its data.
                 self._raft.discard_bootstrap_config()
@@ -108,7 +109,7 @@ class Members:
         another = self._identities.is_other_disk(node_id, disk, self._raft.membership)
         if another and not self._is_confirmed(node_id, disk):
             return False
-        self._refusals.pop(node_id, None)
+        self._rejections.pop(node_id, None)
         return True
 
     def _is_confirmed(self, node_id: str, disk: int) -> bool:
@@ -151,9 +152,10 @@ class Members:
         members = {member.node_id: member.raft for member in self._raft.membership.members} or configured
         found: Addresses = {}
         for node_id in sorted({*members, *announced} - {self._parameters.node_id}):
-            candidates = [members.get(node_id), announced.get(node_id), configured.get(node_id) if node_id in members else None]
-            not_there = announced.get(node_id) if node_id in self.wrong_disk_ids else None
-            found[node_id] = tuple(dict.fromkeys(address for address in candidates if address and address != not_there))
+            from_config = configured.get(node_id) if node_id in members else None
+            candidates = [members.get(node_id), announced.get(node_id), from_config]
+            excluded = announced.get(node_id) if node_id in self.wrong_disk_ids else None
+            found[node_id] = tuple(dict.fromkeys(address for address in candidates if address and address != excluded))
         return found
 
     def committed(self, membership: Membership) -> None:

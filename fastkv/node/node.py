@@ -125,7 +125,8 @@ class Node:
             on_members=on_members, on_removed=self._removed, on_bootstrap_rejected=on_bootstrap_rejected,
         )  # fmt: skip
         self.versions = VersionTracker(parameters, raft, self._gossip, self._members)
-        self._member_updater = MemberUpdater(self._members, AddressUpdater(parameters, raft, self._gossip, transport), self.versions, self._admin)
+        address_updater = AddressUpdater(parameters, raft, self._gossip, transport)
+        self._member_updater = MemberUpdater(self._members, address_updater, self.versions, self._admin)
         self.ingress.newest_version = self.versions.newest
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
         # This node's disk: what waits for it, whether it is good enough for a leader, snapshots, and what is refused.

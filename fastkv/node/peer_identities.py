@@ -37,7 +37,14 @@ class PeerIdentities:
             del self._disks[node_id], self.addresses[node_id]
 
     def hello(
-        self, node_id: str, disk: int, address: str, current: Membership, applied: Membership, *, confirmed: bool = False
+        self,
+        node_id: str,
+        disk: int,
+        address: str,
+        current: Membership,
+        applied: Membership,
+        *,
+        confirmed: bool = False,
     ) -> tuple[int, str]:
         """Whether a node may link: OK, or why not, as a `Status` and a text for its operator.
 

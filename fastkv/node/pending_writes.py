@@ -61,7 +61,9 @@ class WaitingBatch:
     It waits for a leader to be known, for this node's store, or until the cluster speaks the version of its operations.
     """
 
-    def __init__(self, batch: EntryBatch, waiters: Waiters | RemoteReceiver, leader_deadline: int, deadline: int) -> None:
+    def __init__(
+        self, batch: EntryBatch, waiters: Waiters | RemoteReceiver, leader_deadline: int, deadline: int
+    ) -> None:
         self.batch, self.waiters = batch, waiters
         self.leader_deadline, self.deadline = leader_deadline, deadline
         self.version = 0

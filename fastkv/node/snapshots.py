@@ -40,7 +40,7 @@ class SnapshotServer:
     """Serves this node's snapshots to the other nodes. `on_corrupt` is told if the store itself is damaged."""
 
     def __init__(
-        self, store: Store, send: Send, parameters: NodeParameters, on_corrupt: Callable[[str], None] = lambda reason: None
+        self, store: Store, send: Send, parameters: NodeParameters, on_corrupt: Callable[[str], None] = lambda _: None
     ) -> None:
         self._on_corrupt = on_corrupt
         self._store = store
@@ -241,7 +241,9 @@ class SnapshotFetcher:
         assert incoming is not None
         while self._requested_offset < info.nbytes and self._requested_offset - incoming.offset < self._window_bytes:
             nbytes = min(self._chunk_bytes, info.nbytes - self._requested_offset)
-            request = SnapshotRequest(self._min_index, info.applied_index, info.checksum, self._requested_offset, nbytes)
+            request = SnapshotRequest(
+                self._min_index, info.applied_index, info.checksum, self._requested_offset, nbytes
+            )
             if not self._send(self._sources[0], encode_snapshot_request(request)):
                 return                  # `tick` asks again
             self._requested_offset += nbytes

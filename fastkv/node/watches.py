@@ -63,8 +63,8 @@ class WatchRegistry:
         self._unread_limit = unread_limit
         self._progress_ticks = progress_ticks
         self._leader_wait_ticks = leader_wait_ticks
-        self._interests = WatchIndex()
-        self._shared: dict[WatchFilter, WatchGroup] = {}
+        self._index = WatchIndex()
+        self._groups: dict[WatchFilter, WatchGroup] = {}
         self._catching_up: dict[Watch, None] = {}
         self._all: set[Watch] = set()
         self._synced_revision = machine.revision
@@ -80,7 +80,9 @@ class WatchRegistry:
 
     # -- one watch ---------------------------------------------------------------------------------------------------
 
-    def open(self, watch_filter: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int]) -> Watch | None:
+    def open(
+        self, watch_filter: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int]
+    ) -> Watch | None:
         """Watch from now, or from the changes behind a revision. It is told where it begins, or why it does not."""
         revision, compacted = self._machine.revision, self._machine.table.history.compacted
         begin = revision if after is None else after
@@ -106,11 +108,11 @@ class WatchRegistry:
         if watch in self._catching_up:
             del self._catching_up[watch]
             return
-        interest = self._shared[watch.watch_filter]
-        del interest.watches[watch]
-        if not interest.watches:
-            self._interests.remove(interest)
-            del self._shared[watch.watch_filter]
+        group = self._groups[watch.watch_filter]
+        del group.watches[watch]
+        if not group.watches:
+            self._index.remove(group)
+            del self._groups[watch.watch_filter]
 
     def _terminate(self, watch: Watch, status: int = Status.WATCH_ENDED, revision: int | None = None) -> None:
         """End it with a revision: by default the one to go on behind."""
@@ -126,16 +128,16 @@ class WatchRegistry:
         """Tell everybody what has been applied since the last time."""
         revision = self._machine.table.revision
         if revision != self._synced_revision:
-            if self._shared:
+            if self._groups:
                 self._notify_synced(revision)
             self._synced_revision = revision
         if self._catching_up:
             self._catch_up_all()
 
     def _notify_synced(self, revision: int) -> None:
-        for interest in self._interests.collect(self._machine.table.history, self._synced_revision):
-            events = interest.take()
-            for watch in list(interest.watches):
+        for group in self._index.collect(self._machine.table.history, self._synced_revision):
+            events = group.take()
+            for watch in list(group.watches):
                 self._notify(watch, revision, events)
 
     def _notify(self, watch: Watch, revision: int, events: bytes) -> None:
@@ -169,20 +171,22 @@ class WatchRegistry:
             del self._catching_up[watch]
             self._join(watch)
             return False
-        past = WatchGroup(watch_filter.start, watch_filter.end, with_prev=watch_filter.with_prev, causes=watch_filter.causes)
+        past = WatchGroup(
+            watch_filter.start, watch_filter.end, with_prev=watch_filter.with_prev, causes=watch_filter.causes
+        )
         watch.delivered_revision = past.catch_up(history, watch.delivered_revision, CATCH_UP_CHUNK_BYTES)
         if events := past.take():
             self._notify(watch, watch.delivered_revision, events)
         return True
 
     def _join(self, watch: Watch) -> None:
-        interest = self._shared.get(watch.watch_filter)
-        if interest is None:
+        group = self._groups.get(watch.watch_filter)
+        if group is None:
             start, end, with_prev, causes = watch.watch_filter
-            interest = self._shared[watch.watch_filter] = WatchGroup(start, end, with_prev=with_prev, causes=causes)
-            interest.watches = {}
-            self._interests.add(interest)
-        interest.watches[watch] = None
+            group = self._groups[watch.watch_filter] = WatchGroup(start, end, with_prev=with_prev, causes=causes)
+            group.watches = {}
+            self._index.add(group)
+        group.watches[watch] = None
 
     def tick(self, passed: int = 1, *, has_leader: bool = True) -> None:
         """Time has passed: tell those who have heard nothing for long up to where there is nothing for them."""

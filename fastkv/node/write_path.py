@@ -90,7 +90,8 @@ class WritePath:
         raft, behind = self._raft, self._machine.over_limit
         is_leader = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
-        early = waiting.version > self.version or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
+        early = waiting.version > self.version
+        early = early or (is_leader and waiting.batch.needs_time and not self._time.can_propose)
         early = early or (is_leader and waiting.stamp > 0 and not self._guard.is_settled)
         if is_leader and not behind and not early and not self._guard.accepts(waiting.stamp):
             self._fail(waiting.batch, waiting.waiters, Status.OVERLOADED)

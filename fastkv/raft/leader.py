@@ -348,7 +348,8 @@ def quorum_match_index(raft: Raft, state: LeaderState, own_index: int) -> int:
     """The last entry that a majority has on disk, if the leader itself has everything up to `own_index`."""
     membership, progress, own_id = raft.membership, state.progress, raft.node_id
     if not membership.outgoing:     # nearly always, and asked with each answer of a follower
-        return quorum.majority_value([own_index if voter == own_id else progress[voter].match for voter in membership.voters])
+        indexes = [own_index if voter == own_id else progress[voter].match for voter in membership.voters]
+        return quorum.majority_value(indexes)
     matches = {peer: known.match for peer, known in progress.items()}
     matches[own_id] = own_index
     return quorum.reached(membership.voters, matches, membership.outgoing)

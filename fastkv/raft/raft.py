@@ -152,7 +152,8 @@ class Raft:
 
     def campaign(self, *, transferred: bool = False) -> None:
         """Try to become leader now (thesis 3.4; with pre-vote, 9.6), or at the leader's request (3.10)."""
-        if self.leader_state is None and self.may_lead and not self.restoring and self.history.may_campaign(self.node_id):
+        eligible = self.leader_state is None and self.may_lead and not self.restoring
+        if eligible and self.history.may_campaign(self.node_id):
             election.campaign(self, pre_vote=self.parameters.pre_vote and not transferred, transferred=transferred)
 
     def step(self, message: Message) -> None:
@@ -254,7 +255,8 @@ class Raft:
     @property
     def transferee(self) -> str:
         """To whom this leader is handing over; empty where it is not, or another member leads."""
-        return NO_NODE if self.leader_state is None or self.leader_state.transfer is None else self.leader_state.transfer.to
+        state = self.leader_state
+        return NO_NODE if state is None or state.transfer is None else state.transfer.to
 
     def persisted(self, index: int, term: int) -> None:
         """The entries of a Ready are on this node's disk; `index` and `term` are those of the last of them.
@@ -310,9 +312,10 @@ class Raft:
         if state is not None:
             leader.replicate(self, state)
         ready = self.next_ready
-        led, ready.leadership = self._prev_leadership.role == LEADER, self._changed_leadership()
+        was_leader, ready.leadership = self._prev_leadership.role == LEADER, self._changed_leadership()
         # Whoever waits for a deposed leader's entries has to hear of it before others are applied in their place.
-        if self.commit_index > self._applying_index and not self.apply_paused and not (led and ready.leadership is not None):
+        deposed = was_leader and ready.leadership is not None
+        if self.commit_index > self._applying_index and not self.apply_paused and not deposed:
             ready.committed = self._take_committed()
             ready.has_more = self.commit_index > self._applying_index
         if state is not None and state.replicate_due:

@@ -518,7 +518,7 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
         elif what < 0.08 and peer is not leader:
             peer.start()            # the others know the time: at most one is down
             peer.catch_up()
-            peer.hear(leader if leader.time.time_and_term()[1] else next(p for p in group.peers if p.time.time_and_term()[1]))
+            peer.hear(next(p for p in (leader, *group.peers) if p.time.time_and_term()[1]))
         elif what < 0.4:
             under_way += [(other, peer.node_id, peer.status()) for other in group.peers if other is not peer]
         elif what < 0.7 and under_way:

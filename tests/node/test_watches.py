@@ -117,7 +117,10 @@ def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, m
     rng = random.Random(seed)
     node = Node(unread_limit=250)
     keys = [b"a", b"b", b"ba", b"bb", b"c"]
-    interests = [ALL, WatchFilter(b"b"), WatchFilter(b"b", b"c"), WatchFilter(b"a", b"bb", True), WatchFilter(b"b", b"", causes=2)]
+    interests = [
+        ALL, WatchFilter(b"b"), WatchFilter(b"b", b"c"), WatchFilter(b"a", b"bb", True),
+        WatchFilter(b"b", b"", causes=2),
+    ]
     watchers: list[Watcher] = []
     ended = 0
     for _ in range(400):

@@ -115,7 +115,9 @@ def test_4_1_of_former_members_the_newest_disks_are_remembered() -> None:
 
 
 @pytest.mark.parametrize(
-    "change", [AddMember(Member("x")), Promote("d"), Remove("b"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9)], ids=str
+    "change",
+    [AddMember(Member("x")), Promote("d"), Remove("b"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9)],
+    ids=str,
 )
 def test_4_3_nothing_follows_from_a_joint_configuration_but_its_end(change: Change) -> None:
     with pytest.raises(ChangeRefused, match="another change of members is under way"):
@@ -124,7 +126,9 @@ def test_4_3_nothing_follows_from_a_joint_configuration_but_its_end(change: Chan
 
 # -- by when it is asked for -------------------------------------------------------------------------------------------
 
-CHANGES = [AddMember(Member("x")), Promote("d"), Remove("b"), Remove("a"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9)]
+CHANGES = [
+    AddMember(Member("x")), Promote("d"), Remove("b"), Remove("a"), UpdateAddress("b", raft="x:1"), RecordDisk("b", 9),
+]
 each_change = pytest.mark.parametrize("change", CHANGES, ids=str)
 
 
