@@ -103,7 +103,7 @@ class Admin:
         self._last_id += 1
         frame = encode_frame(Opcode.ADMIN, 0, self._guard.stamp, self._last_id, orjson.dumps(request))
         if not raft.leader or not self._transport.send(raft.leader, frame):
-            deliver(Status.NO_LEADER, {"error": "there is no leader to ask; nothing was done"})
+            deliver(Status.NO_LEADER, {"error": "no leader is available; nothing was done"})
             return
         deadline = now + self._parameters.request_timeout_ticks
         self._forwarded[self._last_id] = _ForwardedRequest(request, raft.leader, deadline, deliver)
@@ -117,11 +117,11 @@ class Admin:
 
         request = orjson.loads(body)
         if not isinstance(request, dict):
-            raise ValueError("an ADMIN body is a JSON object")
+            raise ValueError("invalid ADMIN body: expected a JSON object")
         if self._raft.role == LEADER:
             self._execute(request, deliver, now, stamp)
         else:
-            deliver(Status.NO_LEADER, {"error": "the node asked does not lead any more; nothing was done"})
+            deliver(Status.NO_LEADER, {"error": "the request was forwarded to a former leader; nothing was done"})
 
     def handle_forward_reply(self, node_id: str, request_id: int, status: int, body: bytes) -> None:
         """Take the leader's answer to a forwarded request, unless it is late. ValueError if it is malformed."""
@@ -130,7 +130,7 @@ class Admin:
             return
         reply = orjson.loads(body)
         if not isinstance(reply, dict):
-            raise ValueError("an ADMIN_REPLY body is a JSON object")
+            raise ValueError("invalid ADMIN_REPLY body: expected a JSON object")
         del self._forwarded[request_id]
         forwarded.deliver(status, reply)
 
@@ -141,7 +141,7 @@ class Admin:
             if request.get("do") == "members":
                 deliver(Status.OK, {"members": self.members()})
             elif stamp and not (self._guard.is_settled and self._guard.accepts(stamp)):
-                deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})        # the caller's permission may be gone
+                deliver(Status.CHANGE_REFUSED, {"error": CONCURRENT_CHANGE})    # the permission may be revoked
             elif request.get("do") == "rules":
                 self._auth_changes.submit({key: value for key, value in request.items() if key != "do"}, deliver, now)
             elif request.get("do") == "transfer":
@@ -176,7 +176,7 @@ class Admin:
             try:
                 index = raft.change(item.change, item.requested_tick)
             except NotLeader:
-                item.deliver(Status.NO_LEADER, {"error": "leadership was lost before anything was done"})
+                item.deliver(Status.NO_LEADER, {"error": "leadership was lost; nothing was done"})
             except ChangeRefused as refused:
                 item.deliver(Status.CHANGE_REFUSED, {"error": str(refused)})
             else:
@@ -222,9 +222,8 @@ class Admin:
             elif not waiting.index and raft.leader not in ("", raft.node_id):
                 waiting.deliver(Status.OK, {"leader": raft.leader, "members": self.members()})
             elif not waiting.index and raft.role == LEADER and not raft.transferee:
-                waiting.deliver(
-                    Status.CHANGE_REFUSED, {"error": f"nobody took over in time; {raft.node_id} goes on leading"}
-                )
+                timed_out = f"the leadership transfer timed out; {raft.node_id} is still the leader"
+                waiting.deliver(Status.CHANGE_REFUSED, {"error": timed_out})
             elif waiting.index and raft.role != LEADER:
                 lost = "leadership was lost before the change was committed"
                 waiting.deliver(Status.OUTCOME_UNKNOWN, {"error": lost})
@@ -260,7 +259,7 @@ class Admin:
         self._fail(lambda forwarded: forwarded.deadline <= now)
         for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:
             self._waiting.remove(waiting)
-            waiting.deliver(Status.OUTCOME_UNKNOWN, {"error": "the change was not committed in time"})
+            waiting.deliver(Status.OUTCOME_UNKNOWN, {"error": "timed out waiting for the change to commit"})
         self.poll()
 
     def stop(self) -> None:
@@ -268,16 +267,16 @@ class Admin:
         self._fail(lambda forwarded: True)
         scheduled, self._scheduled = self._scheduled, []
         for item in scheduled:
-            item.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
+            item.deliver(Status.NO_LEADER, {"error": "the node is shutting down; nothing was done"})
         self._auth_changes.stop()
         waiting, self._waiting = self._waiting, []
         for change in waiting:
-            change.deliver(Status.OUTCOME_UNKNOWN, {"error": "the node stops"})
+            change.deliver(Status.OUTCOME_UNKNOWN, {"error": "the node is shutting down; outcome unknown"})
 
     def _fail(self, lost: Callable[[_ForwardedRequest], bool]) -> None:
         for request_id in [key for key, forwarded in self._forwarded.items() if lost(forwarded)]:
             self._forwarded.pop(request_id).deliver(
-                Status.OUTCOME_UNKNOWN, {"error": "no answer from the leader; look at the members before trying again"}
+                Status.OUTCOME_UNKNOWN, {"error": "no response from the leader; check the members before retrying"}
             )
 
 
@@ -285,16 +284,16 @@ def parse_change(request: Request) -> Change:
     """The change that a request asks for. ValueError where it makes no sense."""
     action, node_id = request.get("do"), _text(request, "id")
     if not node_id:
-        raise ValueError('"id" is missing')
+        raise ValueError('"id" is required')
     if action == "add":
         if not NODE_ID.fullmatch(node_id):
-            raise ValueError(f'"id" is {NODE_ID_ALLOWED}')
+            raise ValueError(f'"id" must be {NODE_ID_ALLOWED}')
         raft, http = _address(request, "raft"), _address(request, "http")
         if not raft:
-            raise ValueError('"raft" is missing: the host:port of the raw-TCP port')
+            raise ValueError('"raft" is required: the host:port of the binary protocol port')
         vote = request.get("vote", True)
         if not isinstance(vote, bool):
-            raise ValueError('"vote" is true or false')
+            raise ValueError('"vote" must be true or false')
         return AddMember(Member(node_id, raft, http, promote=vote, replaces=_text(request, "replaces")))
     if action == "promote":
         return Promote(node_id)
@@ -303,21 +302,21 @@ def parse_change(request: Request) -> Change:
     if action == "update":
         moved = UpdateAddress(node_id, _address(request, "raft"), _address(request, "http"))
         if not (moved.raft or moved.http):
-            raise ValueError('"raft" and "http" are missing: one of them, or both, as host:port')
+            raise ValueError('at least one of "raft" and "http" is required, as host:port')
         return moved
-    raise ValueError('"do" is members, add, promote, remove, update, rules or transfer')
+    raise ValueError('"do" must be members, add, promote, remove, update, rules or transfer')
 
 
 def _address(request: Request, name: str) -> str:
     """A valid address, or "" if the request has none. Every member stores it and connects to it."""
     text = _text(request, name)
     if text and parse_host_port(text) is None:
-        raise ValueError(f'"{name}" is host:port or [address]:port, not {text[:64]!r}')
+        raise ValueError(f'"{name}" must be host:port or [address]:port, not {text[:64]!r}')
     return text
 
 
 def _text(request: Request, name: str) -> str:
     text = request.get(name, "")
     if not isinstance(text, str):
-        raise ValueError(f'"{name}" is a text')
+        raise ValueError(f'"{name}" must be a string')
     return text

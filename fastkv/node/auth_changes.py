@@ -14,8 +14,8 @@ from fastkv.node.auth_guard import AuthGuard
 from fastkv.raft import NotLeader, Overloaded, Raft, Transferring
 
 Deliver = Callable[[int, dict[str, Any]], None]
-CONCURRENT_CHANGE = "another change came first; nothing was done: try again"
-AUTH_UNSUPPORTED = "not every node of the cluster knows users yet: upgrade them first; nothing was done"
+CONCURRENT_CHANGE = "users or roles were changed concurrently; nothing was done, so retry"
+AUTH_UNSUPPORTED = "some nodes do not support users and roles yet: upgrade them first; nothing was done"
 
 
 @dataclass(slots=True)
@@ -72,9 +72,9 @@ class AuthChanges:
         try:
             index, term = self._raft.propose(builder.take())
         except (NotLeader, Transferring):
-            deliver(Status.NO_LEADER, {"error": "this node does not lead any more; nothing was done"})
+            deliver(Status.NO_LEADER, {"error": "this node is no longer the leader; nothing was done"})
         except Overloaded:
-            deliver(Status.OVERLOADED, {"error": "the cluster cannot keep up; nothing was done"})
+            deliver(Status.OVERLOADED, {"error": "the cluster is overloaded; nothing was done"})
         else:
             self._guard.proposed(index)
             self._waiting.append(_PendingChange(index, term, document, now + self._timeout_ticks, deliver))
@@ -83,7 +83,7 @@ class AuthChanges:
         """Answer what is applied, or lost with leadership."""
         for waiting in list(self._waiting) if self._waiting else ():
             if self._raft.term != waiting.term:
-                lost = "leadership was lost before it was committed"
+                lost = "leadership was lost before the change was committed"
                 self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": lost})
             elif waiting.index <= self._machine.applied_index:
                 done = self._machine.table.auth.document == waiting.document
@@ -101,7 +101,7 @@ class AuthChanges:
             else:
                 self._deferred.append(item)
         for waiting in [waiting for waiting in self._waiting if waiting.deadline <= now]:
-            self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "the change was not committed in time"})
+            self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "timed out waiting for the change to commit"})
 
     def _complete(self, waiting: _PendingChange, status: int, reply: dict[str, Any]) -> None:
         self._waiting.remove(waiting)
@@ -111,6 +111,6 @@ class AuthChanges:
         """The node stops: answer everybody."""
         deferred, self._deferred = self._deferred, []
         for item in deferred:
-            item.deliver(Status.NO_LEADER, {"error": "the node stops; nothing was done"})
+            item.deliver(Status.NO_LEADER, {"error": "the node is shutting down; nothing was done"})
         for waiting in list(self._waiting):
-            self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "the node stops"})
+            self._complete(waiting, Status.OUTCOME_UNKNOWN, {"error": "the node is shutting down; outcome unknown"})

@@ -120,7 +120,7 @@ class Gossip:
             )
             points = [(int(index), int(digest)) for index, digest in fields["hashes"][:MAX_HASH_POINTS]]
         except (AttributeError, LookupError, TypeError, ValueError) as error:
-            raise ValueError(f"not a peer status: {error!r}") from error
+            raise ValueError(f"invalid peer status: {error!r}") from error
         self._statuses[node_id] = status
         self._hash_checker.record(node_id, points)
         return status

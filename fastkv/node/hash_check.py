@@ -48,7 +48,7 @@ class HashChecker:
         elif self._undecided_since is None:
             self._undecided_since = now
         elif now - self._undecided_since >= self._timeout_ticks:
-            self.alarm = self.alarm or "the nodes' states differ, and no majority says which is right"
+            self.alarm = self.alarm or "state hash mismatch: the nodes' states differ and no majority agrees"
 
     def _decide(self, index: int, hashes: Mapping[str, int]) -> bool:
         """Suspect the nodes that differ from the majority. False if there is none, and this node has reported."""

@@ -83,10 +83,10 @@ class Members:
         of another restore of it, is not a peer.
         """
         if status == Status.REMOVED:
-            self._on_removed(f"{node_id} says: {text}")
+            self._on_removed(f"rejected by {node_id}: {text}")
         lost = status in (Status.REMOVED, Status.WRONG_DISK)
         if lost or status in (Status.WRONG_ADDRESS, Status.WRONG_CLUSTER, Status.UNSUPPORTED_VERSION):
-            self._rejections[node_id] = f"{node_id} says: {text}"
+            self._rejections[node_id] = f"rejected by {node_id}: {text}"
             if lost and self._raft.membership.members and not self._raft.log.last_index:
                 # This node has lost its data. Several such nodes could found the cluster again, without its data.
                 self._raft.discard_bootstrap_config()
@@ -127,8 +127,9 @@ class Members:
         """What the operator has to do about each doubtful member."""
         known, announced = self._raft.membership, self._identities.addresses
         return [
-            f"the cluster knows {member.node_id} at {member.raft}, and it is at {announced[member.node_id]}. "
-            f"If it has moved, update the member; if two nodes use this id, stop one. Until then it does not count"
+            f"the cluster knows {member.node_id} at {member.raft}, but it advertises {announced[member.node_id]}. "
+            "If it has moved, update the member; if two nodes use this ID, stop one. "
+            "Until then it does not count towards a quorum"
             for member in known.members
             if member.node_id in self.unverified_ids
         ]

@@ -153,7 +153,7 @@ class Node:
             time=self.time, watches=self.watches,
         )  # fmt: skip
         if raft.restoring:
-            self._hash_checker.raise_alarm("the state was set aside by a repair, and a snapshot is not here yet")
+            self._hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
             self._admission.update()
 
     # -- what happens to a node --------------------------------------------------------------------------------------
@@ -246,7 +246,7 @@ class Node:
         elif opcode == Opcode.ADMIN_REPLY:
             self._admin.handle_forward_reply(node_id, request_id, code, body)
         else:
-            raise ValueError(f"a peer has no business with opcode {opcode:#x}")
+            raise ValueError(f"unexpected opcode {opcode:#x} from a peer")
         self._wake()
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:

@@ -52,13 +52,13 @@ class PeerIdentities:
         a node for which others have `confirmed`.
         """
         if disk and disk in applied.removed:
-            return Status.REMOVED, f"{node_id} was removed from the cluster; its data directory cannot come back"
+            return Status.REMOVED, f"{node_id} was removed from the cluster; it cannot rejoin with this data directory"
         if node_id == self._node_id:
-            return Status.WRONG_DISK, f"{node_id} is the id of this node; no two nodes have the same"
+            return Status.WRONG_DISK, f"{node_id} is already the ID of this node; node IDs must be unique"
         if self.is_other_disk(node_id, disk, current) and not confirmed:
             return Status.WRONG_DISK, (
                 f"the cluster knows {node_id} with another data directory. If it was lost, remove the member "
-                f"({node_id}) and add it anew; if two nodes use this id, stop one of them"
+                f"({node_id}) and add it again; if two nodes use this ID, stop one of them"
             )
         member = current.get(node_id)
         if member is not None and not member.disk:
@@ -66,8 +66,8 @@ class PeerIdentities:
                 self._at_recorded_address[node_id] = disk
             elif self._at_recorded_address.get(node_id, disk) != disk and not confirmed:
                 return Status.WRONG_ADDRESS, (
-                    f"the cluster knows {node_id} at {member.raft}, where another node is, and this one is at "
-                    f"{address}: two nodes use this id; stop one of them"
+                    f"the cluster knows {node_id} at {member.raft}, where another node is running, but this node is "
+                    f"at {address}: two nodes use this ID; stop one of them"
                 )
         self._disks[node_id] = disk
         self.addresses[node_id] = address

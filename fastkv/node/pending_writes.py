@@ -188,7 +188,7 @@ class ForwardTable:
         count, start = count_results(results), forwarded.answered
         if not 0 < count <= forwarded.batch.count - start:
             raise ValueError(
-                f"{count} results for a batch of {forwarded.batch.count} commands, {start} of them answered"
+                f"received {count} results for a batch of {forwarded.batch.count} commands, {start} already answered"
             )
         forwarded.answered += count
         if forwarded.answered == forwarded.batch.count:

@@ -308,7 +308,7 @@ class SnapshotFetcher:
         if not is_disk_full(error):
             raise error
         self._silent_ticks = 0
-        self.problem = f"the snapshot cannot be written: {error}"
+        self.problem = f"cannot write the snapshot: {error}"
 
     def _finished(self, error: BaseException | None) -> None:
         info = self._info

@@ -29,9 +29,9 @@ def check_version_supported(membership: Membership, newest: int, where: str) -> 
     """Raise NewerVersion if a membership is of a cluster that speaks a newer protocol than this node may."""
     if membership.version > newest:
         raise NewerVersion(
-            f"{where} is of a cluster that speaks version {membership.version} of the protocol, and this node (fastkv "
-            f"{__version__}) speaks versions up to {newest}: start it with a release that speaks that one, and without "
-            "a lower cluster.protocol_version"
+            f"{where} belongs to a cluster that uses protocol version {membership.version}, but this node (fastkv "
+            f"{__version__}) supports versions up to {newest}: start it with a release that supports the cluster's "
+            "version, and do not set cluster.protocol_version lower"
         )
 
 

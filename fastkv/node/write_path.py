@@ -125,7 +125,7 @@ class WritePath:
             self._proposals.add(Proposal(first, first + batch.count - 1, term, receiver, deadline))
 
     def _forward(self, leader: str, waiting: WaitingBatch) -> bool:
-        assert not isinstance(waiting.waiters, RemoteReceiver), "whoever forwarded it asks the next leader itself"
+        assert not isinstance(waiting.waiters, RemoteReceiver), "a forwarded batch must not be forwarded again"
         forward_id = self._forwards.next_id()
         if not self._transport.send(leader, encode_forward(forward_id, waiting.batch, waiting.stamp)):
             return False

@@ -89,14 +89,14 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
         raise NotLeader(raft.leader)
     if not state.knows_commit(raft.commit_index):
         # Else two leaders' changes could meet that know nothing of each other (Ongaro's note on thesis 4.1, 2015).
-        raise ChangeRefused("the leader is new, and nothing of its term is committed yet; try again in a moment")
+        raise ChangeRefused("the new leader has not committed an entry in its term yet; retry shortly")
     if raft.history.index > raft.commit_index:
-        raise ChangeRefused("another change of members is under way")
+        raise ChangeRefused("another membership change is in progress")
     if state.transfer is not None:
         raise ChangeRefused(f"leadership is being transferred to {state.transfer.to}")
     planned = plan(raft.membership, change)
     if isinstance(change, Promote) and not leader.caught_up(state, change.node_id):
-        raise ChangeRefused(f"{change.node_id} lags: it has not caught up with the log yet")
+        raise ChangeRefused(f"{change.node_id} is lagging: it has not caught up with the log yet")
     _check_quorum(raft, state, planned, raft.ticks - raft.parameters.election_ticks if since is None else since)
     return _append(raft, state, planned)
 
@@ -107,8 +107,8 @@ def _check_quorum(raft: Raft, state: LeaderState, planned: Membership, since: in
         reachable = [voter for voter in voters if leader.active_since(raft, state, voter, since)]
         if voters and len(reachable) < quorum.size(voters):
             raise ChangeRefused(
-                f"the cluster would lose its quorum: of the voters {', '.join(voters)} only "
-                f"{', '.join(reachable) or 'nobody'} can be reached"
+                f"the cluster would lose its quorum: voters: {', '.join(voters)}; "
+                f"reachable: {', '.join(reachable) or 'none'}"
             )
 
 

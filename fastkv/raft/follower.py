@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 def follow(raft: Raft, message: Message) -> None:
     """Follow the sender, which leads this term."""
     if raft.leader_state is not None:
-        raise InvariantViolation(f"{message.frm} and {raft.node_id} both lead term {raft.term}")
+        raise InvariantViolation(f"{message.frm} and {raft.node_id} are both leaders in term {raft.term}")
     if raft.role not in (FOLLOWER, LEARNER) or raft.leader != message.frm:
         raft.become_follower(raft.term, message.frm)
     raft.elapsed = raft.since_leader = 0

@@ -26,20 +26,20 @@ def start_transfer(raft: Raft, to: str, reason: int) -> str:
     if state is None:
         raise NotLeader(raft.leader)
     if state.transfer is not None:
-        raise ChangeRefused(f"leadership is being transferred to {state.transfer.to} already")
+        raise ChangeRefused(f"leadership is already being transferred to {state.transfer.to}")
     if to == raft.node_id:
-        raise ChangeRefused(f"{to} leads already")
+        raise ChangeRefused(f"{to} is already the leader")
     if to and raft.membership.get(to) is None:
-        raise ChangeRefused(f"there is no member {to!r}")
+        raise ChangeRefused(f"member {to!r} not found")
     if to and to not in raft.membership.voters:
-        raise ChangeRefused(f"{to} has no vote")
+        raise ChangeRefused(f"{to} is not a voter")
     chosen = to or pick_transferee(raft, state)
     if not chosen:
-        raise ChangeRefused("there is no other voter that can be reached and has caught up")
+        raise ChangeRefused("no other voter is reachable and caught up")
     if not leader.is_active(raft, state, chosen):
-        raise ChangeRefused(f"{chosen} cannot be reached")
+        raise ChangeRefused(f"{chosen} is unreachable")
     if not leader.caught_up(state, chosen):
-        raise ChangeRefused(f"{chosen} lags: it has not caught up with the log yet")
+        raise ChangeRefused(f"{chosen} is lagging: it has not caught up with the log yet")
     _start(raft, state, Transfer(chosen, reason))
     return chosen
 

@@ -84,7 +84,7 @@ class RaftLog:
         """Drop entry `from_index` and everything behind it. The caller knows that none of them is committed."""
         last_term = self.term(from_index - 1)
         if last_term is None or from_index > self.last_index:
-            raise InvariantViolation(f"no entry {from_index} to truncate from")
+            raise InvariantViolation(f"cannot truncate from entry {from_index}: it is not in the log")
         while self._segments and self._segments[-1].first_index >= from_index:
             self.nbytes_in_memory -= self._segments.pop().nbytes
             self._firsts.pop()
@@ -164,7 +164,7 @@ class RaftLog:
 
     def compact(self, index: int, term: int) -> None:
         """Drop the entries up to `index`, the last of which is of `term`, for good."""
-        require(index <= self.durable_index, f"entry {index} is cut, and durable are those up to {self.durable_index}")
+        require(index <= self.durable_index, f"cannot compact to {index}: the durable index is {self.durable_index}")
         if index > self.base_index:
             self.evict(index)
             self.base_index, self.base_term = index, term

@@ -130,7 +130,7 @@ class Membership:
                 int(fields.get("version", 1)),
             )
         except (KeyError, TypeError, ValueError) as error:
-            raise ValueError(f"not a membership: {error!r}") from error
+            raise ValueError(f"invalid membership: {error!r}") from error
 
     # -- how one follows from another --------------------------------------------------------------------------------
 
@@ -224,23 +224,23 @@ Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddre
 def plan(current: Membership, change: Change) -> Membership:
     """The membership to propose: joint where voters change. ChangeRefused where it makes no sense."""
     if current.outgoing:
-        raise ChangeRefused("another change of members is under way")
+        raise ChangeRefused("another membership change is in progress")
     if isinstance(change, AddMember):
         return _plan_add(current, change.member)
     if isinstance(change, RaiseVersion):
         if change.version <= current.version:
-            raise ChangeRefused(f"the cluster speaks version {current.version} of the protocol already")
+            raise ChangeRefused(f"the cluster already uses protocol version {current.version}")
         return replace(current, version=change.version)
     member = current.get(change.node_id)
     if member is None:
-        raise ChangeRefused(f"there is no member {change.node_id!r}")
+        raise ChangeRefused(f"member {change.node_id!r} not found")
     if isinstance(change, Remove):
         return _plan_remove(current, member)
     if isinstance(change, Promote):
         return _plan_promote(current, member)
     if isinstance(change, RecordDisk):
         if member.disk:
-            raise ChangeRefused(f"{member.node_id} is already known by its disk {member.disk:#x}")
+            raise ChangeRefused(f"{member.node_id} already has disk ID {member.disk:#x}")
         return current.with_member(replace(member, disk=change.disk))
     if isinstance(change, UpdateAddress):
         _check_addresses(current, member.node_id, change.raft, change.http)
@@ -249,13 +249,13 @@ def plan(current: Membership, change: Change) -> Membership:
 
 def _plan_add(current: Membership, member: Member) -> Membership:
     if not member.node_id:
-        raise ChangeRefused("a member has an id")
+        raise ChangeRefused("the member ID must not be empty")
     if current.get(member.node_id) is not None:
-        raise ChangeRefused(f"there is a member {member.node_id!r} already; remove it first, or take another id")
+        raise ChangeRefused(f"member {member.node_id!r} already exists; remove it first or choose another ID")
     if len(current.members) >= MAX_MEMBERS:
-        raise ChangeRefused(f"a cluster has at most {MAX_MEMBERS} members")
+        raise ChangeRefused(f"too many members: the limit is {MAX_MEMBERS}")
     if member.replaces and member.replaces not in current.voters:
-        raise ChangeRefused(f"there is no voter {member.replaces!r} to replace")
+        raise ChangeRefused(f"cannot replace {member.replaces!r}: it is not a voter")
     _check_addresses(current, member.node_id, member.raft, member.http)
     return current.with_member(member)
 
@@ -263,20 +263,20 @@ def _plan_add(current: Membership, member: Member) -> Membership:
 def _check_addresses(current: Membership, node_id: str, raft: str, http: str) -> None:
     for other in current.members:
         if other.node_id != node_id and ((raft and raft == other.raft) or (http and http == other.http)):
-            raise ChangeRefused(f"{other.node_id} has the address {raft if raft == other.raft else http} already")
+            raise ChangeRefused(f"address {raft if raft == other.raft else http} is already used by {other.node_id}")
 
 
 def _plan_remove(current: Membership, member: Member) -> Membership:
     if member.node_id not in current.voters:
         return current.without([member])
     if current.voters == (member.node_id,):
-        raise ChangeRefused(f"{member.node_id} is the only voter")
+        raise ChangeRefused(f"cannot remove {member.node_id}: it is the only voter")
     return current.joint(voter for voter in current.voters if voter != member.node_id)
 
 
 def _plan_promote(current: Membership, member: Member) -> Membership:
     if member.node_id in current.voters:
-        raise ChangeRefused(f"{member.node_id} is a voter already")
+        raise ChangeRefused(f"{member.node_id} is already a voter")
     voters = {*current.voters, member.node_id} - {member.replaces}
     promoted = replace(member, promote=False, replaces="")
     return current.with_member(promoted).joint(voters)

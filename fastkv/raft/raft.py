@@ -67,9 +67,9 @@ class Raft:
         configurations: Iterable[tuple[int, bytes]] = (),
         awaits_snapshot: bool = False,
     ) -> None:
-        require(applied <= log.last_index, f"the state machine has applied {applied}, the log ends at {log.last_index}")
+        require(applied <= log.last_index, f"applied index {applied} is after the last log index {log.last_index}")
         restores = awaits_snapshot and applied < log.base_index
-        require(restores or applied >= log.base_index, f"the log begins behind {log.base_index}, the state {applied}")
+        require(restores or applied >= log.base_index, f"applied index {applied} is before log base {log.base_index}")
         if log.base_term > hard_state.term:
             # A snapshot came from a later term than this node had heard of, and a crash before that was written.
             hard_state = HardState(log.base_term, NO_NODE, hard_state.commit)
@@ -221,7 +221,7 @@ class Raft:
 
     def discard_bootstrap_config(self) -> None:
         """Forget the founding members, and wait to be added: the cluster does not take this node for a founder."""
-        require(self.log.last_index == 0, "a node with a log is a member of whatever that says")
+        require(self.log.last_index == 0, "cannot discard the bootstrap configuration: the log is not empty")
         self.history = MembershipHistory(0, Membership())
         self.become_follower(self.term, NO_NODE)
         self.membership_changed()
@@ -273,7 +273,7 @@ class Raft:
     def applied(self, index: int) -> None:
         """The state machine has applied everything up to `index`."""
         if not self.applied_index <= index <= self.commit_index:
-            raise InvariantViolation(f"applied {index}, before {self.applied_index}, committed {self.commit_index}")
+            raise InvariantViolation(f"applied index {index} is out of range {self.applied_index}..{self.commit_index}")
         self.applied_index = index
 
     def unreachable(self, node_id: str) -> None:
@@ -355,7 +355,7 @@ class Raft:
 
     def become_follower(self, term: int, leader_id: str) -> None:
         """Enter `term`, or give up a candidacy or leadership within it, and follow `leader_id` (empty: not known)."""
-        require(term >= self.term, f"term {self.term} goes back to {term}")
+        require(term >= self.term, f"the term cannot decrease from {self.term} to {term}")
         if term > self.term:
             self.term = term
             self.vote = NO_NODE
@@ -423,7 +423,7 @@ class Raft:
 
     def drop_log(self) -> None:
         """Note that the entries of all writes under way were dropped from the log."""
-        require(not self.next_ready.segments, "entries that were never handed out are dropped")
+        require(not self.next_ready.segments, "cannot drop the log: the next Ready has entries to persist")
         self._unstable.truncate(1)
 
     def skip_to(self, index: int) -> None:
@@ -436,7 +436,7 @@ class Raft:
         """The entries up to `index` are committed."""
         if index > self.commit_index:
             if index > self.log.last_index:
-                raise InvariantViolation(f"commit index {index} is behind the log's end {self.log.last_index}")
+                raise InvariantViolation(f"commit index {index} is after the last log index {self.log.last_index}")
             self.commit_index = index
             if self.history.committed(index) and self.role in (FOLLOWER, LEARNER):
                 self.role = self._passive_role()

@@ -44,17 +44,17 @@ def restored(raft: Raft, index: int, term: int, membership: Membership, *, log_k
     otherwise discard the whole log (thesis figure 5.3). The caller says which of the two with `log_kept`, and has done
     the same to the log on the disk before.
     """
-    require(raft.leader_state is None, "a leader needs no snapshot")
+    require(raft.leader_state is None, "a leader cannot restore a snapshot")
     # A snapshot from before the first change of members does not name them: they are the cluster's founders.
     membership = membership or raft.history.oldest
-    require(index > raft.applied_index, f"a snapshot of entry {index} goes back from {raft.applied_index}")
+    require(index > raft.applied_index, f"snapshot index {index} is not after applied index {raft.applied_index}")
     if term > raft.term:
         raft.become_follower(term, "")      # it came from a member that has heard of a later leader
     if log_kept:
         raft.log.restore(index, term)
         raft.history.restore(index, membership)
     else:
-        require(index > raft.commit_index, f"the snapshot of entry {index} in term {term} is not of this log")
+        require(index > raft.commit_index, f"snapshot {index} of term {term} conflicts with committed entries")
         raft.drop_log()
         raft.log.reset(index, term)
         raft.history = type(raft.history)(index, membership)

@@ -81,4 +81,4 @@ class RaftParameters:
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_ticks < self.election_ticks:
-            raise ValueError("a heartbeat is shorter than an election timeout, and longer than nothing")
+            raise ValueError("heartbeat_ticks must be positive and less than election_ticks")

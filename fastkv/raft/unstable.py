@@ -39,5 +39,5 @@ class UnstableWrites:
         """The oldest write, which ends with this entry, is on the disk. Returns up to where its entries still count."""
         write = self._writes.popleft() if self._writes else None
         if write is None or (write.last_index, write.term) != (index, term):
-            raise InvariantViolation(f"entry {index} of term {term} is persisted, and the write under way is {write}")
+            raise InvariantViolation(f"entry {index} of term {term} is durable, but the oldest pending write is {write}")
         return write.valid_index

@@ -86,7 +86,7 @@ class Operator:
             )  # fmt: skip
             # An election of a busy machine is seen as what it is; who looks again sees its end. And a disk that is busy
             # for longer than an election timeout is no time to hand over: who tries again succeeds.
-            again = command[1] == "inspect" or "nobody took over in time" in done.stderr
+            again = command[1] == "inspect" or "the leadership transfer timed out" in done.stderr
             assert done.returncode == 0 or again, f"{command}: {done.stdout}{done.stderr}"
             return done.returncode == 0
 

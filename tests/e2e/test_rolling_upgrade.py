@@ -184,7 +184,7 @@ def _there_is_no_way_back(cluster: Cluster, node: Node, former: dict[str, str]) 
     assert node.process is not None
     assert node.process.wait(timeout=60) == 1
     last = [line for line in node.log_text().splitlines() if "critical" in line][-1]
-    assert f"a cluster that speaks version {PROTOCOL_VERSION} of the protocol, and this node" in last
+    assert f"a cluster that uses protocol version {PROTOCOL_VERSION}, but this node" in last
     assert "NEWER_VERSION" in last
     node.start()
     cluster.leader(within_s=WITHIN_S)

@@ -77,13 +77,13 @@ def test_a_change_of_voters_is_answered_after_its_second_half(three: Bench) -> N
 @pytest.mark.parametrize(
     ("request_", "text"),
     [
-        ({"do": "add", "id": "node-2", "raft": "x:1"}, "there is a member 'node-2' already"),
-        ({"do": "add", "id": "node-9", "raft": "x:1", "replaces": "node-8"}, "no voter 'node-8' to replace"),
-        ({"do": "promote", "id": "node-2"}, "node-2 is a voter already"),
-        ({"do": "promote", "id": "node-9"}, "no member 'node-9'"),
-        ({"do": "remove", "id": "node-9"}, "no member 'node-9'"),
-        ({"do": "transfer", "to": "node-1"}, "node-1 leads already"),
-        ({"do": "transfer", "to": "node-9"}, "no member 'node-9'"),
+        ({"do": "add", "id": "node-2", "raft": "x:1"}, "member 'node-2' already exists"),
+        ({"do": "add", "id": "node-9", "raft": "x:1", "replaces": "node-8"}, "cannot replace 'node-8'"),
+        ({"do": "promote", "id": "node-2"}, "node-2 is already a voter"),
+        ({"do": "promote", "id": "node-9"}, "member 'node-9' not found"),
+        ({"do": "remove", "id": "node-9"}, "member 'node-9' not found"),
+        ({"do": "transfer", "to": "node-1"}, "node-1 is already the leader"),
+        ({"do": "transfer", "to": "node-9"}, "member 'node-9' not found"),
     ],
 )
 def test_what_makes_no_sense_is_refused(three: Bench, request_: dict[str, Any], text: str) -> None:
@@ -122,7 +122,7 @@ def test_one_change_at_a_time(three: Bench) -> None:
     three.lead()
     begin(three, ADD)
     ((status, answer),) = begin(three, {"do": "remove", "id": "node-3"})
-    assert (status, answer) == (Status.CHANGE_REFUSED, {"error": "another change of members is under way"})
+    assert (status, answer) == (Status.CHANGE_REFUSED, {"error": "another membership change is in progress"})
 
 
 def test_a_change_that_would_lose_the_quorum_is_refused(three: Bench) -> None:
@@ -130,7 +130,8 @@ def test_a_change_that_would_lose_the_quorum_is_refused(three: Bench) -> None:
     three.ticks(1)          # node-3 was heard from a moment ago, and never again
     ((status, answer),) = begin(three, {"do": "remove", "id": "node-2"}, alive=("node-2",))
     assert status == Status.CHANGE_REFUSED
-    assert "would lose its quorum: of the voters node-1, node-3 only node-1 can be reached" in answer["error"]
+    assert "would lose its quorum: voters: node-1, node-3; reachable: node-1" in answer["error"]
+    assert answer["error"].endswith("reachable: node-1")
 
 
 def test_leadership_lost_before_the_commit_is_an_unknown_outcome(three: Bench) -> None:
@@ -165,7 +166,7 @@ def test_a_transfer_that_does_not_come_about_is_refused(three: Bench) -> None:
         three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", three.node.raft.term))
     ((status, answer),) = answers
     assert status == Status.CHANGE_REFUSED
-    assert "node-1 goes on leading" in answer["error"]
+    assert "node-1 is still the leader" in answer["error"]
 
 
 # -- through another node ----------------------------------------------------------------------------------------------

@@ -73,5 +73,5 @@ def test_an_older_version_says_nothing() -> None:
 
 def test_a_report_that_is_none_is_not_of_the_protocol() -> None:
     said = {**orjson.loads(told()), "report": 5}
-    with pytest.raises(ValueError, match="not a peer status"):
+    with pytest.raises(ValueError, match="invalid peer status"):
         report_of(orjson.dumps(said))

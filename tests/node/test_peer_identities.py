@@ -24,14 +24,14 @@ def test_another_disk_is_another_node() -> None:
     a = PeerIdentities("a", 1)
     status, text = a.hello("b", 7, "there:1", BOTH, BOTH)
     assert status == Status.WRONG_DISK
-    assert "remove the member (b) and add it anew" in text
+    assert "remove the member (b) and add it again" in text
     assert a.addresses == {}
 
 
 def test_nobody_else_has_our_id() -> None:
     status, text = PeerIdentities("a", 1).hello("a", 1, "there:1", BOTH, BOTH)
     assert status == Status.WRONG_DISK
-    assert "is the id of this node" in text
+    assert "is already the ID of this node" in text
 
 
 def test_who_was_removed_is_told_so_once_that_is_committed() -> None:
@@ -80,7 +80,7 @@ def test_one_who_was_met_in_its_place_may_move_and_nobody_else_takes_its_name() 
     assert (a.unverified_ids(UNMET), a.unrecorded_disk(UNMET)) == (set(), RecordDisk("b", 2))
     status, text = a.hello("b", 3, "elsewhere:2", UNMET, UNMET)
     assert status == Status.WRONG_ADDRESS
-    assert "two nodes use this id" in text
+    assert "two nodes use this ID" in text
     assert a.addresses == {"b": "elsewhere:1"}
 
 
@@ -116,10 +116,10 @@ def test_a_wrong_address_is_no_lost_disk(three: Bench) -> None:
 
 def test_a_refusal_is_remembered_and_a_removal_told(three: Bench) -> None:
     three.node.refused_by("node-2", Status.WRONG_DISK, "another disk")
-    assert three.node.status().refusal == "node-2 says: another disk"
+    assert three.node.status().refusal == "rejected by node-2: another disk"
     assert three.removed == []
     three.node.refused_by("node-2", Status.REMOVED, "gone")
-    assert three.removed == ["node-2 says: gone"]
+    assert three.removed == ["rejected by node-2: gone"]
     assert three.node.peer_linked("node-2", 2)
     assert three.node.status().refusal == ""
 

@@ -298,7 +298,7 @@ def test_a_full_disk_is_said_and_passes(monkeypatch: pytest.MonkeyPatch) -> None
     with monkeypatch.context() as patched:
         patched.setattr(MemoryIncoming, "write", refuse)
         ways.arrive(6)
-        assert "cannot be written" in ways.fetch.problem
+        assert "cannot write the snapshot" in ways.fetch.problem
     ways.run()
     assert ways.installed() == 7
     assert ways.fetch.problem == ""

@@ -136,13 +136,13 @@ def test_a_node_stops_where_its_cluster_goes_beyond_what_it_speaks(leader: Bench
         hear_status(leader, other, protocol=3)
     leader.node.raft.change(RaiseVersion(3))        # as by a leader of a later release
     leader.node.pump()
-    with pytest.raises(NewerVersion, match="a cluster that speaks version 3 of the protocol, and this node"):
+    with pytest.raises(NewerVersion, match="a cluster that uses protocol version 3, but this node"):
         acknowledge(leader)
 
 
 def test_nor_does_it_start_there() -> None:
     check_version_supported(Membership(version=2), 2, "data/node-1")
-    with pytest.raises(NewerVersion, match=r"^data/node-1 is of a cluster that speaks version 3 .* up to 2: start it"):
+    with pytest.raises(NewerVersion, match=r"^data/node-1 belongs to a cluster .* version 3, .* up to 2: start it"):
         check_version_supported(Membership(version=3), 2, "data/node-1")
 
 

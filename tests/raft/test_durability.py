@@ -52,11 +52,11 @@ def test_what_was_not_replaced_of_a_write_is_durable() -> None:
 
 def test_writes_end_in_their_order() -> None:
     raft = follower(1)
-    with pytest.raises(InvariantViolation, match="the write under way is None"):
+    with pytest.raises(InvariantViolation, match="the oldest pending write is None"):
         raft.persisted(1, 1)
     raft.step(append("a", 2, (1, 1), run_of(2, 2)))
     raft.take_ready()
-    with pytest.raises(InvariantViolation, match="the write under way is entry 2 of term 2"):
+    with pytest.raises(InvariantViolation, match="the oldest pending write is entry 2 of term 2"):
         raft.persisted(2, 3)
 
 

@@ -258,7 +258,7 @@ def test_5_2_few_elections_are_split(size: int) -> None:
 def test_5_2_two_leaders_of_one_term_stop_the_node() -> None:
     """Election Safety is what everything rests on: where it is broken, nothing may be believed any more."""
     member = in_role(LEADER)
-    with pytest.raises(AssertionError, match="c and a both lead term 1"):
+    with pytest.raises(AssertionError, match="c and a are both leaders in term 1"):
         member.hear_leader("c", 1)
 
 
@@ -267,7 +267,7 @@ def test_5_2_two_leaders_of_one_term_stop_the_node() -> None:
 
 @pytest.mark.parametrize(("heartbeat", "election"), [(0, 10), (10, 10), (11, 10), (-1, 10)])
 def test_5_6_a_heartbeat_is_shorter_than_an_election_timeout(heartbeat: int, election: int) -> None:
-    with pytest.raises(ValueError, match="shorter than an election timeout"):
+    with pytest.raises(ValueError, match="less than election_ticks"):
         RaftParameters("a", election_ticks=election, heartbeat_ticks=heartbeat)
 
 

@@ -87,10 +87,10 @@ def test_4_1_a_change_begins_only_after_an_entry_of_the_leader_s_term_is_committ
     member = Alone(1, 1, commit=2, pre_vote=False)
     member.lead()
     assert (member.raft.commit_index, member.raft.log.last_index) == (2, 3)
-    with pytest.raises(ChangeRefused, match="nothing of its term is committed yet"):
+    with pytest.raises(ChangeRefused, match="has not committed an entry in its term yet"):
         member.raft.change(Remove("c"))
     member.acknowledge("b", 2)
-    with pytest.raises(ChangeRefused, match="nothing of its term is committed yet"):
+    with pytest.raises(ChangeRefused, match="has not committed an entry in its term yet"):
         member.raft.change(Remove("c"))
     member.acknowledge("b", 3)
     assert member.raft.change(Remove("c")) == 4
@@ -116,7 +116,7 @@ def test_4_1_the_next_change_begins_only_when_the_one_before_is_committed(
     for number, expected in enumerate(entries):
         assert (member.raft.membership, member.raft.log.last_index) == (expected, first + number)
         member.act()
-        with pytest.raises(ChangeRefused, match="under way"):
+        with pytest.raises(ChangeRefused, match="in progress"):
             member.raft.change(Remove("b"))
         for peer in member.raft.peers:
             member.acknowledge(peer, first + number)
@@ -167,7 +167,7 @@ def test_4_1_a_founder_whom_the_cluster_does_not_know_waits_to_be_added() -> Non
     assert (member.raft.role, member.raft.membership, member.raft.peers) == (LEARNER, Membership(), ())
     assert member.tick(200) == []
     started = Alone(1)
-    with pytest.raises(AssertionError, match="a node with a log is a member"):
+    with pytest.raises(AssertionError, match="the log is not empty"):
         started.raft.discard_bootstrap_config()
 
 
@@ -215,7 +215,7 @@ def test_4_1_a_member_is_bound_to_the_disk_with_which_it_was_first_met() -> None
 
 @pytest.mark.parametrize("body", [b"{", b"[]", b"{}", b'{"members":[{}],"voters":[],"outgoing":[],"removed":[]}', b"7"])
 def test_4_1_an_entry_that_is_no_configuration_is_refused(body: bytes) -> None:
-    with pytest.raises(ValueError, match="not a membership"):
+    with pytest.raises(ValueError, match="invalid membership"):
         Membership.decode(body)
     assert (Membership.decode(b""), bool(Membership.decode(b""))) == (Membership(), False)
 

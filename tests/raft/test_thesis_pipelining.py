@@ -78,7 +78,7 @@ def test_10_2_1_what_is_applied_was_committed_and_once() -> None:
     member = leader()
     member.propose("x")
     for index in (0, 2):
-        with pytest.raises(InvariantViolation, match=f"applied {index}, before 1, committed 1"):
+        with pytest.raises(InvariantViolation, match=f"applied index {index} is out of range 1..1"):
             member.raft.applied(index)
 
 
@@ -101,7 +101,7 @@ def test_3_8_a_member_whose_disk_lacks_what_it_has_acknowledged_stops() -> None:
     member = Alone(1, 1, 1)
     member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=3, commit=3))
     assert member.raft.commit_index == 3
-    with pytest.raises(InvariantViolation, match="commit index 4 is behind the log's end 3"):
+    with pytest.raises(InvariantViolation, match="commit index 4 is after the last log index 3"):
         member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=4, commit=4))
 
 

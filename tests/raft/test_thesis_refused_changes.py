@@ -57,23 +57,23 @@ def well_known() -> Alone:
 @pytest.mark.parametrize(
     ("change", "why"),
     [
-        (Promote("x"), "there is no member 'x'"),
-        (Remove("x"), "there is no member 'x'"),
-        (UpdateAddress("x", raft="x:1"), "there is no member 'x'"),
-        (RecordDisk("x", 9), "there is no member 'x'"),
-        (AddMember(Member("")), "a member has an id"),
-        (AddMember(Member("b", "x:1", "x:2")), "there is a member 'b' already"),
-        (AddMember(Member("d", promote=True)), "there is a member 'd' already"),
-        (AddMember(Member("x", replaces="y")), "there is no voter 'y' to replace"),
-        (AddMember(Member("x", replaces="d")), "there is no voter 'd' to replace"),
-        (AddMember(Member("x", "b:1", "x:2")), "b has the address b:1 already"),
-        (AddMember(Member("x", "x:1", "d:2")), "d has the address d:2 already"),
-        (UpdateAddress("b", raft="c:1"), "c has the address c:1 already"),
-        (UpdateAddress("b", http="a:2"), "a has the address a:2 already"),
-        (Promote("b"), "b is a voter already"),
-        (RecordDisk("b", 9), "b is already known by its disk 0x2"),
-        (RecordDisk("b", 2), "b is already known by its disk 0x2"),
-        (RaiseVersion(1), "the cluster speaks version 1 of the protocol already"),
+        (Promote("x"), "member 'x' not found"),
+        (Remove("x"), "member 'x' not found"),
+        (UpdateAddress("x", raft="x:1"), "member 'x' not found"),
+        (RecordDisk("x", 9), "member 'x' not found"),
+        (AddMember(Member("")), "the member ID must not be empty"),
+        (AddMember(Member("b", "x:1", "x:2")), "member 'b' already exists"),
+        (AddMember(Member("d", promote=True)), "member 'd' already exists"),
+        (AddMember(Member("x", replaces="y")), "cannot replace 'y': it is not a voter"),
+        (AddMember(Member("x", replaces="d")), "cannot replace 'd': it is not a voter"),
+        (AddMember(Member("x", "b:1", "x:2")), "address b:1 is already used by b"),
+        (AddMember(Member("x", "x:1", "d:2")), "address d:2 is already used by d"),
+        (UpdateAddress("b", raft="c:1"), "address c:1 is already used by c"),
+        (UpdateAddress("b", http="a:2"), "address a:2 is already used by a"),
+        (Promote("b"), "b is already a voter"),
+        (RecordDisk("b", 9), "b already has disk ID 0x2"),
+        (RecordDisk("b", 2), "b already has disk ID 0x2"),
+        (RaiseVersion(1), "the cluster already uses protocol version 1"),
     ],
     ids=str,
 )
@@ -83,11 +83,11 @@ def test_4_1_a_change_that_makes_no_sense(change: Change, why: str) -> None:
 
 def test_4_1_the_only_voter_stays() -> None:
     member = leader("")
-    refused(member, Remove("a"), "a is the only voter")
+    refused(member, Remove("a"), "cannot remove a: it is the only voter")
     member.raft.change(AddMember(Member("b")))
     member.act()
     all_acknowledge(member)
-    refused(member, Remove("a"), "a is the only voter")
+    refused(member, Remove("a"), "cannot remove a: it is the only voter")
 
 
 def test_4_1_a_member_may_keep_its_own_address() -> None:
@@ -99,7 +99,7 @@ def test_4_1_a_member_may_keep_its_own_address() -> None:
 
 def test_4_1_there_are_not_more_members_than_the_limit() -> None:
     full = members(*(f"m{number:02}" for number in range(MAX_MEMBERS)))
-    with pytest.raises(ChangeRefused, match="at most 64 members"):
+    with pytest.raises(ChangeRefused, match="too many members: the limit is 64"):
         plan(full, AddMember(Member("x")))
     room = plan(full, Remove("m00")).final()
     assert len(plan(room, AddMember(Member("x"))).members) == MAX_MEMBERS
@@ -120,7 +120,7 @@ def test_4_1_of_former_members_the_newest_disks_are_remembered() -> None:
     ids=str,
 )
 def test_4_3_nothing_follows_from_a_joint_configuration_but_its_end(change: Change) -> None:
-    with pytest.raises(ChangeRefused, match="another change of members is under way"):
+    with pytest.raises(ChangeRefused, match="another membership change is in progress"):
         plan(voters("ab", "abc", learners="d"), change)
 
 
@@ -173,7 +173,7 @@ def test_4_1_not_before_the_leader_has_committed_an_entry_of_its_term(change: Ch
     member.disk.membership = voters("abc", learners="d")
     member.start()
     member.lead()
-    refused(member, change, "nothing of its term is committed yet")
+    refused(member, change, "has not committed an entry in its term yet")
 
 
 @each_change
@@ -182,12 +182,12 @@ def test_4_1_not_while_another_one_is_under_way(first: Change, change: Change) -
     member = with_learner()
     member.raft.change(first)
     member.act()
-    refused(member, change, "another change of members is under way")
+    refused(member, change, "another membership change is in progress")
     if member.raft.membership.outgoing:
         for peer in "bcd":
             member.acknowledge(peer, 3)
         assert member.raft.commit_index == 3
-        refused(member, change, "another change of members is under way")
+        refused(member, change, "another membership change is in progress")
 
 
 @each_change
@@ -205,19 +205,19 @@ def test_4_2_1_a_learner_that_lags_is_not_promoted() -> None:
     for index in (1, 2):
         member.acknowledge("b", index)
         member.acknowledge("c", index)
-    refused(member, Promote("d"), "d lags")                 # never heard from
+    refused(member, Promote("d"), "d is lagging")           # never heard from
     member.acknowledge("d", 0)
-    refused(member, Promote("d"), "d lags")                 # has nothing
+    refused(member, Promote("d"), "d is lagging")           # has nothing
     for _ in range(2):
         member.propose("x")
         for peer, index in (("b", member.raft.log.last_index), ("c", member.raft.log.last_index), ("d", 1)):
             member.acknowledge(peer, index)
         member.tick(member.raft.parameters.election_ticks)
-    refused(member, Promote("d"), "d lags")                 # has what was the log two election timeouts ago
+    refused(member, Promote("d"), "d is lagging")           # has what was the log two election timeouts ago
     member.acknowledge("d", 3)
     member.raft.unreachable("d")
     member.act()
-    refused(member, Promote("d"), "d lags")                 # has enough, and the link is broken
+    refused(member, Promote("d"), "d is lagging")           # has enough, and the link is broken
     member.acknowledge("d", 3)
     assert member.raft.change(Promote("d")) == 5
 
@@ -264,9 +264,9 @@ def test_4_2_a_refusal_says_who_is_there() -> None:
     member = leader("bcd", check_quorum=False)
     member.tick(30)
     member.hear(HEARTBEAT_REPLY, "b", 1)
-    refused(member, Remove("a"), "of the voters b, c, d only b can be reached")
+    refused(member, Remove("a"), "voters: b, c, d; reachable: b$")
     member.tick(30)
-    refused(member, Remove("a"), "of the voters b, c, d only nobody can be reached")
+    refused(member, Remove("a"), "voters: b, c, d; reachable: none")
 
 
 def test_4_2_1_a_promotion_that_is_refused_is_tried_again() -> None:

@@ -98,7 +98,7 @@ def test_5_3_a_log_that_has_the_snapshot_s_last_entry_keeps_what_follows_and_any
         member = Alone(*own, term=3, commit=commit)
         kept = index <= len(own) and own[index - 1] == term
         if index <= commit and not kept:
-            with pytest.raises(InvariantViolation, match="is not of this log"):
+            with pytest.raises(InvariantViolation, match="conflicts with committed entries"):
                 member.raft.restored(index, term, members(*"abc"), log_kept=False)
             continue
         restore(member, index, term)
@@ -117,12 +117,12 @@ def test_5_3_a_log_that_has_the_snapshot_s_last_entry_keeps_what_follows_and_any
 def test_5_3_a_snapshot_that_is_older_than_the_state_stops_the_node(index: int) -> None:
     member = Alone(1, 1, 1, commit=3)
     member.act()
-    with pytest.raises(InvariantViolation, match=f"a snapshot of entry {index} goes back from 3"):
+    with pytest.raises(InvariantViolation, match=f"snapshot index {index} is not after applied index 3"):
         member.raft.restored(index, 1, members(*"abc"), log_kept=True)
 
 
 def test_5_3_a_leader_restores_none() -> None:
-    with pytest.raises(InvariantViolation, match="a leader needs no snapshot"):
+    with pytest.raises(InvariantViolation, match="a leader cannot restore a snapshot"):
         leader().raft.restored(9, 1, members(*"abc"), log_kept=False)
 
 
@@ -156,7 +156,7 @@ def test_5_3_what_was_on_its_way_to_the_disk_of_a_discarded_log_makes_nothing_du
     assert (member.raft.log.durable_index, member.raft.log.last_index) == (5, 5)
     hasty = Alone(1)
     hasty.raft.step(Message(APPEND, "b", "a", 2, index=1, log_term=1, segments=[entry(2, 2)]))
-    with pytest.raises(InvariantViolation, match="never handed out"):
+    with pytest.raises(InvariantViolation, match="has entries to persist"):
         hasty.raft.restored(5, 3, members(*"abc"), log_kept=False)
 
 
@@ -286,7 +286,7 @@ def test_5_3_a_crash_after_the_snapshot_is_on_the_disk_and_before_anybody_was_to
 def test_5_3_a_store_that_is_not_within_the_log_stops_the_node() -> None:
     """Behind its beginning, or ahead of its end: then an installation was not completed, or a log was lost."""
     disk = Disk(HardState(1), log_of(1, 1, 1))
-    for base, applied, why in [(2, 1, "the log begins behind 2"), (0, 4, "has applied 4, the log ends at 3")]:
+    for base, applied, why in [(2, 1, "1 is before log base 2"), (0, 4, "4 is after the last log index 3")]:
         log = RaftLog(base, base and 1, disk.segments[base:], disk)
         with pytest.raises(InvariantViolation, match=why):
             Raft(RaftParameters("a"), disk.hard_state, log, random.Random(1), membership=members("a"), applied=applied)
