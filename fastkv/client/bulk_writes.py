@@ -131,7 +131,7 @@ class BulkWriter:
                     if left and self._stopped is None:      # others may have taken all meanwhile
                         part = left.take(permit.max_count)
                         batch = await self._sender.send(permit, part, on_outcome)
-                        tally.done += batch.done
+                        tally.done += batch.succeeded
                         tally.created += batch.created
                         tally.revision = max(tally.revision, batch.revision)
             except FastKVError as error:
