@@ -114,7 +114,7 @@ def test_incr_says_where_it_may_have_been_done(store: OneKey) -> None:
 
 
 def test_incr_says_what_to_do_about_what_is_no_number(store: OneKey) -> None:
-    store.error = NotANumber("the key holds something else")
+    store.error = NotANumber("the value is not a 64-bit integer")
     result = run("incr", "k")
     assert result.exit_code == 1
     assert "\nhint: " in result.stderr
