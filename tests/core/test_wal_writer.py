@@ -8,6 +8,7 @@ import select
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -208,6 +209,20 @@ def test_the_first_error_is_final(writer: WalWriter, file: int, tmp_path: Path) 
     assert writer.durable_ticket == 1
     assert read(file, 0, 4) == b"good"
     assert writer.wait(1, 0), "what was durable stays durable"
+
+
+def test_a_full_device_is_retried_at_intervals(writer: WalWriter) -> None:
+    def write_calls() -> int:
+        return int(Path("/proc/self/io").read_text().split("syscw:")[1].split()[0])
+
+    with open("/dev/full", "wb") as full:
+        started, before = time.monotonic(), write_calls()
+        writer.submit(full.fileno(), 0, b"x", b"", 0, 1)
+        writer.kick()
+        eventually(lambda: write_calls() >= before + 3 and writer.full, within_s=60, what="the writer to retry")
+        calls, intervals = write_calls() - before, (time.monotonic() - started) / 0.2
+        writer.close()
+    assert calls <= intervals + 20, "the writer spins"      # the margin is for the writes of other threads
 
 
 def test_a_full_device_is_waited_for_until_the_writer_is_closed(writer: WalWriter) -> None:

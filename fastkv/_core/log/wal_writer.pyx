@@ -65,7 +65,7 @@ cdef class WalWriter:
         pthread_mutex_init(&self.shared.lock, NULL)
         pthread_condattr_init(&attributes)
         pthread_condattr_setclock(&attributes, CLOCK_MONOTONIC)
-        pthread_cond_init(&self.shared.work, NULL)
+        pthread_cond_init(&self.shared.work, &attributes)
         pthread_cond_init(&self.shared.done, &attributes)
         pthread_condattr_destroy(&attributes)
         # The thread inherits this mask, which leaves signals to the interpreter's main thread.
