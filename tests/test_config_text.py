@@ -18,7 +18,7 @@ MILLISECONDS = Rule(int, "", "ms", minimum=0, maximum=10**9)
 SECONDS = Rule(int, "", "s", minimum=0, maximum=10**9)
 ITEMS = Rule(int, "", "items", minimum=0, maximum=10**9)
 TRUTH = Rule(bool, "")
-LEVEL = Rule(str, "", choices=("info", "read-index", "warning"), words={"warn": "warning"})
+LEVEL = Rule(str, "", choices=("info", "read-index", "warning"), aliases={"warn": "warning"})
 TEXT = Rule(str, "")
 
 
@@ -54,16 +54,16 @@ def test_a_text_means_what_its_setting_makes_of_it(rule: Rule, text: str, value:
 @pytest.mark.parametrize(
     ("rule", "text", "reason"),
     [
-        (BYTES, "64M", "as in 64MiB or 64MB"), (BYTES, "5s", "as in 64MiB"), (BYTES, "0.5B", "a whole number"),
-        (MILLISECONDS, "5:00", "as in 500ms or 5s"), (MILLISECONDS, "1,000", "a whole number"),
-        (SECONDS, "500ms", "a whole number"), (ITEMS, "5s", "a whole number"), (ITEMS, "1e3", "a whole number"),
-        (ITEMS, "٣", "a whole number"), (ITEMS, "0x", "a whole number"), (ITEMS, "0b12", "a whole number"),
-        (ITEMS, "9" * 100, "a whole number"), (TRUTH, "maybe", "true or false"), (LEVEL, "in", "one of info"),
+        (BYTES, "64M", "as in 64MiB or 64MB"), (BYTES, "5s", "as in 64MiB"), (BYTES, "0.5B", "an integer"),
+        (MILLISECONDS, "5:00", "as in 500ms or 5s"), (MILLISECONDS, "1,000", "an integer"),
+        (SECONDS, "500ms", "an integer"), (ITEMS, "5s", "an integer"), (ITEMS, "1e3", "an integer"),
+        (ITEMS, "٣", "an integer"), (ITEMS, "0x", "an integer"), (ITEMS, "0b12", "an integer"),
+        (ITEMS, "9" * 100, "an integer"), (TRUTH, "maybe", "true or false"), (LEVEL, "in", "one of info"),
         (TEXT, "“a”", "the quotation mark “"), (TEXT, "'a", "the quotation mark '"),
-        (TEXT, "a\rb", "control character"), (TEXT, " ", "not empty"), (TEXT, '""', "not empty"),
-        (Rule(str, "", read=read_path), "~nobody-of-that-name/x", "the home directory of nobody"),
-        (Rule(str, "", read=read_path), "$HOME/data", "has a variable in it"),
-        (Rule(str, "", read=read_path), "/srv/${NAME}", "has a variable in it"),
+        (TEXT, "a\rb", "control character"), (TEXT, " ", "non-empty"), (TEXT, '""', "non-empty"),
+        (Rule(str, "", read=read_path), "~nobody-of-that-name/x", "the home directory of an unknown user"),
+        (Rule(str, "", read=read_path), "$HOME/data", "contains a variable"),
+        (Rule(str, "", read=read_path), "/srv/${NAME}", "contains a variable"),
     ],
 )  # fmt: skip
 def test_what_is_ambiguous_or_meant_for_somebody_else_is_refused(rule: Rule, text: str, reason: str) -> None:
@@ -117,7 +117,8 @@ def test_data_in_a_directory_that_is_called_like_the_text_is_not_left_behind(
     monkeypatch.setenv("HOME", str(tmp_path / "mine"))
     monkeypatch.chdir(tmp_path)
     Path("~/d").mkdir(parents=True)
-    with pytest.raises(ConfigError, match=r"--data-dir: '~/d' means .*/mine/d, and there is a directory '~/d': move"):
+    message = r"--data-dir: '~/d' expands to .*/mine/d, but a directory named '~/d' exists: move"
+    with pytest.raises(ConfigError, match=message):
         load_config(None, {}, {"data_dir": "~/d"})
 
 
@@ -142,13 +143,13 @@ def test_a_file_in_unicode_is_read(tmp_path: Path, encoding: str, end: str) -> N
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        (NAMED.encode("cp1252"), ":2: the byte 0xfc is no text in UTF-8: save the file as UTF-8"),
-        ("raft:\n".encode("utf-16-le"), ":1: has the control character 0x00"),
+        (NAMED.encode("cp1252"), ":2: the byte 0xfc is not valid UTF-8: save the file as UTF-8"),
+        ("raft:\n".encode("utf-16-le"), ":1: contains the control character 0x00"),
         (b"raft:\n\theartbeat_timeout_ms: 20", ":2: not valid YAML: a tab indents the line: use spaces"),
-        ("cluster:\n  name:\u00a0shop\n  join: true".encode(), ":2: has a no-break space: replace it"),
+        ("cluster:\n  name:\u00a0shop\n  join: true".encode(), ":2: contains a no-break space: use a normal space"),
         (b"cluster:\n  data_dir: \xe2\x80\x9c/srv\xe2\x80\x9d", ":2: cluster.data_dir: '“/srv”' begins or ends"),
-        (b'cluster: {name: "a\\0b"}', ":1: cluster.name: 'a\\x00b' has a zero byte in it"),
-        (b'{"cluster": {"name": "\\ud83d"}}', ":1: cluster.name: has half a character in it"),
+        (b'cluster: {name: "a\\0b"}', ":1: cluster.name: 'a\\x00b' contains a NUL byte"),
+        (b'{"cluster": {"name": "\\ud83d"}}', ":1: cluster.name: contains an unpaired surrogate"),
     ],
 )
 def test_what_cannot_be_read_is_named_with_its_line(tmp_path: Path, content: bytes, reason: str) -> None:
@@ -179,7 +180,7 @@ def test_a_named_node_whose_file_is_empty_founds_no_cluster_of_its_own(tmp_path:
     assert load(tmp_path, "# later\n") == NodeConfig(), "a single node without a name is what it is without a file"
     data = tmp_path / "data"
     for content in ("", "# later\n", "raft:\n"):
-        with pytest.raises(ConfigError, match="node-2 would found a cluster of its own"):
+        with pytest.raises(ConfigError, match="node-2 would bootstrap a new cluster"):
             load(tmp_path, content, RAFT_NODE_ID="node-2", KV_DATA_DIR=str(data))
     assert load(tmp_path, "", RAFT_NODE_ID="node-2", KV_JOIN="yes").cluster.join
     (data / "node-2").mkdir(parents=True)

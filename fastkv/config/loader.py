@@ -145,10 +145,10 @@ def load_with_origins(
     if file_is_empty and "node_id" in overrides and not config.cluster.join and not os.path.exists(config.data_dir):
         # The file is probably truncated or not written yet: an explicit node ID suggests a multi-node cluster.
         raise ConfigError(
-            f"{file}: nothing is set here, so {node_id} would found a cluster of its own: name cluster.nodes, or start "
-            "a single node without a file"
+            f"{file}: the file has no settings, so {node_id} would bootstrap a new cluster: set cluster.nodes, or "
+            "start a single node without a file"
         )
-    origins.locations |= {FLAG_SETTINGS[key]: override.origin for key, override in overrides.items() if key in FLAG_SETTINGS}
+    origins.locations |= {FLAG_SETTINGS[key]: each.origin for key, each in overrides.items() if key in FLAG_SETTINGS}
     return config, origins
 
 
@@ -186,7 +186,7 @@ def _section(element: Element, origins: Origins) -> Any:
 
 def _value(element: Element, rule: Rule, origins: Origins) -> Any:
     if element.is_empty:
-        raise element.error(f"nothing is written here: must be {rule.allowed}")
+        raise element.error(f"the value is missing: must be {rule.allowed}")
     text = element.text()
     section, _, key = element.path.rpartition(".")
     if (section == "storage.postgres" or key == "engine") and not rule.secret and may_contain_password(key, text):
@@ -202,7 +202,9 @@ def _data_dir(text: str, read: str, location: str) -> Path:
     """Return the expanded path. Raise ConfigError if only the unexpanded `text` exists, because it may hold data."""
     path, literal = Path(read), Path(text)
     if path != literal and os.path.isdir(literal) and not os.path.exists(path):
-        raise ConfigError(f"{location}: {text!r} means {path}, and there is a directory {text!r}: move that one to {path}")
+        raise ConfigError(
+            f"{location}: {text!r} expands to {path}, but a directory named {text!r} exists: move it to {path}"
+        )
     return path
 
 
@@ -237,7 +239,7 @@ def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
     origins.record(element)
     for node_id, child in element.children():
         if not NODE_ID.fullmatch(node_id):
-            raise child.error(f"{node_id!r} is no name for a node: must be {NODE_ID_ALLOWED}")
+            raise child.error(f"{node_id!r} is not a valid node ID: must be {NODE_ID_ALLOWED}")
         origins.record(child)
         address = nodes[node_id] = _node_address(child, origins)
         for what in (address.raft, address.http):
@@ -245,7 +247,7 @@ def _nodes(element: Element, origins: Origins) -> dict[str, NodeAddress]:
                 raise child.error(f"{what} is already an address of {taken[what]}")
             taken[what] = node_id
     if not nodes:
-        raise element.error('at least one node is expected, as in `node-1: "localhost:9001"`')
+        raise element.error('at least one node is required, such as `node-1: "localhost:9001"`')
     return nodes
 
 
@@ -265,7 +267,7 @@ def _node_address(element: Element, origins: Origins) -> NodeAddress:
 def _default_http_address(raft: HostPort, element: Element) -> HostPort:
     if raft.port <= HTTP_PORT_OFFSET:
         raise element.error(
-            f"the HTTP port would be {raft.port} - {HTTP_PORT_OFFSET}; give it, as in "
+            f"the default HTTP port, {raft.port} - {HTTP_PORT_OFFSET}, is invalid; set it explicitly, as in "
             f'`{{raft: "{raft}", http: "{raft.host}:8081"}}`'
         )
     return HostPort(raft.host, raft.port - HTTP_PORT_OFFSET)
@@ -278,7 +280,7 @@ def _host_port(element: Element) -> HostPort:
     except ValueError as reason:
         raise element.error(f"{quote(text)} {reason}") from None
     if address is None:
-        raise element.error(f'{quote(text)} is not allowed: must be "host:port" with a port from 1 to 65535')
+        raise element.error(f'{quote(text)} is invalid: must be "host:port" with a port from 1 to 65535')
     return address
 
 
@@ -321,12 +323,12 @@ def _own_id(base: NodeConfig, given: Override | None, origins: Origins) -> str:
         if len(nodes) == 1:
             return next(iter(nodes))
         raise ConfigError(
-            f"{origins.location('cluster.nodes')}: the cluster has {len(nodes)} nodes, so this one has to know which it "
-            f"is: set RAFT_NODE_ID or --node-id to one of {', '.join(nodes)}"
+            f"{origins.location('cluster.nodes')}: the cluster has {len(nodes)} nodes, so a node ID is required: "
+            f"set RAFT_NODE_ID or --node-id to one of {', '.join(nodes)}"
         )
     node_id: str = given.checked(TEXT)
     if not NODE_ID.fullmatch(node_id):
-        raise ConfigError(f"{given.origin}: {node_id!r} is no name for a node: must be {NODE_ID_ALLOWED}")
+        raise ConfigError(f"{given.origin}: {node_id!r} is not a valid node ID: must be {NODE_ID_ALLOWED}")
     if "cluster.nodes" in origins and node_id not in nodes:
         raise ConfigError(f"{given.origin}: unknown node {node_id!r}{suggestion(node_id, nodes)}")
     return node_id
@@ -339,7 +341,7 @@ def _own_address(address: NodeAddress, overrides: Mapping[str, Override], explic
         if not explicit_http and "http_port" not in overrides:
             if raft.port <= HTTP_PORT_OFFSET:
                 origin = overrides["raft_port"].origin
-                raise ConfigError(f"{origin}: below {HTTP_PORT_OFFSET + 1}, give --http-port too")
+                raise ConfigError(f"{origin}: a port below {HTTP_PORT_OFFSET + 1} requires --http-port")
             http = http._replace(port=raft.port - HTTP_PORT_OFFSET)
     if "http_port" in overrides:
         http = http._replace(port=overrides["http_port"].checked(PORT))
@@ -391,4 +393,4 @@ def _own_storage(base: StorageSettings, environ: Mapping[str, str], origins: Ori
 def _own_logging(base: LoggingSettings, overrides: Mapping[str, Override]) -> LoggingSettings:
     given = {name: overrides.get(f"log_{name}") for name in ("level", "format")}
     known = rules(LoggingSettings)
-    return dataclasses.replace(base, **{name: override.checked(known[name]) for name, override in given.items() if override})
+    return dataclasses.replace(base, **{name: each.checked(known[name]) for name, each in given.items() if each})

@@ -57,16 +57,16 @@ def clean_text(text: str) -> str:
         text = text[1:-1].strip()
     for mark in (text[:1], text[-1:]):
         if mark and mark in QUOTES:
-            raise ValueError(f"begins or ends with the quotation mark {mark}: write it without, or in plain quotes")
+            raise ValueError(f"begins or ends with the quotation mark {mark}: remove it or use ASCII quotes")
     if any(unicodedata.category(character) == "Cc" for character in text):
-        raise ValueError("has a control character in it")
+        raise ValueError("contains a control character")
     return text
 
 
 def read_verbatim(text: str) -> str:
     """Return the text unchanged, for a name that is stored NUL-terminated in existing data directories."""
     if "\0" in text:
-        raise ValueError("has a zero byte in it")
+        raise ValueError("contains a NUL byte")
     return text
 
 
@@ -75,9 +75,9 @@ def read_path(text: str) -> str:
     text = clean_text(text)
     expanded = os.path.expanduser(text)
     if expanded.startswith("~"):
-        raise ValueError(f"is the home directory of nobody here; ./{text} is a name with a tilde")
+        raise ValueError(f"refers to the home directory of an unknown user; use ./{text} for a literal tilde")
     if _VARIABLE.search(text) and not os.path.exists(text):
-        raise ValueError("has a variable in it, and none is replaced here: write out what it stands for")
+        raise ValueError("contains a variable, and variables are not expanded: use the full path")
     return expanded
 
 
@@ -85,7 +85,7 @@ def read_host(text: str) -> str:
     """Parse a host name or an address; IPv6 may be in brackets. Raise ValueError for a bare port number."""
     text = clean_text(text)
     if text.isdigit():      # the resolver would treat it as an address: 9001 is 0.0.35.41
-        raise ValueError("is no host name or address; a port has a setting of its own")
+        raise ValueError("is not a valid host name or address; the port is a separate setting")
     return text[1:-1] if text.startswith("[") and text.endswith("]") else text
 
 
@@ -129,10 +129,10 @@ class Rule:
         if self.kind is int:
             unit = f" {self.unit}" if self.unit and self.unit not in UNPRINTED_UNITS else ""
             step = f", a multiple of {self.multiple}" if self.multiple > 1 else ""
-            return f"a whole number from {self.minimum} to {self.maximum}{unit}{step}"
+            return f"an integer from {self.minimum} to {self.maximum}{unit}{step}"
         if self.read is read_path:
             return "a path, or off" if "off" in self.aliases else "a path"
-        return "a text that is not empty"
+        return "a non-empty string"
 
     def check(self, value: object) -> Any:
         """Return the value if it is valid. Otherwise raise ValueError with `allowed` as the message."""
@@ -164,8 +164,8 @@ class Rule:
             return self.check(value)
         except ValueError as allowed:
             example = UNIT_FAMILIES[self.unit][2] if value is None and self.unit in UNIT_FAMILIES else ""
-            hint = f"; with a unit, write it as in {example}" if example else ""
-            raise ValueError(f"is not allowed: must be {allowed}{hint}") from None
+            hint = f"; to add a unit, write it as in {example}" if example else ""
+            raise ValueError(f"is invalid: must be {allowed}{hint}") from None
 
     def problem(self, text: str, reason: ValueError) -> str:
         """Describe why `parse` rejected a text, without any secret that the text may contain."""

@@ -57,26 +57,26 @@ class ClusterSettings:
         "fastkv",
         Rule(
             str,
-            "A node refuses nodes, clients and data directories that belong to another cluster.",
+            "The cluster name. A node rejects peers, clients and data directories that belong to another cluster.",
             read=read_verbatim,
         ),
     )
     bootstrap_id: str = setting(
         "node-1",
-        Rule(str, "The node that calls the first election of a new cluster at once. Default: the first node."),
+        Rule(str, "The node that starts a new cluster's first election immediately. Default: the first node."),
     )
     join: bool = setting(
         False,
         Rule(
             bool,
-            "Whether this node, while its data directory is empty, waits to be added to an existing cluster instead of "
-            "founding one with `cluster.nodes`. Also `--join`, `KV_JOIN`.",
+            "Whether a node with an empty data directory waits to be added to an existing cluster instead of "
+            "bootstrapping one from `cluster.nodes`. Also `--join`, `KV_JOIN`.",
         ),
     )
     protocol_version: int = integer(
         PROTOCOL_VERSION, "version", OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION,
-        "The newest version of the protocol that this node speaks. While one node is held at that of the former "
-        "release, the cluster speaks it, and can go back to that release ([upgrades](upgrades.md)). Also "
+        "The newest protocol version that this node uses. While any node is pinned to the previous release's version, "
+        "the cluster stays on it and can be rolled back to that release ([upgrades](upgrades.md)). Also "
         "`--protocol-version`, `KV_PROTOCOL_VERSION`.",
     )
     data_dir: Path = Path("data")
@@ -94,26 +94,29 @@ class ServerSettings:
         "127.0.0.1",
         Rule(
             str,
-            "The address to listen on; `0.0.0.0` is every IPv4 address of the machine, `::` every address. Default: "
-            "the host in the node's own address, 127.0.0.1 for localhost.",
+            "The address to listen on: `0.0.0.0` for all IPv4 addresses, `::` for all addresses. Default: the host of "
+            "the node's own address, or 127.0.0.1 for localhost.",
             read=read_host,
         ),
     )
     raft_port: int = integer(
         9001, "port", 1, 65_535,
-        "The port to listen on, if others reach the node by another one. Default: that of its address.",
+        "The binary protocol port to listen on, if it differs from the advertised port. Default: the port of the "
+        "node's address.",
     )
-    http_port: int = integer(8081, "port", 1, 65_535, "The same for HTTP.")
+    http_port: int = integer(
+        8081, "port", 1, 65_535, "The HTTP port to listen on, if it differs from the advertised port."
+    )
     redis_port: int = integer(
         0, "port", 0, 65_535,
-        "One more port for Redis clients, such as 6379, which the raw-TCP port serves as well. 0: none.",
+        "An additional port for Redis clients, such as 6379. The binary protocol port also serves them. 0: none.",
     )
     redis_reads: str = setting(
         "linearizable",
         Rule(
             str,
-            "How Redis clients read until they say READONLY or READWRITE. A stale read is answered from what this "
-            "node has, and may miss what other connections have written.",
+            "The read consistency of Redis clients until they send READONLY or READWRITE. A stale read is served from "
+            "this node's state and may miss writes from other connections.",
             choices=("linearizable", "stale"),
         ),
     )
@@ -125,45 +128,48 @@ class RaftSettings:
 
     election_timeout_ms: int = integer(
         100, "ms", 15, 600_000,
-        "How long a follower waits for a leader before it calls an election; each wait is drawn from one to two times "
-        "this. At least 3 × heartbeat_timeout_ms.",
+        "How long a follower waits for a leader before it starts an election. Each wait is randomized between one and "
+        "two times this value. At least 3 × heartbeat_timeout_ms.",
     )
-    heartbeat_timeout_ms: int = integer(25, "ms", 5, 200_000, "How often a leader tells its followers that it is there.")
-    max_append_bytes: int = integer(1 * MIB, "bytes", 4 * KIB, 8 * MIB, "The most that one message carries.")
-    max_append_entries: int = integer(16_384, "entries", 1, 1_000_000, "The most entries that one message carries.")
+    heartbeat_timeout_ms: int = integer(25, "ms", 5, 200_000, "The interval between the leader's heartbeats.")
+    max_append_bytes: int = integer(
+        1 * MIB, "bytes", 4 * KIB, 8 * MIB, "The maximum size of the entries in one message."
+    )
+    max_append_entries: int = integer(16_384, "entries", 1, 1_000_000, "The maximum number of entries in one message.")
     max_inflight_bytes: int = integer(
-        8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The most that is on its way to one follower before the leader waits."
+        8 * MIB, "bytes", 4 * KIB, 1 * GIB, "The maximum data in flight to one follower before the leader waits."
     )
     max_uncommitted_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 4 * GIB,
-        "The most that waits to be committed. Beyond it, writes are refused as OVERLOADED.",
+        "The maximum size of uncommitted entries. Beyond it, writes are rejected as OVERLOADED.",
     )
     log_memory_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 16 * GIB,
-        "Log entries kept in memory for followers that lag; older ones are read from disk.",
+        "The amount of log kept in memory for lagging followers. Older entries are read from disk.",
     )
     snapshot_log_bytes: int = integer(
         256 * MIB, "bytes", 64 * KIB, 1024 * GIB,
-        "Log kept on disk for members that lag; one that needs older entries is sent a snapshot instead. Until it has "
-        "caught up, more is kept: four times this, or twice the size of the store.",
+        "The amount of log kept on disk for lagging members. A member that needs older entries receives a snapshot "
+        "instead. Until it has caught up, more is kept: four times this value, or twice the size of the store.",
     )
     snapshot_chunk_bytes: int = integer(
-        256 * KIB, "bytes", 4 * KIB, 8 * MIB, "How much of a snapshot one message carries."
+        256 * KIB, "bytes", 4 * KIB, 8 * MIB, "The amount of snapshot data in one message."
     )
     snapshot_window_bytes: int = integer(
-        2 * MIB, "bytes", 4 * KIB, 256 * MIB, "How much of a snapshot may be on its way to a node that fetches one."
+        2 * MIB, "bytes", 4 * KIB, 256 * MIB, "The maximum snapshot data in flight to a node that is fetching one."
     )
     snapshot_timeout_ms: int = integer(
-        1000, "ms", 10, 600_000, "A node that fetches a snapshot asks another member after so long without an answer."
+        1000, "ms", 10, 600_000,
+        "How long a node that is fetching a snapshot waits for a response before it tries another member.",
     )
     reads: str = setting(
         "read-index",
         Rule(
             str,
-            "How linearizable reads are confirmed: by a round of messages, or by the leader's lease, which saves "
-            "each read on the leader that round trip. The round assumes nothing. The lease needs "
-            "clocks that run at rates within 10 % of each other and never stand still, so it is not for virtual "
-            "machines that are paused or migrated while they run.",
+            "How linearizable reads are confirmed: by a round of messages (ReadIndex), or by the leader lease, which "
+            "saves that round trip for reads on the leader. ReadIndex makes no assumptions about clocks. The lease "
+            "requires clock rates within 10 % of each other and clocks that never pause, so do not use it on virtual "
+            "machines that are paused or live-migrated.",
             choices=("read-index", "lease"),
         ),
     )
@@ -171,8 +177,9 @@ class RaftSettings:
         True,
         Rule(
             bool,
-            "Under load, a follower that the majority does not need gets its entries together, five times in a "
-            "heartbeat. That saves work and syncs; if another node stalls, requests wait so long for it to step in.",
+            "Whether, under load, a follower that the majority does not need receives its entries in batches, five "
+            "times per heartbeat interval. This saves CPU and disk syncs. If another node stalls, requests wait until "
+            "the next batch.",
         ),
     )
 
@@ -186,26 +193,34 @@ class RaftSettings:
 class PostgresSettings:
     """The PostgreSQL connection, for `storage.engine: postgres`."""
 
-    host: str = setting("localhost", Rule(str, "The server: a name, an address, or the directory of its socket."))
+    host: str = setting("localhost", Rule(str, "The server's host name, address or socket directory."))
     port: int = integer(5432, "port", 1, 65_535, "The server's port.")
-    database: str = setting("fastkv", Rule(str, "The database. It has to exist, with the encoding UTF8."))
-    user: str = setting("fastkv", Rule(str, "The role to log in as. It may make schemas in the database."))
+    database: str = setting("fastkv", Rule(str, "The database. It must exist and have the encoding UTF8."))
+    user: str = setting(
+        "fastkv",
+        Rule(str, "The role to log in as. It must be allowed to create schemas in the database."),
+    )
     password_file: str = optional_path(
-        "A file with the role's password. `off`: `KV_DB_PASSWORD`, or what libpq knows, such as `~/.pgpass`.",
+        "A file that contains the role's password. `off`: use `KV_DB_PASSWORD` or libpq's sources, such as "
+        "`~/.pgpass`.",
         secret=True,
     )
     ssl_mode: str = setting(
         AUTO,
         Rule(
             str,
-            "Whether the connection is encrypted, and the server's certificate checked. `auto`: as `PGSSLMODE` or "
+            "Whether the connection is encrypted and the server's certificate is verified. `auto`: as `PGSSLMODE` or "
             "libpq's other settings specify, otherwise `prefer`.",
             choices=(AUTO, "disable", "allow", "prefer", "require", "verify-ca", "verify-full"),
         ),
     )
     schema: str = setting(
         AUTO,
-        Rule(str, "The schema that this node has for itself. `auto`: its id, with `_` for all but letters and digits."),
+        Rule(
+            str,
+            "The schema that this node uses exclusively. `auto`: the node ID, with every character other than letters "
+            "and digits replaced by `_`.",
+        ),
     )
     password: str = field(default="", repr=False)
     """From `KV_DB_PASSWORD`. It cannot be set in the file and is never displayed."""
@@ -228,40 +243,42 @@ class StorageSettings:
         "lmdb",
         Rule(
             str,
-            "Where checkpoints go: into LMDB's file in the data directory, or into PostgreSQL as well, first "
-            "([PostgreSQL](postgres.md)).",
+            "Where checkpoints are written: to the LMDB file in the data directory, or first to PostgreSQL and then to "
+            "that file ([PostgreSQL](postgres.md)).",
             choices=("lmdb", "postgres"),
             aliases={"postgresql": "postgres"},
         ),
     )
     segment_bytes: int = integer(
-        64 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "Size of one file of the write-ahead log; a multiple of 4096.",
-        multiple=4096,
+        64 * MIB, "bytes", 64 * KIB, 1 * GIB, "The size of one write-ahead log file; a multiple of 4096.", multiple=4096
     )
     memtable_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 4 * GIB,
-        "A checkpoint begins when this much has changed since the last one. A store of several million keys gets up to "
-        "as much for each half a million, up to a 20th of the memory.",
+        "A checkpoint starts when this much data has changed since the last one. For a store with several million "
+        "keys, the threshold grows to at most this value per 500,000 keys, capped at 1/20 of memory.",
     )
     cache_bytes: int = integer(
         0, "bytes", 0, 64 * GIB,
-        "The most memory for copies of the store's records, which spare the node a search in the store's file. 0: an "
-        "eighth of the memory; less than 32 KiB: none.",
+        "The maximum memory for the record cache, which avoids lookups in the store file. 0: one eighth of memory; "
+        "less than 32 KiB: no cache.",
     )
-    checkpoint_age_s: int = integer(30, "s", 1, 86_400, "A checkpoint begins when the oldest change is this old.")
+    checkpoint_age_s: int = integer(
+        30, "s", 1, 86_400, "A checkpoint starts when the oldest change in the memtable is this old."
+    )
     checkpoint_wal_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 64 * GIB,
-        "A checkpoint begins when this much log would have to be replayed, or as much as the memtable may have.",
+        "A checkpoint starts when a restart would replay this much log, or the memtable's size limit if that is "
+        "larger.",
     )
     lmdb_map_bytes: int = integer(
         64 * GIB, "bytes", 16 * MIB, 16_384 * GIB,
-        "Address space for LMDB's file, neither memory nor disk. A store that outgrows it is given twice as much.",
+        "The address space reserved for the LMDB file; it uses neither memory nor disk. It doubles when the store "
+        "outgrows it.",
     )
     verify_bytes: int = integer(
         256 * MIB, "bytes", 0, 16_384 * GIB,
-        "How large the content of a store may be for a start to compare all of it with its hash. Of a larger store, a "
-        "start checks only the pages of the trees; `fastkv check` reads all.",
+        "The largest store whose entire content is verified against its hash at startup. For a larger store, startup "
+        "checks only the tree pages; `fastkv check` reads everything.",
     )
     postgres: PostgresSettings = field(default_factory=PostgresSettings)
 
@@ -270,63 +287,74 @@ class StorageSettings:
 class Limits:
     """Resource limits per request, per client and per node."""
 
-    value_bytes: int = integer(1 * MIB, "bytes", 1, 16 * MIB, "The longest value.")
-    client_frame_bytes: int = integer(4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The longest frame that a client may send.")
+    value_bytes: int = integer(1 * MIB, "bytes", 1, 16 * MIB, "The maximum size of a value.")
+    client_frame_bytes: int = integer(
+        4 * MIB, "bytes", 64 * KIB, 64 * MIB, "The maximum size of a frame from a client."
+    )
     peer_frame_bytes: int = integer(
         64 * MIB, "bytes", 1 * MIB, 256 * MIB,
-        "The longest frame that another node may send, and the most that waits to be sent to it.",
+        "The maximum size of a frame from another node, and of the data queued for that node.",
     )
-    hello_bytes: int = integer(4096, "bytes", 512, 64 * KIB, "The longest frame before a connection has said who it is.")
-    http_body_bytes: int = integer(8 * MIB, "bytes", 1 * KIB, 256 * MIB, "The longest body of an HTTP request.")
-    connections: int = integer(16_384, "connections", 8, 1_000_000, "Connections at a time, on each of the two ports.")
+    hello_bytes: int = integer(
+        4096, "bytes", 512, 64 * KIB, "The maximum size of a frame before the handshake is complete."
+    )
+    http_body_bytes: int = integer(8 * MIB, "bytes", 1 * KIB, 256 * MIB, "The maximum size of an HTTP request body.")
+    connections: int = integer(
+        16_384, "connections", 8, 1_000_000, "The maximum number of open connections on each of the two ports."
+    )
     output_bytes: int = integer(
         8 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "Replies that may wait for a client that does not read them. Beyond it, the node executes none of its "
-        "requests, and closes the connection after 30 s without progress.",
+        "The maximum size of replies buffered for a client that is not reading. Beyond it, the node stops executing "
+        "the client's requests, and closes the connection after 30 s without progress.",
     )
     request_timeout_ms: int = integer(
-        5000, "ms", 100, 600_000, "A write without a result by then is answered OUTCOME_UNKNOWN, a read TIMEOUT."
+        5000, "ms", 100, 600_000,
+        "The request timeout. After it, a write fails with OUTCOME_UNKNOWN and a read with TIMEOUT.",
     )
     leader_wait_ms: int = integer(
         1000, "ms", 0, 600_000,
-        "How long a request waits for a leader before it is answered NO_LEADER. A write waits half as long for a store "
-        "that is behind, and is then answered OVERLOADED.",
+        "How long a request waits for a leader before it fails with NO_LEADER. A write waits half as long for a "
+        "lagging store, and then fails with OVERLOADED.",
     )
-    scan_page_items: int = integer(1000, "items", 1, 100_000, "The most items on one page of a scan.")
-    scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The most bytes on one page of a scan.")
-    snapshots: int = integer(64, "snapshots", 1, 10_000, "States that open scans may show at a time; scans share them.")
-    snapshot_ttl_s: int = integer(30, "s", 1, 3600, "A scan whose next page is not asked for in this time is closed.")
+    scan_page_items: int = integer(1000, "items", 1, 100_000, "The maximum number of items in one page of a scan.")
+    scan_page_bytes: int = integer(1 * MIB, "bytes", 1 * KIB, 32 * MIB, "The maximum size of one page of a scan.")
+    snapshots: int = integer(
+        64, "snapshots", 1, 10_000, "The maximum number of views that open scans may hold. Scans share views."
+    )
+    snapshot_ttl_s: int = integer(
+        30, "s", 1, 3600, "A scan is closed if its next page is not requested within this time."
+    )
     user_requests_per_s: int = integer(
         0, "requests", 0, 1_000_000,
-        "How much a user may ask of this node in a second, where users [sign in](security.md#sign-in). More is refused "
-        "as OVERLOADED. 0: no limit.",
+        "The rate limit per user on this node, if [authentication](security.md#sign-in) is enabled. Further requests "
+        "are rejected as OVERLOADED. 0: no limit.",
     )
     user_requests_in_flight: int = integer(
         0, "requests", 0, 1_000_000,
-        "How many requests of a user this node may have to answer at a time, watches not counted. More is refused as "
-        "OVERLOADED. 0: no limit.",
+        "The maximum number of requests in flight per user on this node, excluding watches. Further requests are "
+        "rejected as OVERLOADED. 0: no limit.",
     )
     address_requests_per_s: int = integer(
         0, "requests", 0, 1_000_000,
-        "As `user_requests_per_s`, for all clients at one address, whoever they are. The first 64 bits of IPv6 count "
-        "as one address. Clients behind a balancer have its address.",
+        "Like `user_requests_per_s`, but per client address. An IPv6 /64 counts as one address. Clients behind a load "
+        "balancer share its address.",
     )
     address_requests_in_flight: int = integer(
-        0, "requests", 0, 1_000_000, "As `user_requests_in_flight`, for all clients at one address."
+        0, "requests", 0, 1_000_000, "Like `user_requests_in_flight`, but per client address."
     )
     sessions: int = integer(
         4096, "sessions", 1, 65_536,
-        "Sessions that clients may have open; the one unused longest makes room. Each takes up to 16 KiB.",
+        "The maximum number of client sessions. The least recently used one is evicted. Each uses up to 16 KiB.",
     )
-    watches: int = integer(16_384, "watches", 0, 1_000_000, "Watches that a node may have at a time.")
+    watches: int = integer(16_384, "watches", 0, 1_000_000, "The maximum number of watches on one node.")
     watch_bytes: int = integer(
         1 * MIB, "bytes", 4 * KIB, 1 * GIB,
-        "Changes that may wait for a watcher that does not read them. Beyond it, its watch ends.",
+        "The maximum size of changes buffered for a watcher that is not reading. Beyond it, the watch is cancelled.",
     )
     pipeline_bytes: int = integer(
         64 * MIB, "bytes", 64 * KIB, 1 * GIB,
-        "Commands of a Redis client that may wait to be executed. If a client sends more without reading its replies, "
-        "the waiting commands [fail](redis.md#pipelines).",
+        "The maximum size of a Redis client's queued commands. If a client sends more without reading its replies, the "
+        "queued commands [fail](redis.md#pipelines).",
     )
 
 
@@ -334,8 +362,10 @@ class Limits:
 class HistorySettings:
     """The in-memory history of changes, used for historical reads and for watches from a past revision."""
 
-    bytes: int = integer(64 * MIB, "bytes", 0, 64 * GIB, "How many bytes of changes are kept, former values included.")
-    age_s: int = integer(600, "s", 1, 86_400 * 30, "How long a change is kept, if there is room.")
+    bytes: int = integer(64 * MIB, "bytes", 0, 64 * GIB, "The maximum size of the history, including previous values.")
+    age_s: int = integer(
+        600, "s", 1, 86_400 * 30, "How long a change is kept, unless `history.bytes` is reached first."
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -346,13 +376,14 @@ class LoggingSettings:
         "info",
         Rule(
             str,
-            "The least important line that is logged.",
+            "The lowest level that is logged.",
             choices=("debug", "info", "warning", "error"),
             aliases={"warn": "warning"},
         ),
     )
     format: str = setting(
-        "console", Rule(str, "For a person, or one JSON object a line.", choices=("console", "json"))
+        "console",
+        Rule(str, "Human-readable lines, or one JSON object per line.", choices=("console", "json")),
     )
 
 
@@ -364,8 +395,8 @@ class SecuritySettings:
         False,
         Rule(
             bool,
-            "Must be true to listen beyond this machine, unless every connection is encrypted and every client signs "
-            "in (`auth.enabled`) or has a certificate (`tls.verify_clients`).",
+            "Must be true to listen on a non-loopback address, unless TLS is required and every client authenticates "
+            "(`auth.enabled`) or presents a certificate (`tls.verify_clients`).",
         ),
     )
 
@@ -374,29 +405,27 @@ class SecuritySettings:
 class PeerTlsSettings:
     """Certificates for connections between nodes, if they differ from those for clients."""
 
-    cert: str = optional_path("This node's certificate for other nodes. `off`: that of `tls`.")
-    key: str = optional_path("Its key. `off`: in the same file.", secret=True)
-    ca: str = optional_path("Who signs the certificates of nodes. `off`: `tls.ca`.")
+    cert: str = optional_path("This node's certificate for connections between nodes. `off`: use `tls.cert`.")
+    key: str = optional_path("The private key of `tls.peers.cert`. `off`: it is in the certificate file.", secret=True)
+    ca: str = optional_path("The CA bundle that verifies node certificates. `off`: use `tls.ca`.")
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
     """TLS encryption and certificate verification."""
 
-    cert: str = optional_path("This node's certificate, in PEM, with those between it and the authority. `off`: no TLS.")
-    key: str = optional_path("The certificate's key. `off`: it is in the same file.", secret=True)
-    ca: str = optional_path("Who signs the certificates of nodes and clients. A cluster of several nodes needs it.")
+    cert: str = optional_path("This node's PEM certificate, followed by any intermediate certificates. `off`: no TLS.")
+    key: str = optional_path("The private key of `tls.cert`. `off`: it is in the certificate file.", secret=True)
+    ca: str = optional_path(
+        "The CA bundle that verifies node and client certificates. A multi-node cluster requires it."
+    )
     required: bool = setting(
         True,
-        Rule(
-            bool,
-            "Whether connections in clear text are refused. `false` is for the time in which a running cluster is "
-            "changed over.",
-        ),
+        Rule(bool, "Whether plaintext connections are rejected. Use `false` while migrating a running cluster to TLS."),
     )
     verify_clients: bool = setting(
         False,
-        Rule(bool, "Whether clients need a certificate that `tls.ca` has signed. Health checks need none."),
+        Rule(bool, "Whether clients must present a certificate signed by `tls.ca`. Health checks are exempt."),
     )
     peers: PeerTlsSettings = field(default_factory=PeerTlsSettings)
 
@@ -417,10 +446,10 @@ class AuthSettings:
 
     enabled: bool = setting(
         False,
-        Rule(bool, "Whether clients have to say who they are, and may do only what their [roles](security.md) allow."),
+        Rule(bool, "Whether clients must authenticate and are limited to what their [roles](security.md) allow."),
     )
     admin_file: str = optional_path(
-        "A file with the first user, as `NAME:PASSWORD`. A cluster that has no users yet makes them its administrator.",
+        "A file that contains `NAME:PASSWORD`. A cluster with no users creates this user as its administrator.",
         secret=True,
     )
 
@@ -433,7 +462,8 @@ class TracingSettings:
         False,
         Rule(
             bool,
-            "Spans of requests go to the OpenTelemetry collector that OTEL_* variables name. Needs fastkv-raft[otel].",
+            "Whether request spans are sent to the OpenTelemetry collector set by the OTEL_* variables. Requires "
+            "fastkv-raft[otel].",
         ),
     )
 
@@ -442,13 +472,13 @@ class TracingSettings:
 class ConsoleSettings:
     """The web console at `/console`."""
 
-    enabled: bool = setting(True, Rule(bool, "Whether there is a console at `/console`."))
+    enabled: bool = setting(True, Rule(bool, "Whether the web console is served at `/console`."))
     writes: bool = setting(
         False,
         Rule(
             bool,
-            "Whether the console offers to edit, create and delete keys. If not, everybody who reaches the port can "
-            "still write by `/kv`.",
+            "Whether the console can create, edit and delete keys. This setting does not restrict writes through "
+            "`/kv`.",
         ),
     )
 
@@ -458,16 +488,16 @@ class BackupSettings:
     """Log archiving for point-in-time restore, and the backup rate limit."""
 
     archive_dir: str = optional_path(
-        "The directory, best on another disk, to which this node copies its log. With it and a backup, any state "
-        "since the backup can be restored. Each node has its own part of it. `off`: no archive."
+        "The directory, preferably on another disk, to which this node archives its log. With the archive and a "
+        "backup, any state since the backup can be restored. Each node uses its own subdirectory. `off`: no archive.",
     )
     archive_interval_s: int = integer(
-        10, "s", 1, 3600, "How often the log is archived. The writes of that time may be missing after a loss."
+        10, "s", 1, 3600,
+        "How often the log is archived. After a data loss, the writes of the last interval may be missing.",
     )
     max_bytes_per_s: int = integer(
-        152 * MIB, "bytes", 1 * MIB, 64 * GIB,
-        "How fast this node sends backups in a second, all of them together.",
-    )  # fmt: skip
+        152 * MIB, "bytes", 1 * MIB, 64 * GIB, "The total rate at which this node sends backups, in bytes per second."
+    )
 
 
 @dataclass(frozen=True, slots=True)

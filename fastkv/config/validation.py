@@ -50,7 +50,7 @@ def validate_config(config: NodeConfig, origins: Origins) -> None:
     if limits.client_frame_bytes < min_client_bytes:
         _raise_invalid(
             origins, "limits.client_frame_bytes", limits.client_frame_bytes,
-            f"at least limits.value_bytes and {FRAME_SLACK_BYTES} more, which is {min_client_bytes}",
+            f"at least limits.value_bytes + {FRAME_SLACK_BYTES}, which is {min_client_bytes}",
             also="limits.value_bytes",
         )
     if limits.http_body_bytes < limits.value_bytes:
@@ -67,14 +67,14 @@ def validate_config(config: NodeConfig, origins: Origins) -> None:
         if value < min_batch_bytes:
             _raise_invalid(
                 origins, path, value,
-                f"at least {APPENDS_PER_ITERATION} x raft.max_append_bytes, limits.value_bytes and {FRAME_SLACK_BYTES} "
-                f"more, which is {min_batch_bytes}",
+                f"at least {APPENDS_PER_ITERATION} x raft.max_append_bytes + limits.value_bytes + "
+                f"{FRAME_SLACK_BYTES}, which is {min_batch_bytes}",
                 also="raft.max_append_bytes",
             )
     _check_tls(config, origins)
     if config.auth.enabled and len(config.cluster.nodes) > 1 and not config.tls.enabled:
         raise ConfigError(
-            f"{origins.location('auth.enabled')}: auth.enabled needs tls.cert, or clients could speak as other nodes"
+            f"{origins.location('auth.enabled')}: auth.enabled requires tls.cert, or clients could impersonate nodes"
         )
     _check_listen_address(config, origins)
 
@@ -87,21 +87,21 @@ def _check_tls(config: NodeConfig, origins: Origins) -> None:
             "tls.peers.cert": tls.peers.cert != OFF, "tls.peers.ca": tls.peers.ca != OFF,
         }  # fmt: skip
         if setting := next((path for path, is_given in given.items() if is_given), None):
-            raise ConfigError(f"{origins.location(setting)}: {setting} needs tls.cert, this node's certificate")
+            raise ConfigError(f"{origins.location(setting)}: {setting} requires tls.cert, this node's certificate")
     elif tls.ca == OFF and tls.verify_clients:
-        raise ConfigError(f"{origins.location('tls.verify_clients')}: tls.verify_clients needs tls.ca, who signs them")
+        raise ConfigError(f"{origins.location('tls.verify_clients')}: tls.verify_clients requires tls.ca")
     elif tls.ca == OFF and tls.peers.ca == OFF and len(config.cluster.nodes) > 1:
-        raise ConfigError(f"{origins.location('tls.cert')}: the nodes need tls.ca to know each other's certificates")
+        raise ConfigError(f"{origins.location('tls.cert')}: tls.ca is required to verify other nodes' certificates")
 
 
 def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
     host = config.server.host
     server = config.server
     if server.raft_port == server.http_port:
-        raise ConfigError(f"the raw-TCP and the HTTP port of {config.node_id} are both {server.raft_port}")
+        raise ConfigError(f"the binary and HTTP ports of {config.node_id} are both {server.raft_port}")
     if server.redis_port in (server.raft_port, server.http_port):
         location = origins.location("server.redis_port")
-        raise ConfigError(f"{location}: {config.node_id} serves something else on port {server.redis_port}")
+        raise ConfigError(f"{location}: server.redis_port: {config.node_id} already uses port {server.redis_port}")
     if not is_loopback(host) and not config.security.insecure and not (
         config.tls.enforced and (config.tls.verify_clients or config.auth.enabled)
     ):
@@ -109,8 +109,8 @@ def _check_listen_address(config: NodeConfig, origins: Origins) -> None:
         if location == "default":
             location = origins.location("cluster.nodes")
         raise ConfigError(
-            f"{location}: server.host: {quote(host)} can be reached from other machines: set tls.cert, and let clients "
-            "say who they are, with auth.enabled or tls.verify_clients; or listen on 127.0.0.1; or set "
+            f"{location}: server.host: {quote(host)} can be reached from other machines: set tls.cert and "
+            "authenticate clients with auth.enabled or tls.verify_clients; or listen on 127.0.0.1; or set "
             "security.insecure: true in the configuration file"
         )
 
@@ -139,4 +139,4 @@ def _raise_invalid(origins: Origins, path: str, value: int, allowed: str, *, als
     location = origins.location(path)
     if location == "default":
         location = origins.location(also)
-    raise ConfigError(f"{location}: {path}: {value} is not allowed: must be {allowed}")
+    raise ConfigError(f"{location}: {path}: {value} is invalid: must be {allowed}")

@@ -61,17 +61,18 @@ class Element:
     @property
     def is_empty(self) -> bool:
         """Whether the value is null, as it is for a key whose children are all commented out."""
-        return isinstance(self._node, yaml.ScalarNode) and self._node.value in NULL_SPELLINGS and self._node.style is None
+        node = self._node
+        return isinstance(node, yaml.ScalarNode) and node.value in NULL_SPELLINGS and node.style is None
 
     def text(self) -> str:
         """Return the scalar value as written. Raise ConfigError for a list or a mapping."""
         if not isinstance(self._node, yaml.ScalarNode):
-            raise self.error("a list or a mapping stands where one value is expected")
+            raise self.error("expected a single value, not a list or a mapping")
         try:
             # Join surrogate pairs: JSON writes a character above U+FFFF as two escapes.
             return str(self._node.value).encode("utf-16", "surrogatepass").decode("utf-16")
         except UnicodeError:
-            raise self.error("has half a character in it: a \\u escape without its second part") from None
+            raise self.error("contains an unpaired surrogate: a \\u escape without its second half") from None
 
     def content(self) -> Any:
         """Return the subtree as dictionaries, lists and strings."""
@@ -86,7 +87,7 @@ class Element:
         if self.is_empty:
             return
         if not isinstance(self._node, yaml.MappingNode):
-            raise self.error("a mapping is expected: lines of `key: value`, indented")
+            raise self.error("expected a mapping: indented `key: value` lines")
         seen: dict[str, str] = {}
         for key_node, value_node in self._node.value:
             if not isinstance(key_node, yaml.ScalarNode):
@@ -95,7 +96,7 @@ class Element:
             path = f"{self.path}.{_without_value(key)}" if self.path else _without_value(key)
             child = Element(value_node, self.file, path, key_node.start_mark.line + 1)
             if key in seen:
-                raise child.error(f"stands here for a second time, first at {seen[key]}")
+                raise child.error(f"duplicate key, first defined at {seen[key]}")
             seen[key] = child.location
             yield key, child
 
@@ -117,7 +118,7 @@ def suggestion(word: str, known: Iterable[str]) -> str:
     names = list(known)
     close = difflib.get_close_matches(word, names, n=1)
     meant = f"; did you mean {close[0]!r}?" if close else ";"
-    return f"{meant} allowed are {', '.join(names)}"
+    return f"{meant} allowed: {', '.join(names)}"
 
 
 def read_document(path: Path) -> Element | None:
@@ -127,14 +128,14 @@ def read_document(path: Path) -> Element | None:
     except OSError as error:
         raise ConfigError(f"cannot read the configuration {path}: {error.strerror}") from None
     if len(data) > FILE_LIMIT_BYTES:
-        raise ConfigError(f"{path}: {len(data)} bytes is no configuration; at most {FILE_LIMIT_BYTES} are read")
+        raise ConfigError(f"{path}: configuration file too large: {len(data)} bytes, the limit is {FILE_LIMIT_BYTES}")
     text = _decoded(path, data)
     try:
         root = yaml.compose(text, Loader=_Loader)
     except yaml.MarkedYAMLError as error:
         if NO_BREAK_SPACE in text:      # pasted from a web page; PyYAML would blame a later line
             line_number = text.count("\n", 0, text.index(NO_BREAK_SPACE)) + 1
-            raise ConfigError(f"{path}:{line_number}: has a no-break space: replace it with a plain one") from None
+            raise ConfigError(f"{path}:{line_number}: contains a no-break space: use a normal space") from None
         line = f":{error.problem_mark.line + 1}" if error.problem_mark else ""
         problem = _QUOTED_INPUT.sub("", error.problem or "")
         column = f" (column {error.problem_mark.column + 1})" if error.problem_mark else ""
@@ -142,7 +143,7 @@ def read_document(path: Path) -> Element | None:
     except yaml.reader.ReaderError as error:
         line_number = text.count("\n", 0, error.position) + 1
         raise ConfigError(
-            f"{path}:{line_number}: has the control character {error.character:#04x}: is the file saved as UTF-8?"
+            f"{path}:{line_number}: contains the control character {error.character:#04x}: is the file saved as UTF-8?"
         ) from None
     return None if root is None else Element(root, str(path), "", root.start_mark.line + 1)
 
@@ -156,7 +157,7 @@ def _decoded(path: Path, data: bytes) -> str:
         line_number = data.count(b"\n", 0, error.start) + 1
         is_secret = _SECRET_LINE.search(data.split(b"\n")[line_number - 1])
         byte = "a byte" if is_secret else f"the byte {data[error.start]:#04x}"
-        raise ConfigError(f"{path}:{line_number}: {byte} is no text in UTF-8: save the file as UTF-8") from None
+        raise ConfigError(f"{path}:{line_number}: {byte} is not valid UTF-8: save the file as UTF-8") from None
 
 
 class _Loader(yaml.SafeLoader):

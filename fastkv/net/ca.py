@@ -40,7 +40,7 @@ class CertificateAuthority:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in (directory / CA_KEY, directory / CA_CERT):
             if path.exists():
-                raise FileExistsError(f"{path} is there already")
+                raise FileExistsError(f"{path} already exists")
         key = ec.generate_private_key(ec.SECP256R1())
         subject = _name(name)
         builder = (
@@ -59,7 +59,7 @@ class CertificateAuthority:
         certificate = x509.load_pem_x509_certificate((directory / CA_CERT).read_bytes())
         key = serialization.load_pem_private_key((directory / CA_KEY).read_bytes(), password=None)
         if not isinstance(key, ec.EllipticCurvePrivateKey):
-            raise ValueError(f"{directory / CA_KEY} is no key that `fastkv cert ca` has made")
+            raise ValueError(f"{directory / CA_KEY} is not an EC private key; create a CA with `fastkv cert ca`")
         return cls(directory, certificate, key)
 
     def node(self, cluster: str, node_id: str, hosts: Iterable[str], days: int) -> Path:

@@ -98,10 +98,10 @@ class Certificates:
         except OSError as error:        # includes ssl.SSLError
             if str(error) != self._last_error:
                 self._last_error = str(error)
-                log.error("%s cannot be used, the former certificate stays: %s", self._files.cert, error)
+                log.error("cannot reload certificate %s, keeping the previous one: %s", self._files.cert, error)
             return
         self._loaded_signature, self._last_error = found, ""
-        log.info("took over the new certificate in %s", self._files.cert)
+        log.info("reloaded certificate %s", self._files.cert)
 
     def _signature(self) -> list[tuple[int, int, int]]:
         files = self._files
@@ -137,12 +137,12 @@ def _expiry(path: str) -> float:
     try:
         certificates = x509.load_pem_x509_certificates(Path(path).read_bytes())
     except ValueError:
-        raise ssl.SSLError(f"{path} is no certificate in PEM") from None
+        raise ssl.SSLError(f"{path} is not a valid PEM certificate") from None
     return min(certificate.not_valid_after_utc.timestamp() for certificate in certificates)
 
 
 def _no_password() -> str:
-    raise ssl.SSLError("the key is encrypted with a password; a node needs one that is not")
+    raise ssl.SSLError("the private key is password-protected; a node requires an unencrypted key")
 
 
 def node_uri(cluster: str, node_id: str) -> str:

@@ -148,7 +148,7 @@ class TlsListener:
             else:
                 self._refuse(accepted, first)
         except (OSError, TimeoutError) as error:
-            log.info("a connection did not come about: %s", str(error) or "nothing was said in time")
+            log.info("incoming connection failed: %s", str(error) or "timed out waiting for the first byte")
             accepted.close()
         except BaseException:
             accepted.close()

@@ -27,7 +27,7 @@ def system_lookup(host: str) -> list[str]:
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except UnicodeError as error:      # an empty or overlong label
-        raise OSError(f"{host!r} is no host name: {error}") from None
+        raise OSError(f"{host!r} is not a valid host name: {error}") from None
     return _interleaved(list(dict.fromkeys(str(address[0]) for _, _, _, _, address in found)))
 
 
@@ -60,9 +60,9 @@ class Resolver:
         await asyncio.wait((future,), timeout=timeout_s)
         if future.done() and future.exception() is None:
             return future.result()
-        reason = future.exception() if future.done() else f"no answer within {timeout_s:g} s"
+        reason = future.exception() if future.done() else f"timed out after {timeout_s:g} s"
         if host in self._last:
-            log.debug("%s cannot be resolved (%s); trying what it was last", host, reason)
+            log.debug("%s cannot be resolved (%s); using the last known addresses", host, reason)
             return self._last[host]
         raise OSError(f"{host} cannot be resolved: {reason}")
 

@@ -62,7 +62,7 @@ def test_what_a_start_would_refuse(tmp_path: Path) -> None:
     Path("bad.yaml").write_text("raft:\n  election_timeout_ms: soon\n")
     bad = run("--config", "bad.yaml", "--json")
     assert (bad.exit_code, json.loads(bad.stdout)["code"]) == (2, "INVALID_CONFIG")
-    assert "bad.yaml:2: raft.election_timeout_ms: 'soon' is not allowed" in bad.stdout
+    assert "bad.yaml:2: raft.election_timeout_ms: 'soon' is invalid" in bad.stdout
     DataDirectory.open(tmp_path / "data" / "node-1", cluster="shop", node_id="node-1").close()
     elsewhere = run("--config", "c.yaml", "--node-id", "node-1", "--data-dir", "data/node-1", "--json")
     assert (elsewhere.exit_code, json.loads(elsewhere.stdout)["code"]) == (1, "DATA_ELSEWHERE")

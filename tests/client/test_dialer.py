@@ -132,7 +132,7 @@ async def test_a_backup_finds_the_address_that_answers(leads_to: Callable[..., N
 async def test_a_name_server_that_does_not_answer_costs_the_caller_s_timeout(clock: Clock) -> None:
     with pytest.raises(fastkv.Unavailable, match=MUTE):
         await clock.run_out(connect(NAME, timeout=0.05))
-    with pytest.raises(fastkv.Unavailable, match=r"kv.test:9001: kv.test cannot be resolved: no answer within 0.05 s"):
+    with pytest.raises(fastkv.Unavailable, match=r"kv.test:9001: kv.test cannot be resolved: timed out after 0.05 s"):
         await clock.run_out(connect(NAME, timeout=1.0, connect_timeout=0.05))
 
 

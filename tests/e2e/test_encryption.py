@@ -97,7 +97,7 @@ def test_whoever_has_a_certificate_is_served_and_nobody_else(closed: Cluster, ce
     assert node.request("GET", "/health")[0] == 200
     assert 0 < node.request("GET", "/health")[1]["certificate_days_left"] <= 1
     node.tls = None
-    assert node.get("large:7")[1]["error"].startswith("this port speaks HTTPS only")
+    assert node.get("large:7")[1]["error"].startswith("this port requires TLS")
     for path in ("/livez", "/readyz"):
         subprocess.run([HEALTH_CHECK, path], env={"KV_HTTP_PORT": str(node.http_port)}, check=True, timeout=30)
 

@@ -90,7 +90,7 @@ def test_a_silent_name_server_is_asked_once_and_holds_up_nobody() -> None:
         server.table = {"b": ["10.0.0.1"], "c": ["10.0.0.2"]}
         with server.silent():
             for _ in range(5):
-                with pytest.raises(OSError, match="b cannot be resolved: no answer within"):
+                with pytest.raises(OSError, match="b cannot be resolved: timed out after"):
                     await names.addresses("b", AT_ONCE_S)
             attempts = [asyncio.create_task(names.addresses(name, PATIENT_S)) for name in ("b", "b", "c")]
             await asyncio.sleep(0)
@@ -105,7 +105,7 @@ def test_the_loop_may_end_while_a_lookup_is_under_way() -> None:
     server = Server()
 
     async def main() -> None:
-        with pytest.raises(OSError, match="no answer"):
+        with pytest.raises(OSError, match="timed out"):
             await Resolver(server.lookup).addresses("b", AT_ONCE_S)
 
     with server.silent():
@@ -119,7 +119,7 @@ def test_the_loop_may_end_while_a_lookup_is_under_way() -> None:
 def test_the_system_s_answers() -> None:
     assert "127.0.0.1" in system_lookup("localhost")
     for name in ("a..b", "x" * 64 + ".test"):
-        with pytest.raises(OSError, match="is no host name"):
+        with pytest.raises(OSError, match="is not a valid host name"):
             system_lookup(name)
 
 

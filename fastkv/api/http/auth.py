@@ -24,7 +24,8 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
                 raise HttpError(401, "UNAUTHENTICATED", reason, headers=AUTH_CHALLENGE)
             request.apply_rate_limit(caller.rate_limiter)
             if (needed := REQUIRED_PERMISSIONS.get(request.path)) is not None and not caller.has_permission(needed):
-                raise HttpError(403, "PERMISSION_DENIED", f"{caller.name} has no role with the right {needed}")
+                message = f"permission denied: user {caller.name} has no role with the {needed} permission"
+                raise HttpError(403, "PERMISSION_DENIED", message)
             request.caller = caller
             handler(context, request)
         except HttpError as error:
@@ -33,6 +34,6 @@ def authenticate(context: Context, request: Request, handler: Callable[[Context,
             request.fail_internal()
 
     if context.service.config.tls.verify_clients and not certificate_name:
-        raise HttpError(401, "UNAUTHENTICATED", "this node serves only clients that have a certificate")
+        raise HttpError(401, "UNAUTHENTICATED", "client certificate required")
     credentials = request.headers.get(b"authorization", b"").decode("latin-1")
     context.service.authenticate(credentials, certificate_name, on_result, is_local=request.connection.is_local)

@@ -30,18 +30,18 @@ def value_from_body(request: Request) -> str | bytes:
     """Return the value in the body of a PUT or an append."""
     headers, body = request.headers, request.body
     if headers.get(b"content-encoding", b"identity").strip().lower() != b"identity":
-        raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", "a body with a Content-Encoding is not supported")
+        raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", "Content-Encoding is not supported for request bodies")
     if not body:
-        raise HttpError(400, "EMPTY_BODY", 'a PUT needs a body; {"value": ""} as JSON stores an empty value')
+        raise HttpError(400, "EMPTY_BODY", 'the body is empty; to store an empty value, send {"value": ""} as JSON')
     if b"content-type" not in headers:
         return body
     media_type, charset = _media_type(headers[b"content-type"])
     if media_type in _JSON_TYPES:
         if charset and not _UNICODE.fullmatch(charset):
-            raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", f"JSON is UTF-8 here, not {excerpt(charset)}")
+            raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", f"unsupported JSON charset {excerpt(charset)}; use UTF-8")
         return _value_from_json(body)
     if media_type == b"multipart/form-data":
-        message = "a form is not taken apart here; send the file itself: `curl -T FILE URL`, or --data-binary @FILE"
+        message = "multipart forms are not supported; send the raw file with `curl -T FILE URL` or --data-binary @FILE"
         raise HttpError(415, "UNSUPPORTED_MEDIA_TYPE", message)
     return body
 
@@ -50,7 +50,7 @@ def parse_json_object(body: bytes, allowed: set[str]) -> Mapping[str, Any]:
     """Parse a body that must be a JSON object with no fields other than `allowed`."""
     document = parse_json(body)
     if not isinstance(document, dict):
-        raise HttpError(400, "INVALID_JSON", "the body has to be a JSON object")
+        raise HttpError(400, "INVALID_JSON", "the body must be a JSON object")
     _reject_unknown_fields(document, allowed)
     return document
 
@@ -66,19 +66,19 @@ def _media_type(content_type: bytes) -> tuple[bytes, bytes]:
 def _value_from_json(body: bytes) -> str | bytes:
     document = parse_json(body)
     if not isinstance(document, dict):
-        raise HttpError(400, "VALUE_REQUIRED", 'the body has to be an object with the member "value" or "value_base64"')
+        raise HttpError(400, "VALUE_REQUIRED", 'the body must be an object with the field "value" or "value_base64"')
     _reject_unknown_fields(document, {"value", "value_base64"})
     if len(document) != 1:
-        raise HttpError(400, "VALUE_REQUIRED", 'the body has to have one of the members "value" and "value_base64"')
+        raise HttpError(400, "VALUE_REQUIRED", 'the body must have exactly one of "value" and "value_base64"')
     ((name, value),) = document.items()
     if not isinstance(value, str):
-        raise HttpError(400, "VALUE_REQUIRED", f'"{name}" has to be a string')
+        raise HttpError(400, "VALUE_REQUIRED", f'"{name}" must be a string')
     if name == "value":
         return value
     try:
         return binascii.a2b_base64(value, strict_mode=True)
     except ValueError as error:
-        invalid(f"value_base64 is not base64: {error}")
+        invalid(f"value_base64 is not valid base64: {error}")
 
 
 def parse_json(body: bytes) -> Any:
@@ -96,7 +96,7 @@ def parse_json(body: bytes) -> Any:
     try:
         return _loads_strict(text.encode())
     except orjson.JSONDecodeError:
-        raise HttpError(400, "INVALID_JSON", f"the body is not JSON: {reason}") from None
+        raise HttpError(400, "INVALID_JSON", f"the body is not valid JSON: {reason}") from None
 
 
 def _loads_strict(body: bytes) -> Any:
@@ -111,7 +111,7 @@ def _loads_strict(body: bytes) -> Any:
         except orjson.JSONEncodeError:
             raise HttpError(400, "INVALID_JSON", "the body is nested too deeply") from None
         if _count_quotes(reencoded) != _count_quotes(body):
-            raise HttpError(400, "INVALID_JSON", "an object in the body has the same member twice")
+            raise HttpError(400, "INVALID_JSON", "an object in the body has a duplicate field")
     return document
 
 
@@ -123,4 +123,4 @@ def _count_quotes(text: bytes) -> int:
 def _reject_unknown_fields(document: dict[str, Any], allowed: set[str]) -> None:
     unknown = document.keys() - allowed
     if unknown:
-        invalid(f"there is no member {excerpt(min(unknown).encode())!r} here, only {', '.join(sorted(allowed))}")
+        invalid(f"unknown field {excerpt(min(unknown).encode())!r}; allowed: {', '.join(sorted(allowed))}")

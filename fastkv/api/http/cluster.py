@@ -14,34 +14,34 @@ ENDPOINTS = {
     "PUT /kv/{key}": 'store a value: JSON {"value": …} or {"value_base64": …}, or the raw body of any other type',
     "GET /kv/{key}": "read a value",
     "DELETE /kv/{key}": "delete a key",
-    "POST /kv/{key}": "add to a number",
+    "POST /kv/{key}": "increment a number or append to a value: incr, append",
     "GET /kv": "list keys: prefix, start, end, limit, reverse, keys_only, cursor, consistency, revision",
-    "DELETE /kv": "delete the keys that begin with prefix",
-    "GET /lease": "the leases",
-    "POST /lease": "a new lease, with which keys end: JSON {ttl}",
-    "GET /lease/{id}": "a lease and its keys",
+    "DELETE /kv": "delete all keys with a prefix: prefix",
+    "GET /lease": "list leases",
+    "POST /lease": "grant a lease: JSON {ttl}",
+    "GET /lease/{id}": "show a lease and its keys",
     "PUT /lease/{id}": "keep a lease alive",
-    "DELETE /lease/{id}": "end a lease and its keys",
-    "GET /watch": "changes as they happen: prefix, key, from, prev",
-    "POST /txn": "a transaction: JSON {if, then, else}",
-    "GET /cluster/status": "every node, its role and its term",
-    "GET /cluster/overview": "every member with its lag, round trips and load, and who led when",
-    "GET /cluster/leader": "the leader",
-    "GET /cluster/nodes": "the nodes",
-    "GET /cluster/members": "who belongs to the cluster, and as what",
+    "DELETE /lease/{id}": "revoke a lease and delete its keys",
+    "GET /watch": "stream changes: prefix, key, from, prev",
+    "POST /txn": "execute a transaction: JSON {if, then, else}",
+    "GET /cluster/status": "role and term of every node",
+    "GET /cluster/overview": "lag, round-trip times and load of every member, and the leadership history",
+    "GET /cluster/leader": "the current leader",
+    "GET /cluster/nodes": "list nodes",
+    "GET /cluster/members": "list members and their roles",
     "POST /cluster/members": "add a member: JSON {id, raft, http, vote, replaces}",
-    "PUT /cluster/members/{id}": "a member has moved: JSON {raft, http}",
+    "PUT /cluster/members/{id}": "update a member's address: JSON {raft, http}",
     "DELETE /cluster/members/{id}": "remove a member",
-    "POST /cluster/members/{id}/promote": "let a learner vote",
-    "POST /cluster/leader": "hand leadership over: JSON {to}, or to whoever can take it best",
-    "GET /cluster/access": "who may do what",
+    "POST /cluster/members/{id}/promote": "promote a learner to voter",
+    "POST /cluster/leader": "transfer leadership: JSON {to}, or no body for the best candidate",
+    "GET /cluster/access": "list users, roles and tokens",
     "POST /cluster/access": "set or remove a user, a role or a token",
     "GET /cluster/log": "entries of this node's log: first, limit",
-    "GET /health": "whether this node can serve, and how it is",
-    "GET /livez": "whether the process works",
-    "GET /readyz": "whether the node can serve requests",
-    "GET /metrics": "metrics for Prometheus",
-    "GET /console": "a page for people, in a browser",
+    "GET /health": "health report of this node",
+    "GET /livez": "liveness probe",
+    "GET /readyz": "readiness probe",
+    "GET /metrics": "Prometheus metrics",
+    "GET /console": "web console",
 }
 
 
@@ -87,7 +87,7 @@ def leader(context: Context, request: Request) -> None:
         if node["is_leader"]:
             request.respond_json(200, node)
             return
-    raise HttpError(503, "NO_LEADER", "no leader is known to this node", headers=RETRY_AFTER)
+    raise HttpError(503, "NO_LEADER", "this node does not know of a leader", headers=RETRY_AFTER)
 
 
 def log(context: Context, request: Request) -> None:
@@ -133,5 +133,5 @@ def _respond_health(request: Request, report: dict[str, Any], body: dict[str, An
         request.respond(200, json_body(body))
         return
     failed = [name for name, passed in report["checks"].items() if not passed]
-    message = f"this node cannot serve: {', '.join(failed)} failed"
+    message = f"this node is not ready; failed health checks: {', '.join(failed)}"
     request.fail(HttpError(503, "UNAVAILABLE", message, fields={**body, "failed": failed}, headers=RETRY_AFTER))

@@ -64,7 +64,7 @@ def page(context: Context, request: Request) -> None:
     """Handle `GET /console` and its static files."""
     Params(request.query, ())
     if not context.service.config.console.enabled:
-        raise HttpError(404, "NOT_FOUND", "this node has no console: console.enabled is false")
+        raise HttpError(404, "NOT_FOUND", "the console is disabled: console.enabled is false")
     content_type, content, gzipped = FILES[request.path]
     headers = HEADERS
     if _accepts_gzip(request.headers.get(b"accept-encoding", b"")):

@@ -25,15 +25,15 @@ def delete_prefix(context: Context, request: Request) -> None:
     """Handle `DELETE /kv?prefix=…`: respond with the number of deleted keys and the revision of the last deletion."""
     prefix = Params(request.query, ("prefix",)).text("prefix")
     if not prefix:
-        invalid("prefix= says which keys to delete; an empty one would be every key")
+        invalid("'prefix' is required and must not be empty, because that would delete every key")
     for name in CONDITIONS:
         if name in request.headers:
-            invalid(f"{name.decode()} is for one key: here it would not be kept to")
+            invalid(f"{name.decode()} applies to a single key and is not supported with 'prefix'")
     once = idempotency_key(request.headers)
     version = context.service.cluster_status().get("protocol_version", 1)
     if version < DELETE_RANGE_MIN_VERSION or len(prefix) > MAX_KEY_BYTES:
         if once is not None:
-            invalid("Idempotency-Key cannot be kept to here: the cluster would delete one key after the other")
+            invalid("Idempotency-Key is not supported for this request: the keys would be deleted one by one")
         _PagedDelete(context, request, prefix, {}).request_page()
         return
 
@@ -110,7 +110,7 @@ class _PagedDelete:
         if self._failure is None:
             self._request.respond_json(200, done)
         elif self._deleted or self._outcome_unknown:
-            message = f"{self._deleted} keys were deleted, and others may be: {self._failure.message}; try again"
+            message = f"{self._deleted} keys were deleted, possibly more: {self._failure.message}; retry the request"
             self._request.fail(HttpError(504, "PARTLY_DONE", message, fields=done))
         else:
             self._request.fail(self._failure)

@@ -55,7 +55,7 @@ def put(context: Context, request: Request) -> None:
     request.value = value_from_body(request)
     data = request.value.encode() if isinstance(request.value, str) else request.value
     if len(data) > context.limits.value_bytes:
-        message = f"a value has at most {context.limits.value_bytes} bytes, this one has {len(data)}"
+        message = f"value too large: {len(data)} bytes, the limit is {context.limits.value_bytes} (limits.value_bytes)"
         raise HttpError(413, "VALUE_TOO_LARGE", message)
     operation, request.finish = (_GET_AND_SET, _get_and_set_done) if params.boolean("prev") else (_PUT, _put_done)
     context.service.write(
@@ -97,7 +97,7 @@ def _prev_lost_error(key: bytes, revision: int) -> HttpError:
     fields: dict[str, Any] = {}
     set_bytes(fields, "key", key)
     fields["revision"] = revision
-    message = "the write was done before, and what was there then is not known any more"
+    message = "the write was already applied, and the previous value is no longer available"
     return HttpError(410, "ANSWER_LOST", message, fields=fields)
 
 
@@ -107,7 +107,8 @@ def delete(context: Context, request: Request) -> None:
     params = Params(request.query, DELETE_PARAMS)
     compare = write_condition(params, request.headers)
     once = idempotency_key(request.headers)
-    operation, request.finish = (_GET_AND_DELETE, _get_and_delete_done) if params.boolean("prev") else (_DELETE, _delete_done)
+    with_prev = params.boolean("prev")
+    operation, request.finish = (_GET_AND_DELETE, _get_and_delete_done) if with_prev else (_DELETE, _delete_done)
     context.service.write(request.caller, operation, request.key, b"", request.deliver, compare=compare, once=once)
 
 
@@ -147,7 +148,7 @@ def get(context: Context, request: Request) -> None:
         wait_for_change(context, request, params, _get_done)
         return
     if params.has("wait"):
-        invalid("wait goes with after, the revision behind which to wait for a change")
+        invalid("'wait' requires 'after'")
     consistency, revision = params.consistency(), params.read_revision()
     if revision is None:
         context.service.read(request.caller, request.key, consistency, request.deliver)
@@ -198,7 +199,7 @@ def post(context: Context, request: Request) -> None:
     """Handle `POST /kv/{key}`: increment a number with `?incr=N`, or append to the value with `?append=true`."""
     params = Params(request.query, ("append", "incr", "if_revision", "ttl", "lease"))
     if params.has("incr") == params.boolean("append"):
-        message = "POST adds to a number with ?incr=1, or the body to the value with ?append=true; PUT stores a value"
+        message = "POST requires exactly one of ?incr=N and ?append=true; use PUT to store a value"
         raise HttpError(405, "METHOD_NOT_ALLOWED", message, headers=b"Allow: DELETE, GET, HEAD, POST, PUT\r\n")
     if params.has("incr"):
         _increment(context, request, params)
@@ -209,7 +210,7 @@ def post(context: Context, request: Request) -> None:
 def _increment(context: Context, request: Request, params: Params) -> None:
     delta = parse_counter(params.text("incr").strip())
     if delta is None:
-        invalid("incr is a whole number of 64 bits, such as 1 or -3")
+        invalid("'incr' must be a 64-bit integer, such as 1 or -3")
     request.finish = _increment_done
     _submit_update(context, request, params, Opcode.INCR, encode_number(delta))
 
@@ -296,6 +297,6 @@ def write_error(request: Request, status: int, revision: int, payload: bytes) ->
         set_bytes(fields, "key", request.key)
     if status == _INVALID_REQUEST and b"idempotency-key" in request.headers:
         # This node encoded the command itself, so a reused idempotency key is the only possible cause.
-        message = "that Idempotency-Key came with another write before; nothing was changed"
+        message = "this Idempotency-Key was already used for a different write; nothing was changed"
         return HttpError(422, "IDEMPOTENCY_KEY_REUSED", message, fields=fields)
     return error_from_status(status, payload, fields)

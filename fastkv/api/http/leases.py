@@ -22,7 +22,7 @@ def grant(context: Context, request: Request) -> None:
     """Handle `POST /lease`: grant a lease with the TTL in the body."""
     body = parse_json(request.body)
     if not isinstance(body, dict) or body.keys() != {"ttl"} or type(body["ttl"]) not in (int, float):
-        invalid('the body has to be an object with only a ttl, a number of seconds, such as {"ttl": 30}')
+        invalid('the body must be an object with only a ttl in seconds, such as {"ttl": 30}')
     ttl_ms = ttl_to_ms(body["ttl"])
 
     def done(revision: int, payload: bytes) -> None:
@@ -117,5 +117,5 @@ def _lease_json(info: Lease) -> dict[str, Any]:
 def _lease_id(request: Request) -> int:
     text = request.path.removeprefix(PREFIX)
     if not text.isdigit() or len(text) > 19 or not 1 <= int(text) <= MAX_LEASE:
-        invalid(f"a lease's id is a number from 1 to {MAX_LEASE}, not {excerpt(text)!r}")
+        invalid(f"invalid lease ID {excerpt(text)!r}: must be an integer from 1 to {MAX_LEASE}")
     return int(text)

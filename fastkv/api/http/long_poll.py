@@ -22,11 +22,11 @@ def wait_for_change(context: Context, request: Request, params: Params, respond:
     """Wait for a change as specified by `after` and `wait`, then respond with the key's current state."""
     for name in ("consistency", "revision"):
         if params.has(name):
-            invalid(f"{name} does not go with after: the answer is what there is once the wait is over")
+            invalid(f"'{name}' cannot be combined with 'after', which always returns the current value")
     after = params.integer("after", 0, low=0, high=MAX_REVISION)
     wait_s = params.seconds("wait") if params.has("wait") else WAIT_S
     if wait_s > MAX_WAIT_S:
-        invalid(f"wait is at most {MAX_WAIT_S} seconds")
+        invalid(f"'wait' must be at most {MAX_WAIT_S} seconds")
     request.op = "wait"
     request.long_lived = poll = LongPoll(context, request, after, wait_s, respond)
     poll.start()
@@ -59,7 +59,8 @@ class LongPoll:
 
     def _watch(self, after: int | None) -> None:
         request = self._request
-        cancel_watch = self._service.watch(request.caller, WatchFilter(request.key), after, self._on_notification, lambda: 0)
+        watch_filter = WatchFilter(request.key)
+        cancel_watch = self._service.watch(request.caller, watch_filter, after, self._on_notification, lambda: 0)
         if self._done:
             cancel_watch()
         else:

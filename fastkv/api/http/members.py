@@ -24,7 +24,8 @@ def members(context: Context, request: Request) -> None:
 
 def add(context: Context, request: Request) -> None:
     """Handle `POST /cluster/members`: add a member, initially as a learner."""
-    _submit(context, request, {"do": "add", **parse_json_object(request.body, {"id", "raft", "http", "vote", "replaces"})})
+    fields = parse_json_object(request.body, {"id", "raft", "http", "vote", "replaces"})
+    _submit(context, request, {"do": "add", **fields})
 
 
 def remove(context: Context, request: Request) -> None:
@@ -34,7 +35,8 @@ def remove(context: Context, request: Request) -> None:
 
 def update(context: Context, request: Request) -> None:
     """Handle `PUT /cluster/members/{id}`: update a member's address."""
-    _submit(context, request, {"do": "update", "id": _member_id(request), **parse_json_object(request.body, {"raft", "http"})})
+    node_id = _member_id(request)
+    _submit(context, request, {"do": "update", "id": node_id, **parse_json_object(request.body, {"raft", "http"})})
 
 
 def promote(context: Context, request: Request) -> None:
@@ -73,7 +75,7 @@ def _member_id(request: Request, suffix: bytes = b"") -> str:
     try:
         node_id = percent_decode(request.path[len(PREFIX) : len(request.path) - len(suffix)]).decode()
     except ValueError:
-        invalid(f"{excerpt(request.path)} names no member")
+        invalid(f"invalid member ID in {excerpt(request.path)}")
     if not node_id or "/" in node_id:
-        raise HttpError(404, "NOT_FOUND", "there is no such route; GET / lists them")
+        raise HttpError(404, "NOT_FOUND", "route not found; GET / lists all routes")
     return node_id

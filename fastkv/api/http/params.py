@@ -61,7 +61,7 @@ def percent_decode(data: bytes) -> bytes:
     for piece in rest:
         byte = _BYTE_OF.get(piece[:2])
         if byte is None:
-            raise ValueError(f"%{excerpt(piece[:2])} is not a percent-encoded byte")
+            raise ValueError(f"%{excerpt(piece[:2])} is not a valid percent-encoded byte")
         pieces += (byte, piece[2:])
     return b"".join(pieces)
 
@@ -71,11 +71,11 @@ def key_from_path(encoded: bytes) -> bytes:
     try:
         key = percent_decode(encoded)
     except ValueError as error:
-        raise HttpError(400, "INVALID_KEY", f"the key is not percent-encoded: {error}") from None
+        raise HttpError(400, "INVALID_KEY", f"invalid key: {error}") from None
     if not key:
-        raise HttpError(400, "INVALID_KEY", f"a key has 1 to {MAX_KEY_BYTES} bytes")
+        raise HttpError(400, "INVALID_KEY", f"the key is empty; it must have 1 to {MAX_KEY_BYTES} bytes")
     if len(key) > MAX_KEY_BYTES:
-        raise HttpError(413, "KEY_TOO_LARGE", f"a key has at most {MAX_KEY_BYTES} bytes, this one has {len(key)}")
+        raise HttpError(413, "KEY_TOO_LARGE", f"key too large: {len(key)} bytes, the limit is {MAX_KEY_BYTES}")
     return key
 
 
@@ -96,11 +96,11 @@ class Params:
                 name = percent_decode(encoded_name.replace(b"+", b" ")).decode()
                 value = percent_decode(encoded.replace(b"+", b" "))
             except ValueError as error:
-                invalid(f"the query is not percent-encoded UTF-8: {error}")
+                invalid(f"the query string is not valid percent-encoded UTF-8: {error}")
             if name not in allowed:
-                invalid(f"there is no parameter {excerpt(name.encode())!r} here, only {_format_names(allowed)}")
+                invalid(f"unknown parameter {excerpt(name.encode())!r}; allowed: {_format_names(allowed)}")
             if name in self._values:
-                invalid(f"{name} is given twice")
+                invalid(f"duplicate parameter '{name}'")
             self._values[name] = value if equals else None
 
     def has(self, name: str) -> bool:
@@ -111,7 +111,7 @@ class Params:
         """Return the parameter's value, or empty bytes if it is absent."""
         value = self._values.get(name, b"")
         if value is None:
-            invalid(f"{name} needs a value: {name}=…")
+            invalid(f"'{name}' requires a value: {name}=…")
         return value
 
     def integer(self, name: str, default: int, *, low: int, high: int) -> int:
@@ -120,14 +120,14 @@ class Params:
         if not text:
             return default
         if not _DIGITS.fullmatch(text) or not low <= int(text) <= high:
-            invalid(f"{name} is a number from {low} to {high}, not {excerpt(text)!r}")
+            invalid(f"'{name}' must be an integer from {low} to {high}, not {excerpt(text)!r}")
         return int(text)
 
     def seconds(self, name: str) -> float:
         """Parse a duration in seconds, which may be fractional."""
         text = self.text(name).strip()
         if not _SECONDS.fullmatch(text):
-            invalid(f"{name} is a number of seconds, such as 30 or 0.5, not {excerpt(text)!r}")
+            invalid(f"'{name}' must be a number of seconds, such as 30 or 0.5, not {excerpt(text)!r}")
         return float(text)
 
     def boolean(self, name: str) -> bool:
@@ -139,14 +139,14 @@ class Params:
             return False
         parsed = _BOOLEANS.get(value.strip().lower())
         if parsed is None:
-            invalid(f"{name} is true or false, not {excerpt(value)!r}")
+            invalid(f"'{name}' must be true or false, not {excerpt(value)!r}")
         return parsed
 
     def consistency(self) -> int:
         """Parse `consistency=linearizable|lease|stale`. The default is linearizable."""
         text = self.text("consistency").strip().lower()
         if text not in _CONSISTENCY:
-            invalid(f"consistency is linearizable, lease or stale, not {excerpt(text)!r}")
+            invalid(f"'consistency' must be linearizable, lease or stale, not {excerpt(text)!r}")
         return _CONSISTENCY[text]
 
     def read_revision(self) -> int | None:
@@ -154,7 +154,7 @@ class Params:
         if not self.has("revision"):
             return None
         if self.consistency() != Consistency.LINEARIZABLE:
-            invalid("consistency is for reads of the present: what was at a revision is the same on every node")
+            invalid("'revision' requires the default 'consistency': a historical read is the same on every node")
         return self.integer("revision", 0, low=0, high=MAX_REVISION)
 
 
@@ -163,19 +163,19 @@ def expiry_param(params: Params) -> int | None:
     if not params.has("ttl"):
         return params.integer("lease", 0, low=1, high=MAX_LEASE) if params.has("lease") else None
     if params.has("lease"):
-        invalid("a key has a ttl of its own or a lease, not both")
+        invalid("specify 'ttl' or 'lease', not both")
     return TTL_FLAG | ttl_to_ms(params.seconds("ttl"))
 
 
 def ttl_to_ms(seconds: float) -> int:
     """Validate a TTL and round it to milliseconds, with a minimum of 1."""
     if not 0 < seconds <= MAX_TTL_S:
-        raise HttpError(400, "INVALID_TTL", f"a ttl is above 0 and at most {MAX_TTL_S} seconds, a hundred years")
+        raise HttpError(400, "INVALID_TTL", f"ttl must be above 0 and at most {MAX_TTL_S} seconds (100 years)")
     return max(1, round(seconds * 1000))
 
 
 def _format_names(names: tuple[str, ...]) -> str:
-    return ", ".join(names) or "none at all"
+    return ", ".join(names) or "none"
 
 
 def write_condition(params: Params, headers: Mapping[bytes, bytes]) -> int | None:
@@ -191,17 +191,17 @@ def write_condition(params: Params, headers: Mapping[bytes, bytes]) -> int | Non
         conditions.append(_if_match(headers[b"if-match"]))
     if b"if-none-match" in headers:
         if headers[b"if-none-match"].strip() != b"*":
-            invalid("on a write If-None-Match can only be *: the key must not exist")
+            invalid("If-None-Match on a write must be *, which requires that the key does not exist")
         conditions.append(0)
     if len(conditions) > 1:
-        invalid("a write takes one condition: if_revision, If-Match or If-None-Match")
+        invalid("a write accepts only one condition: if_revision, If-Match or If-None-Match")
     return conditions[0] if conditions else None
 
 
 def _if_match(value: bytes) -> int:
     match = _ONE_ETAG.fullmatch(value.strip())
     if match is None or not 1 <= int(match[2]) <= MAX_REVISION:
-        invalid('If-Match on a write is one ETag, which is a revision of 1 or more in quotes: "42"')
+        invalid('If-Match on a write must be a single ETag: a quoted revision of 1 or more, such as "42"')
     return int(match[2])
 
 
@@ -215,7 +215,7 @@ def idempotency_key(headers: Mapping[bytes, bytes]) -> tuple[int, int] | None:
     if text is None:
         return None
     if not _VISIBLE.fullmatch(text):
-        invalid(f"Idempotency-Key is one text of 1 to {MAX_IDEMPOTENCY_KEY_BYTES} visible ASCII characters")
+        invalid(f"Idempotency-Key must be a single value of 1 to {MAX_IDEMPOTENCY_KEY_BYTES} visible ASCII characters")
     digest = hashlib.blake2b(text, digest_size=16, person=b"idempotency-key").digest()
     return int.from_bytes(digest[:8], "little") | IS_IDEMPOTENCY_KEY, int.from_bytes(digest[8:], "little")
 

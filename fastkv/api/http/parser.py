@@ -78,8 +78,8 @@ class RequestParsed:
 class ParserSignal(Enum):
     """An event about a request that is not complete yet."""
 
-    EXPECT_CONTINUE = "the client waits for a 100 Continue before it sends the body"
-    INCOMPLETE = "a request has begun, and more of it is to come"
+    EXPECT_CONTINUE = "the client is waiting for a 100 Continue before it sends the body"
+    INCOMPLETE = "a request is partially received"
 
 
 Event = RequestParsed | ParserSignal
@@ -153,14 +153,14 @@ class RequestParser:
                 data = data[upgrade.args[0] :]
                 continue
             except HttpParserCallbackError as error:
-                raise AssertionError("the request reader failed") from error.__context__
+                raise AssertionError("a request parser callback failed") from error.__context__
             except HttpParserInvalidURLError:
                 self._refuse(
-                    400, "MALFORMED_REQUEST", "the request's path has a character that must be percent-encoded"
+                    400, "MALFORMED_REQUEST", "the request path contains a character that must be percent-encoded"
                 )
             except HttpParserError as error:
                 if not self.stopped:
-                    self._refuse(400, "MALFORMED_REQUEST", f"not HTTP/1.1: {error}")
+                    self._refuse(400, "MALFORMED_REQUEST", f"invalid HTTP request: {error}")
             if self._unparsed_bytes > HEAD_LIMIT_BYTES and not self.stopped:
                 self._refuse_head()
             data = data[used:]
@@ -207,7 +207,7 @@ class RequestParser:
         self._events.append(self.refuse(status, code, message, headers=headers))
 
     def _refuse_head(self) -> None:
-        self._refuse(431, "HEADERS_TOO_LARGE", f"the request's head is over {HEAD_LIMIT_BYTES} bytes")
+        self._refuse(431, "HEADERS_TOO_LARGE", f"the request line and headers exceed {HEAD_LIMIT_BYTES} bytes")
 
     # -- httptools callbacks -------------------------------------------------------------------------------------------
 
@@ -251,10 +251,10 @@ class RequestParser:
         if version != "1.1":
             request.http_1_0 = True
             if version != "1.0":
-                self._refuse(505, "UNSUPPORTED", "this server speaks HTTP/1.1 and HTTP/1.0")
+                self._refuse(505, "UNSUPPORTED", "unsupported HTTP version; use HTTP/1.1 or HTTP/1.0")
                 return
         elif b"," in headers.get(b"host", b","):
-            self._refuse(400, "MALFORMED_REQUEST", "an HTTP/1.1 request has exactly one Host header")
+            self._refuse(400, "MALFORMED_REQUEST", "an HTTP/1.1 request must have exactly one Host header")
             return
         if len(headers) > 1 or request.http_1_0:
             self._check_body_headers(request)
@@ -263,7 +263,7 @@ class RequestParser:
         headers = request.headers
         coding = headers.get(b"transfer-encoding")
         if coding is not None and (coding.strip().lower() != b"chunked" or request.http_1_0):
-            self._refuse(501, "UNSUPPORTED", "the only transfer coding supported is chunked, in HTTP/1.1")
+            self._refuse(501, "UNSUPPORTED", "unsupported Transfer-Encoding; use chunked, with HTTP/1.1")
             return
         length = int(headers.get(b"content-length", b"0"))  # httptools has checked that these are digits
         if length > self._body_limit_bytes:
@@ -277,7 +277,7 @@ class RequestParser:
         expect = headers.get(b"expect")
         if expect is not None:
             if expect.strip().lower() != b"100-continue":
-                self._refuse(417, "EXPECTATION_FAILED", "the only expectation supported is 100-continue")
+                self._refuse(417, "EXPECTATION_FAILED", "unsupported Expect header; only 100-continue is allowed")
             elif not request.http_1_0:
                 self._events.append(ParserSignal.EXPECT_CONTINUE)
 
@@ -291,7 +291,7 @@ class RequestParser:
         if self._body_bytes > self._body_limit_bytes:
             self._refuse_body()
         elif self._budget.used_bytes > self._budget.limit_bytes:
-            self._refuse(429, "OVERLOADED", "too many bytes are on their way in; nothing was done", headers=RETRY_AFTER)
+            self._refuse(429, "OVERLOADED", "too much request data is buffered; nothing was done", headers=RETRY_AFTER)
 
     def on_message_complete(self) -> None:
         request = self._request
@@ -305,7 +305,7 @@ class RequestParser:
             target = _origin_form(target)
         request.path, _, request.query = target.partition(b"?")
         if b"#" in target:
-            request.failure = HttpError(400, "MALFORMED_REQUEST", "a '#' in a path has to be written as %23")
+            request.failure = HttpError(400, "MALFORMED_REQUEST", "a '#' in a path must be encoded as %23")
         if not request.keep_alive:
             self.stopped = True
         self._events.append(request)
@@ -313,7 +313,7 @@ class RequestParser:
     # -- helpers -------------------------------------------------------------------------------------------------------
 
     def _refuse_body(self) -> None:
-        self._refuse(413, "VALUE_TOO_LARGE", f"a request's body has at most {self._body_limit_bytes} bytes")
+        self._refuse(413, "VALUE_TOO_LARGE", f"request body too large: the limit is {self._body_limit_bytes} bytes")
 
     def _feed_upgrade_body(self, data: bytes) -> bytes:
         """Consume the body of a request whose upgrade was declined, and return the remaining bytes."""

@@ -43,7 +43,7 @@ class State(Enum):
     RECEIVING = "receiving a request"
     WORKING = "waiting for the node"
     STALLED = "waiting for the client to read"
-    LINGERING = "has said why it closes, waiting for the client to hang up"
+    LINGERING = "sent an error, waiting for the client to close"
 
 
 class Server(ServerContext, Protocol):
@@ -168,7 +168,7 @@ class HttpProtocol(asyncio.Protocol):
         if self._transport is None or self._transport.is_closing():
             self.abort()
         elif self.state is State.RECEIVING:
-            self._on_event(self._parser.refuse(408, "REQUEST_TIMEOUT", "the request did not arrive in time"))
+            self._on_event(self._parser.refuse(408, "REQUEST_TIMEOUT", "timed out receiving the request"))
             self._pump()
         elif self.state is State.IDLE:
             self.shutdown()

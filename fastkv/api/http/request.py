@@ -188,7 +188,7 @@ class Request:
     def deliver(self, status: int, flags: int, revision: int, payload: bytes) -> None:
         """Pass the node's result to `finish`; a `service.Deliver`. An exception there fails only this request."""
         finish = self.finish
-        assert finish is not None, "the node answered a request twice"
+        assert finish is not None, "the node delivered a result twice"
         self.finish = None
         if self.finished:
             return  # a stream whose client has disconnected
@@ -203,10 +203,10 @@ class Request:
         A read gets a 500 response. For a write, the connection is aborted instead: the write may have been applied, and
         an error status would suggest that it was not.
         """
-        log.exception("a %s request failed", self.op)
+        log.exception("internal error in HTTP %s request", self.op)
         if self.method in (b"GET", b"HEAD") and not self.finished and not self.streaming:
             self.keep_alive = False
-            self.fail(HttpError(500, "INTERNAL_ERROR", "a fault of this server; its log says more"))
+            self.fail(HttpError(500, "INTERNAL_ERROR", "internal server error; see the node's log"))
         else:
             if not self.finished:
                 self._complete("INTERNAL_ERROR")
@@ -262,7 +262,7 @@ class Request:
         self._end(not_modified(revision, date=date, keep_alive=self.keep_alive, http_1_0=self.http_1_0), "NOT_MODIFIED")
 
     def _end(self, data: bytes, code: str) -> None:
-        assert not self.finished, "a request was answered twice"
+        assert not self.finished, "a response was sent twice"
         self.output += data
         self._complete(code)
         self.connection.on_output(self)

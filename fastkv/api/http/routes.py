@@ -80,13 +80,13 @@ def handle(context: Context, request: Request) -> None:
         if request.failure is not None:
             raise request.failure
         if request.connection.probes_only and request.path not in PROBES:
-            raise HttpError(400, "INVALID_REQUEST", "this port speaks HTTPS only: ask for https://")
+            raise HttpError(400, "INVALID_REQUEST", "this port requires TLS: use https://")
         route = _find(request.path)
         if route is None:
-            raise HttpError(404, "NOT_FOUND", "there is no such route; GET / lists them")
+            raise HttpError(404, "NOT_FOUND", "route not found; GET / lists all routes")
         method = route.methods.get(request.method)
         if method is None:
-            raise HttpError(405, "METHOD_NOT_ALLOWED", "this route does not take that method", headers=route.allow)
+            raise HttpError(405, "METHOD_NOT_ALLOWED", "method not allowed for this route", headers=route.allow)
         request.op, handler = method
         if request.method not in _SAFE and b"origin" in request.headers:
             _reject_cross_origin(request)
@@ -113,4 +113,4 @@ def _reject_cross_origin(request: Request) -> None:
     """
     origin = request.headers[b"origin"].partition(b"://")[2]
     if origin.lower() != request.headers.get(b"host", b"").lower():
-        raise HttpError(403, "CROSS_ORIGIN", "a page of another site asked for this; nothing was done")
+        raise HttpError(403, "CROSS_ORIGIN", "cross-origin request rejected; nothing was done")

@@ -70,11 +70,11 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
     """Split a client's cursor into the range and the node's cursor. Raise ValueError if it is invalid."""
     data = urlsafe_b64decode(text + b"=" * (-len(text) % 4))
     if len(data) < _CURSOR.size:
-        raise ValueError("too short")
+        raise ValueError("cursor is too short")
     version, consistency, flags, start_bytes, end_bytes = _CURSOR.unpack_from(data)
     end_at, cursor_at = _CURSOR.size + start_bytes, _CURSOR.size + start_bytes + end_bytes
     if version != _CURSOR_VERSION or consistency > 2 or flags > 3 or cursor_at >= len(data):
-        raise ValueError("not of this format")
+        raise ValueError("invalid cursor header")
     original = Range(
         start=data[_CURSOR.size : end_at],
         end=data[end_at:cursor_at],
@@ -83,7 +83,7 @@ def decode_cursor(text: bytes) -> tuple[Range, bytes]:
         consistency=consistency,
     )
     if original.encode_cursor(data[cursor_at:]).encode() != text:
-        raise ValueError("not written as this server writes it")
+        raise ValueError("non-canonical cursor encoding")
     return original, data[cursor_at:]
 
 
@@ -103,13 +103,13 @@ def parse_range(params: Params) -> tuple[Range, bytes]:
     try:
         original, cursor = decode_cursor(params.text("cursor"))
     except ValueError:
-        invalid("the cursor is not one that a listing gave out")
+        invalid("invalid cursor; pass the cursor of the previous page unchanged")
     bounded = any(params.has(name) for name in ("prefix", "start", "end"))
     if bounded and (requested.start, requested.end) != (original.start, original.end):
-        invalid("prefix, start and end have to be those of the cursor's first page, or left out")
+        invalid("'prefix', 'start' and 'end' must match the cursor's first page, or be omitted")
     for name in ("reverse", "keys_only", "consistency"):
         if params.has(name) and getattr(requested, name) != getattr(original, name):
-            invalid(f"{name} has to be that of the cursor's first page, or left out")
+            invalid(f"'{name}' must match the cursor's first page, or be omitted")
     return original, cursor
 
 
@@ -137,12 +137,13 @@ def list_keys(context: Context, request: Request) -> None:
 
     request.finish = page_done
     max_items = context.limits.scan_page_items
-    context.service.scan(request.caller, requested.request(cursor, min(limit or max_items, max_items), at_revision), request.deliver)
+    scan_request = requested.request(cursor, min(limit or max_items, max_items), at_revision)
+    context.service.scan(request.caller, scan_request, request.deliver)
 
 
 def _revision_mismatch(revision: int) -> HttpError:
     """Return the error for a `revision` parameter that differs from the cursor's revision."""
-    return HttpError(400, "INVALID_PARAMETER", f"revision has to be that of the cursor, {revision}, or left out")
+    return HttpError(400, "INVALID_PARAMETER", f"'revision' must match the cursor's ({revision}), or be omitted")
 
 
 def _items(page: ScanPage, request: Request, *, keys_only: bool) -> list[dict[str, Any]]:

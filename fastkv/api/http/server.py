@@ -91,7 +91,7 @@ class HttpServer:
         try:
             await asyncio.wait_for(self._wait_until_empty(), grace_s)
         except TimeoutError:
-            log.warning("closing %d HTTP connections that are not done", len(self.connections))
+            log.warning("aborting %d HTTP connections that did not finish before shutdown", len(self.connections))
             for connection in list(self.connections):
                 connection.abort()
             await self._wait_until_empty()
@@ -127,7 +127,7 @@ class HttpServer:
 
     def overloaded_response(self) -> bytes:
         """Return the response for a connection that exceeds the connection limit."""
-        error = HttpError(429, "OVERLOADED", "limits.connections HTTP connections are open; try again, or another node")
+        error = HttpError(429, "OVERLOADED", "too many connections (limits.connections); retry or use another node")
         body = error.body()
         return head(429, JSON, len(body), date=self.date_line, headers=RETRY_AFTER, keep_alive=False) + body
 

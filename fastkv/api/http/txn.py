@@ -17,7 +17,7 @@ def transact(context: Context, request: Request) -> None:
     Params(request.query, ())
     for name in (b"if-match", b"if-none-match"):
         if name in request.headers:
-            invalid(f"{name.decode()} is for one key; what a transaction requires stands in its `if`")
+            invalid(f"{name.decode()} is not supported for transactions; put conditions in 'if'")
     document = parse(parse_json(request.body), context.limits.value_bytes)
 
     def done(request: Request, status: int, flags: int, revision: int, payload: bytes) -> None:
@@ -27,7 +27,7 @@ def transact(context: Context, request: Request) -> None:
         elif status != Status.OK:
             request.fail(write_error(request, status, revision, payload))
         elif flags & FrameFlag.RESULT_DROPPED:
-            message = "the transaction was done before, and what it answered then is not known any more"
+            message = "the transaction was already applied, and its result is no longer available"
             request.fail(HttpError(410, "ANSWER_LOST", message, fields={"revision": revision}))
         else:
             request.respond_json(200, results(document, decode_outcome(payload), revision, request.connection.server))

@@ -26,7 +26,7 @@ class Write(NamedTuple):
     start: bytes
     end: bytes | None
     path: Path
-    place: str
+    location: str
 
 
 def parse(document: object, value_limit_bytes: int) -> Document:
@@ -50,7 +50,8 @@ def _result(operation: Operation, result: StepResult, revision: int, server: Ser
         return results(fields["within"], decode_outcome(result.answer), revision, server)
     if verb == "scan":
         items = decode_scan_page(result.answer).items
-        return {"items": [record_json(key, record, server, with_value=not fields["keys_only"]) for key, record in items]}
+        with_value = not fields["keys_only"]
+        return {"items": [record_json(key, record, server, with_value=with_value) for key, record in items]}
     if verb == "get" and result.status == Status.OK:
         return record_json(fields["key"], decode_record(result.answer), server)
     answer: dict[str, Any] = {}
@@ -82,20 +83,20 @@ def written_twice(document: Document) -> str:
             if one.start != other.start and (one.end is None or (one.end and other.start >= one.end)):
                 break
             if not _mutually_exclusive(one.path, other.path):
-                return " and ".join(sorted((one.place, other.place)))
+                return " and ".join(sorted((one.location, other.location)))
     return ""
 
 
 def _writes(document: Document, outside: Path) -> Iterator[Write]:
     for branch, operations in (("then", document.then), ("else", document.otherwise)):
         path = (*outside, (id(document), branch))
-        for verb, place, fields, _ in operations:
+        for verb, location, fields, _ in operations:
             if verb == "txn":
                 yield from _writes(fields["within"], path)
             elif "prefix" in fields:
-                yield Write(fields["prefix"], prefix_end(fields["prefix"]), path, place)
+                yield Write(fields["prefix"], prefix_end(fields["prefix"]), path, location)
             elif verb not in ("get", "scan"):
-                yield Write(fields["key"], None, path, place)
+                yield Write(fields["key"], None, path, location)
 
 
 def _mutually_exclusive(one: Path, other: Path) -> bool:

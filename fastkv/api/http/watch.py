@@ -7,7 +7,7 @@ while idle. A browser sends the last `id` that it received when it reconnects, a
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from fastkv._core.codes import Status
@@ -40,13 +40,17 @@ def watch(context: Context, request: Request) -> None:
     """Handle `GET /watch`."""
     params = Params(request.query, WATCH_PARAMS)
     if params.has("key") and any(params.has(name) for name in ("prefix", "start", "end")):
-        invalid("a watch has a key or a prefix, not both")
+        invalid("'key' cannot be combined with 'prefix', 'start' or 'end'")
     key = params.text("key")
     with_prev = params.boolean("prev") | params.boolean("former")     # aliases; `|` validates both
     start, end = range_within(params.text("prefix"), params.text("start"), params.text("end"))
     watch_filter = WatchFilter(key, None, with_prev) if key else WatchFilter(start, end, with_prev)
     after = _start_revision(params, request)
-    formats = EVENT_SOURCE_FORMATS if is_event_source(request.headers) else NDJSON_FORMATS if accepts(request, NDJSON) else SSE_FORMATS
+    formats: Sequence[EventFormat]
+    if is_event_source(request.headers):
+        formats = EVENT_SOURCE_FORMATS
+    else:
+        formats = NDJSON_FORMATS if accepts(request, NDJSON) else SSE_FORMATS
     event_format = formats[params.boolean("keys_only")]
     if request.method == b"HEAD":
         request.respond(200, b"", content_type=event_format.content_type)
@@ -60,7 +64,7 @@ def _start_revision(params: Params, request: Request) -> int | None:
     last_event_id = request.headers.get(b"last-event-id", b"").strip()
     if last_event_id:
         if not last_event_id.isdigit() or int(last_event_id) > MAX_REVISION:
-            invalid(f"Last-Event-ID is the id of an event that a watch has told, not {excerpt(last_event_id)!r}")
+            invalid(f"invalid Last-Event-ID {excerpt(last_event_id)!r}: must be the id of a watch event")
         return int(last_event_id)
     if not params.has("from"):
         return None
@@ -161,8 +165,8 @@ class EventFormat:
             set_bytes(fields, "key", event.key)
             fields["revision"] = event.revision
         if with_prev:
-            former = event.prev
-            fields["prev"] = None if former is None else record_json(None, former, server, with_value=with_value)
+            prev = event.prev
+            fields["prev"] = None if prev is None else record_json(None, prev, server, with_value=with_value)
         return fields if last else {**fields, "more": True}
 
     def change(self, fields: dict[str, Any], event_id: int | None) -> bytes:

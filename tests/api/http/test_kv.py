@@ -197,7 +197,7 @@ def test_an_error_names_what_is_allowed_and_little_of_what_was_sent(face: Face) 
     message = face.request("PUT", f"/kv/a?{'x' * 5000}=1", b"v").json["error"]
     assert "if_revision" in message
     assert len(message) < 200
-    assert "only consistency" in face.request("GET", "/kv/a?limit=1").json["error"]
+    assert "allowed: consistency" in face.request("GET", "/kv/a?limit=1").json["error"]
 
 
 @pytest.mark.parametrize(
