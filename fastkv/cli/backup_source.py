@@ -34,9 +34,10 @@ def fetch_backup(
     timeout_s: float,
     on_progress: Callable[[int, int], None],
 ) -> dict[str, Any]:
-    """Save a backup of one of the nodes to the file in `directory` that `name` says; a description of it.
+    """Save a backup to the file in `directory` that `name` returns, and return a description of the backup.
 
-    Unavailable where no node can make one; WrongCluster; and what `backup_files.receive_backup` raises.
+    Raises Unavailable if no node can create a backup, WrongCluster if the nodes belong to another cluster, and any
+    error from `backup_files.receive_backup`.
     """
     settings = Settings(connect_timeout_s=CONNECT_TIMEOUT_S, cluster=cluster, follow_leader=False, tls=tls_context())
     settings = replace(settings, credentials=credentials())
@@ -66,7 +67,7 @@ def _run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 async def _rank_sources(addresses: list[Address]) -> list[tuple[Address, int]]:
-    """Return healthy followers, then healthy leaders, then the rest, each with the lag of the time that it reports."""
+    """Return healthy followers, then healthy leaders, then the rest, each with its reported cluster time lag."""
     statuses = await fetch_statuses(addresses, CONNECT_TIMEOUT_S)
 
     def rank(address: Address) -> int:

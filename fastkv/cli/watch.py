@@ -1,4 +1,4 @@
-"""`fastkv watch`: what happens to keys, as lines or as commands to run."""
+"""`fastkv watch`: prints changes to keys, or runs a command for each change."""
 
 from __future__ import annotations
 
@@ -40,16 +40,16 @@ def watch(
     timeout_s: float,
     as_json: bool,
 ) -> None:
-    """Print each change of KEY as it happens, or run a COMMAND for each.
+    """Print each change to KEY, or run COMMAND for each change.
 
-    A line has the revision, a tab, what has happened (put, delete, or expire if the key's time was over), a tab, the
-    key, and after a put another tab and the value; with --prev also what was there before. Keys and values are
-    escaped as `fastkv scan` does it. It goes on until Ctrl-C, SIGTERM, or the end of who reads the output.
+    Each line has tab-separated fields: the revision, the event (put, delete or expire), the key, the value of a put,
+    and with --prev the previous value. Keys and values are escaped as in `fastkv scan`. Runs until Ctrl-C, SIGTERM, or
+    until the output is closed.
 
-    COMMAND runs once for each change, in order, one at a time. It finds the change in FASTKV_KIND, FASTKV_KEY,
-    FASTKV_VALUE, FASTKV_REVISION, and FASTKV_FORMER with --prev. A key or value that is no text is in
-    FASTKV_KEY_BASE64 or FASTKV_VALUE_BASE64 instead. Standard input has the value itself, however long it is. If
-    COMMAND fails, an error names the revision, and the next change follows.
+    COMMAND runs once per change, in order, one at a time. Its environment has FASTKV_KIND, FASTKV_KEY, FASTKV_VALUE,
+    FASTKV_REVISION and, with --prev, FASTKV_FORMER. A binary key or value is in FASTKV_KEY_BASE64 or
+    FASTKV_VALUE_BASE64 instead. The value is also on standard input, with no size limit. If COMMAND fails, an error
+    reports the revision and the watch continues.
 
     \b
     Example:
@@ -84,15 +84,17 @@ def watch(
 
 
 def on_stdout_closed(end: Callable[[], None]) -> None:
-    """Call `end`, on another thread, once the reader of our output is gone: there may be nothing to write for hours."""
+    """Call `end` on another thread when the reader of stdout exits. The next write, which would fail, may be hours
+    away.
+    """
     if not hasattr(select, "poll"):
         return      # Windows: the next write fails instead
     try:
         descriptor = sys.stdout.fileno()
     except io.UnsupportedOperation:
-        return      # no file at all: a test's
+        return      # not a real file, as in tests
     reader = select.poll()
-    reader.register(descriptor, 0)      # a closed pipe is told in any case
+    reader.register(descriptor, 0)      # a closed pipe is reported even with an empty event mask
 
     def wait() -> None:
         ((_, events),) = reader.poll()
