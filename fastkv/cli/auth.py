@@ -50,8 +50,8 @@ def init(name: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
 
 @user.command(name="set")
 @click.argument("name")
-@click.option("--role", "roles", multiple=True, help="What they may do from now on, instead of before; any number.")
-@click.option("--password", "new_password", is_flag=True, help="Ask for a new password, or read a line of it.")
+@click.option("--role", "roles", multiple=True, help="A role for the user. Repeatable; replaces the current roles.")
+@click.option("--password", "new_password", is_flag=True, help="Prompt for a password, or read it from stdin.")
 @cluster_options
 def set_user(
     name: str, roles: tuple[str, ...], new_password: bool, endpoints: str, timeout_s: float, as_json: bool
@@ -113,11 +113,12 @@ def role() -> None:
 
 @role.command(name="set")
 @click.argument("name")
-@click.option("--read", multiple=True, metavar="KEYS", help="A key, or all that begin so: 'app/*'. Any number.")
-@click.option("--write", multiple=True, metavar="KEYS", help="Keys that may be written and deleted.")
+@click.option("--read", multiple=True, metavar="KEYS", help="Allow reading a key or a prefix ('app/*'). Repeatable.")
+@click.option("--write", multiple=True, metavar="KEYS", help="Allow writing and deleting a key or prefix. Repeatable.")
 @click.option(
     "--right", "rights", multiple=True, type=click.Choice(["status", "log", "backup", "members", "users"]),
-    help="What concerns no key: metrics and the console, the log, backups, members and leader, users.",
+    help="Grant a cluster permission: status (metrics and console), log, backup, members (also leadership "
+    "transfer) or users. Repeatable.",
 )  # fmt: skip
 @cluster_options
 def set_role(
@@ -180,8 +181,8 @@ def token() -> None:
 
 @token.command()
 @click.argument("user_name", metavar="USER")
-@click.option("--ttl", "ttl_s", type=Duration(), metavar="TIME", help="How long it is good, as in 12h or 90d.")
-@click.option("--note", default="", help="What it is for.")
+@click.option("--ttl", "ttl_s", type=Duration(), metavar="TIME", help="The token's lifetime, such as 12h or 90d.")
+@click.option("--note", default="", help="A description of the token's purpose.")
 @cluster_options
 def create(
     user_name: str, ttl_s: float | None, note: str, endpoints: str, timeout_s: float, as_json: bool
@@ -233,13 +234,13 @@ def list_tokens(endpoints: str, timeout_s: float, as_json: bool) -> None:
 def _password(name: str) -> str:
     """Prompt twice for a new password on a terminal; otherwise read the first line of standard input."""
     if sys.stdin.isatty():
-        return str(click.prompt(f"new password of {name}", hide_input=True, confirmation_prompt=True, err=True))
+        return str(click.prompt(f"new password for {name}", hide_input=True, confirmation_prompt=True, err=True))
     try:
         password = sys.stdin.buffer.readline().decode().rstrip("\r\n")
     except UnicodeDecodeError:      # its message quotes a byte of the password
         raise click.UsageError("the password is not valid UTF-8") from None
     if not password:
-        raise click.UsageError("the password is the first line of the input, and there is none")
+        raise click.UsageError("no password given: expected it on the first line of standard input")
     return password
 
 

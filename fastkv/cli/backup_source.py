@@ -58,7 +58,8 @@ def fetch_backup(
         kind = type(next(iter(failures.values())))
     else:
         kind = Unavailable
-    raise kind("no backup could be taken: " + "; ".join(f"{address}: {error}" for address, error in failures.items()))
+    causes = "; ".join(f"{address}: {error}" for address, error in failures.items())
+    raise kind(f"backup failed on every node: {causes}")
 
 
 def _run(coroutine: Coroutine[Any, Any, T]) -> T:

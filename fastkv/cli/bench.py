@@ -35,20 +35,22 @@ CLEANUP_TIMEOUT_S = 30.0
 
 @click.command()
 @click.option("--workload", type=click.Choice(WORKLOADS), default="writes", show_default=True, metavar="NAME",
-              help="writes, reads, mixed (half and half) or transactions (of three puts), of uniformly drawn keys; or "
+              help="writes, reads, mixed (50/50) or transactions (three puts each), on uniformly random keys; or "
               "ycsb-a to ycsb-f.")  # fmt: skip
-@click.option("--connections", type=click.IntRange(1, 16_384), default=16, show_default=True)
-@click.option("--depth", type=click.IntRange(1, 65_536), default=16, show_default=True, help="In flight on each.")
-@click.option("--count", type=click.IntRange(min=1), help=f"How many operations. [default: {DEFAULT_COUNT}]")
-@click.option("--seconds", type=NumberRange(min=0, min_open=True), help="For how long; --count may end it sooner.")
+@click.option("--connections", type=click.IntRange(1, 16_384), default=16, show_default=True,
+              help="Number of connections.")  # fmt: skip
+@click.option("--depth", type=click.IntRange(1, 65_536), default=16, show_default=True,
+              help="Requests in flight per connection.")  # fmt: skip
+@click.option("--count", type=click.IntRange(min=1), help=f"Number of operations. [default: {DEFAULT_COUNT}]")
+@click.option("--seconds", type=NumberRange(min=0, min_open=True), help="Duration, unless --count ends it first.")
 @click.option("--rate", type=NumberRange(min=0, min_open=True), metavar="N",
-              help="An open load: N operations a second are due, whatever the cluster does.")  # fmt: skip
-@click.option("--keys", type=click.IntRange(min=1), default=100_000, show_default=True, help="Different keys.")
-@click.option("--value-bytes", type=click.IntRange(min=0), default=128, show_default=True)
-@click.option("--seed", type=click.IntRange(0, (1 << 64) - 1), default=1, show_default=True)
+              help="Open-loop load: schedule N operations per second, regardless of responses.")  # fmt: skip
+@click.option("--keys", type=click.IntRange(min=1), default=100_000, show_default=True, help="Number of distinct keys.")
+@click.option("--value-bytes", type=click.IntRange(min=0), default=128, show_default=True, help="Size of each value.")
+@click.option("--seed", type=click.IntRange(0, (1 << 64) - 1), default=1, show_default=True, help="Random seed.")
 @click.option("--fill", "fill_first", is_flag=True, help="Write every key once before the run, so that reads find it.")
-@click.option("--keep", is_flag=True, help="Leave the keys that the run has created; the next one reads them.")
-@click.option("--redis", is_flag=True, help="Ask as a Redis client does, with GET, SET and MSET. Not for ycsb-e.")
+@click.option("--keep", is_flag=True, help="Keep the keys that the run creates, for use by later runs.")
+@click.option("--redis", is_flag=True, help="Use the Redis protocol (GET, SET, MSET). Not supported for ycsb-e.")
 @consistency_option
 @endpoints_option
 @json_option
@@ -150,7 +152,7 @@ def _show(result: dict[str, Any], keys: int, value_bytes: int) -> None:
     if result["protocol"] == "redis":
         load += " as Redis clients"
     if result["rate"]:
-        load = f"{result['rate']:,.0f} a second due, on {load} at most"
+        load = f"{result['rate']:,.0f} operations/s scheduled, on at most {load}"
     click.echo(f"{result['workload']} at {result['leader']}: {load}, {keys} keys, values of {value_bytes} bytes")
     click.echo(f"  {result['throughput']:,.0f} operations/s ({result['count']:,} in {result['seconds']:.2f} s)")
     _show_latency(result["latency_us"])
@@ -191,7 +193,7 @@ def _exit_on_signal(number: int, _frame: FrameType | None) -> None:
 
 
 def _clean_up(endpoints: str, since: int, *, quiet: bool) -> None:
-    with progress_bar("remove the keys", quiet=quiet) as report:
+    with progress_bar("delete keys", quiet=quiet) as report:
         asyncio.run(_delete_keys(endpoints, since, report))
 
 

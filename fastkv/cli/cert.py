@@ -16,14 +16,14 @@ from fastkv.errors import FastKVError
 YEAR_DAYS = 365
 directory_option = click.option(
     "--dir", "directory", type=NonEmptyPath(file_okay=False), default=Path("certs"), show_default=True,
-    help="Where the authority is, and where the files go.",
+    help="The directory of the CA, to which new files are written.",
 )  # fmt: skip
 
 
 def days_option(default: int) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Return the --days option with the given default."""
     return click.option(
-        "--days", type=click.IntRange(1, 36_500), default=default, show_default=True, help="For how long it is valid."
+        "--days", type=click.IntRange(1, 36_500), default=default, show_default=True, help="Validity period in days."
     )
 
 
@@ -51,9 +51,9 @@ def _certificate_errors(*, as_json: bool) -> Iterator[None]:
         try:
             yield
         except FileExistsError as error:
-            raise CertificateExistsError(f"{error}, and what it has signed needs it") from None
+            raise CertificateExistsError(f"{error}; replacing it would invalidate its certificates") from None
         except FileNotFoundError as error:
-            raise NoAuthorityError(f"{error.filename} is not there: `fastkv cert ca` makes an authority") from None
+            raise NoAuthorityError(f"{error.filename} not found: create a CA with `fastkv cert ca`") from None
         except (OSError, ValueError) as error:
             raise BadCertificateError(str(error)) from None
 
@@ -62,7 +62,7 @@ def _print_created(certificate: Path, *, as_json: bool) -> None:
     if as_json:
         print_json({"certificate": str(certificate), "key": str(certificate.with_suffix(".key"))})
     else:
-        click.echo(f"{certificate} and {certificate.with_suffix('.key')} are made")
+        click.echo(f"created {certificate} and {certificate.with_suffix('.key')}")
 
 
 @click.group()
@@ -81,7 +81,7 @@ def cert() -> None:
 
 
 @cert.command()
-@click.option("--name", default="fastkv", show_default=True, help="What people see as the authority's name.")
+@click.option("--name", default="fastkv", show_default=True, help="The display name of the CA.")
 @days_option(10 * YEAR_DAYS)
 @directory_option
 @json_option
@@ -104,8 +104,8 @@ def ca(name: str, days: int, directory: Path, as_json: bool) -> None:
 
 @cert.command()
 @click.argument("node_id")
-@click.option("--cluster", help="The cluster's name. [default: that of the configuration, or fastkv]")
-@click.option("--host", "hosts", multiple=True, help="A name or an address that clients reach the node by.")
+@click.option("--cluster", help="The cluster's name. [default: from the configuration, or fastkv]")
+@click.option("--host", "hosts", multiple=True, help="A host name or IP address that clients use. Repeatable.")
 @config_option
 @days_option(YEAR_DAYS)
 @directory_option
@@ -136,7 +136,7 @@ def node(
         configured = load_file(config)[0].cluster
     own_hosts = [str(address.raft.host) for name, address in configured.nodes.items() if node_id in (name, "*")]
     if config is not None and not own_hosts:
-        raise click.BadParameter(f"{config} knows no node {node_id!r}", param_hint="NODE_ID")
+        raise click.BadParameter(f"node {node_id!r} not found in {config}", param_hint="NODE_ID")
     with _certificate_errors(as_json=as_json):
         authority = CertificateAuthority.open(directory)
         certificate = authority.node(cluster or configured.name, node_id, [*hosts, *own_hosts], days)

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from fastkv.chaos.run_checker import Judgement
 
 MODES = {
-    "random-failures": "Kill, pause, restart and replace nodes; slow, lossy and half-open links.",
-    "network-partition": "Cut links: one way, both ways, around the leader, into parts, again and again.",
-    "load-test-with-failures": "The faults of both others, more seldom, under many more clients and larger values.",
+    "random-failures": "Kill, pause, restart and replace nodes, and make links slow, lossy or half-open.",
+    "network-partition": "Partition the network: one-way, two-way, isolated leader, split and flapping.",
+    "load-test-with-failures": "Inject both kinds of faults less often, with many more clients and larger values.",
 }
 DEFAULT_OUTPUT = Path("data") / "chaos"
 SEED_LIMIT = 1 << 32
@@ -38,7 +38,7 @@ class _Group(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         name = args[0]
         if self.get_command(context, name) is None and not name.startswith("-"):
-            fail(f"there is no mode {name!r}: choose {', '.join(MODES)}", "USAGE", Exit.USAGE)
+            fail(f"unknown mode {name!r}: choose {', '.join(MODES)}", "USAGE", Exit.USAGE)
         return super().resolve_command(context, args)
 
 
@@ -59,14 +59,14 @@ def chaos() -> None:
 def _mode_command(mode: str, text: str) -> click.Command:
     @click.command(name=mode, help=f"{text}\n\n\b\nExample:\n  fastkv chaos {mode} --seconds 60 --seed 7 --json")
     @click.option("--seconds", type=NumberRange(1, 86_400), default=120.0, show_default=True,
-                  help="How long clients and faults are at work; longer if a verdict needs it.")  # fmt: skip
+                  help="Duration of the run; extended if needed for a conclusive result.")  # fmt: skip
     @click.option("--seed", type=click.IntRange(0, SEED_LIMIT - 1), metavar="S",
-                  help="The same seed draws the same faults. [default: another one each time]")  # fmt: skip
-    @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True)
+                  help="The same seed selects the same faults. [default: random]")  # fmt: skip
+    @click.option("--nodes", type=click.Choice(["3", "5"]), default="3", show_default=True, help="Cluster size.")
     @click.option("--network", type=click.Choice(["proxies", "namespaces"]), default="proxies", show_default=True,
-                  help="How links are cut: proxies need no rights, namespaces drop packets and need root.")  # fmt: skip
+                  help="Fault mechanism: proxies are unprivileged; namespaces drop packets and need root.")  # fmt: skip
     @click.option("--output", type=NonEmptyPath(file_okay=False), metavar="DIR",
-                  help="Where history, verdict and chart go. [default: data/chaos/MODE-SEED]")  # fmt: skip
+                  help="Directory for the history, verdict and chart. [default: data/chaos/MODE-SEED]")  # fmt: skip
     @json_option
     def command(
         seconds: float, seed: int | None, nodes: str, network: str, output: Path | None, as_json: bool
@@ -101,7 +101,7 @@ def _run_mode(
         except OSError as error:
             fail(f"cannot run: {error}", "FAILED", Exit.FAILED, as_json=as_json)
         except KeyboardInterrupt:
-            fail("stopped before its end: nothing was judged", "INTERRUPTED", Exit.FAILED, as_json=as_json)
+            fail("interrupted: the history was not checked", "INTERRUPTED", Exit.FAILED, as_json=as_json)
     summary = {**verdict.as_dict(), "mode": mode, "seed": seed, "nodes": nodes, "network": network}
     if as_json:
         print_json({**summary, "directory": str(directory)})
@@ -149,14 +149,14 @@ def _print_summary(summary: dict[str, Any], directory: Path) -> None:
                       f"{figures['unknown']:,} unknown",
         "acknowledged lost": f"{figures['acknowledged_lost']} of {figures['acknowledged_writes']:,} writes",
         "linearizable": figures["linearizable"],
-        "watched": f"{figures['changes_told']:,} changes, {figures['past_reads']:,} reads of the past",
-        "availability": f"{figures['availability']:.2%} answered within a second, by clients that know all nodes",
+        "watched": f"{figures['changes_told']:,} changes, {figures['past_reads']:,} historical reads",
+        "availability": f"{figures['availability']:.2%} completed within 1 s, for clients that know all nodes",
         "longest write gap": f"{figures['longest_write_gap_s']:.2f} s",
         "after a leader kill": "none was killed" if gap is None else f"{gap:.0f} ms without a write (median of "
                                                                    f"{figures['leader_kills']})",
         "leader changes": str(figures["leader_changes"]),
         "faults": f"{faults}; {figures['faults_without_effect']} without effect",
-        "left in": str(directory),
+        "output": str(directory),
     }  # fmt: skip
     click.echo(f"{summary['mode']}, seed {summary['seed']}, {summary['nodes']} nodes, {figures['seconds']:.0f} s")
     for name, text in lines.items():
@@ -164,7 +164,7 @@ def _print_summary(summary: dict[str, Any], directory: Path) -> None:
     for text in summary["violations"]:
         click.echo(click.style(f"  violation: {text}", fg="red"))
     for text in summary["missing"]:
-        click.echo(click.style(f"  too little: {text}", fg="yellow"))
+        click.echo(click.style(f"  insufficient: {text}", fg="yellow"))
     if summary["explanation"]:
         click.echo(summary["explanation"])
     colour = {"PASS": "green", "FAIL": "red"}.get(summary["outcome"], "yellow")
@@ -174,7 +174,7 @@ def _print_summary(summary: dict[str, Any], directory: Path) -> None:
 @chaos.command()
 @click.argument("history", type=NonEmptyPath())
 @click.option("--max-steps", type=click.IntRange(min=1), metavar="N",
-              help="Steps of the search for each key. [default: as many as the key's operations deserve]")  # fmt: skip
+              help="Maximum search steps per key. [default: depends on the number of operations]")  # fmt: skip
 @json_option
 def check(history: Path, max_steps: int | None, as_json: bool) -> None:
     """Check whether HISTORY, a JSON Lines file, is linearizable.
@@ -198,7 +198,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
         fail(f"{history}, {error}", error.code, Exit.USAGE, as_json=as_json, line=error.line)
     report = judge(operations, max_steps=max_steps)
     if report.answered == 0:
-        fail(f"{history} has no answered operation", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
+        fail(f"{history} has no completed operation", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
     if as_json:
         print_json(_as_json(report))
     else:

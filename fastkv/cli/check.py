@@ -72,12 +72,12 @@ def _tables(identity: dict[str, Any] | None, config: Path | None) -> dict[str, A
 
 @click.command()
 @directory_argument
-@click.option("--yes", is_flag=True, help="Do it without asking.")
+@click.option("--yes", is_flag=True, help="Do not prompt for confirmation.")
 @click.option(
     "--endpoints",
     callback=lambda context, parameter, value: value and check_endpoints(context, parameter, value),
     metavar="HOST:PORT,…",
-    help="Raw-TCP addresses of the other nodes. If the node has to be a new member, they remove it and add it again.",
+    help="Binary protocol addresses of the other nodes, used to remove and re-add this member if necessary.",
 )
 @timeout_option
 @json_option
@@ -108,14 +108,14 @@ def repair(directory: Path, yes: bool, endpoints: str | None, timeout_s: float, 
         if yes:
             return True
         if as_json or not sys.stdin.isatty():
-            fail("nothing was changed: say --yes to do it", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
-        return click.confirm("Set these files aside?")
+            fail("nothing was changed: pass --yes to confirm", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
+        return click.confirm("Quarantine these files?")
 
     with exit_on_error(as_json=as_json), _directory_errors(as_json):
         try:
             report = repair_directory(directory, decide)
         except OSError as error:
-            fail(f"the files cannot be set aside: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
+            fail(f"cannot quarantine the files: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
         done = report["whole"] or "set_aside_in" in report
         if done and report["repair"]["new_member"] and endpoints:
             report["added"] = _replace_member(report, endpoints, timeout_s)
@@ -136,7 +136,8 @@ def _replace_member(report: dict[str, Any], endpoints: str, timeout_s: float) ->
         known = members.get(node_id)
         if known is None:
             raise FastKVError(
-                f"{node_id or 'the node'} is no member of that cluster; `fastkv member add {node_id} HOST:PORT` adds it"
+                f"{node_id or 'the node'} is not a member of that cluster; "
+                f"add it with `fastkv member add {node_id} HOST:PORT`"
             )
         kv.admin({"do": "remove", "id": node_id})
         addition = {"do": "add", "id": node_id, "raft": known["raft"], "http": known["http"]}
@@ -147,7 +148,7 @@ def _replace_member(report: dict[str, Any], endpoints: str, timeout_s: float) ->
 
 def _show(report: dict[str, Any]) -> None:
     identity, log, store = report["identity"], report["log"], report["store"]
-    owner = "{node_id} of cluster {cluster}, disk {disk}".format(**identity) if identity else "not known"
+    owner = "{node_id} of cluster {cluster}, disk {disk}".format(**identity) if identity else "unknown"
     _line("node", owner)
     for member in report["members"]:
         _line("member", f"{member['id']}, {member['role']}, {member['raft']}")
@@ -156,7 +157,7 @@ def _show(report: dict[str, Any]) -> None:
     for segment in log["segments"]:
         contents = "entries {first_index} to {last_index} of terms {first_term} to {last_term}".format(**segment)
         contents = f"{segment['records']} records, {contents if segment['first_index'] else 'no entries'}"
-        text = contents if segment["begun"] else "not begun"
+        text = contents if segment["begun"] else "not initialized"
         _line("", f"{segment['file']}: {segment['bytes']:,} bytes, {text}")
     if log["torn"]:
         _line("", f"{log['torn']['file']} at byte {log['torn']['offset']}: {log['torn']['means']}")
@@ -165,7 +166,7 @@ def _show(report: dict[str, Any]) -> None:
     _line("store", f"{applied}, {store['keys']:,} keys")
     _line("", f"{store['file']}: {store['bytes']:,} bytes, state hash {store['state_hash']}, {checked}")
     if store["awaits_snapshot"]:
-        _line("", "was set aside by a repair; the node fetches a snapshot when it is started")
+        _line("", "quarantined by a repair; the node will fetch a snapshot when it starts")
     for copy in report["snapshots"]:
         _line("snapshot", f"{copy['file']}: entry {copy['applied_index']}, {copy['bytes']:,} bytes, {copy['state']}")
     if tables := report["postgres"]:
@@ -175,33 +176,33 @@ def _show(report: dict[str, Any]) -> None:
 
 def _show_corruption(report: dict[str, Any]) -> None:
     for damage in report["damages"]:
-        _line("DAMAGED", f"{damage['file']} at byte {damage['offset']}: {damage['what']}", fg="red")
+        _line("CORRUPT", f"{damage['file']} at byte {damage['offset']}: {damage['what']}", fg="red")
         _line("", f"{damage['means']}")
     if report["whole"]:
-        _line("whole", "no damage was found", fg="green")
+        _line("intact", "no corruption found", fg="green")
         return
     planned = report["repair"]
     if planned["refused"]:
         _line("repair", planned["refused"])
         return
-    _line("repair", f"`fastkv repair {report['path']}` sets aside {', '.join(planned['set_aside'])}; then")
+    _line("repair", f"`fastkv repair {report['path']}` quarantines {', '.join(planned['set_aside'])}; then")
     _line("", planned["then"])
 
 
 def _show_repaired(report: dict[str, Any], *, added: bool) -> None:
     if report["whole"]:
-        _line("whole", "there is nothing to repair", fg="green")
+        _line("intact", "nothing to repair", fg="green")
         return
     if "set_aside_in" not in report:
         _line("repair", "nothing was changed")
         return
-    _line("done", f"what is damaged is in {report['set_aside_in']}", fg="green")
+    _line("done", f"corrupt files were moved to {report['set_aside_in']}", fg="green")
     if not report["repair"]["new_member"] or added:
-        _line("now", "start the node" + ("; it has been removed, and added as a new member" if added else ""))
+        _line("next", "start the node" + ("; it has been removed, and added as a new member" if added else ""))
         return
     node_id = (report["identity"] or {}).get("node_id", "NODE_ID")
     raft = next((member["raft"] for member in report["members"] if member["id"] == node_id), "") or "HOST:PORT"
-    _line("now", "replace the member, and start the node:")
+    _line("next", "replace the member, and start the node:")
     _line("", f"fastkv member remove {node_id}")
     _line("", f"fastkv member add {node_id} {raft}")
 

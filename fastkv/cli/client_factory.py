@@ -26,21 +26,21 @@ def tls_context() -> ssl.SSLContext | None:
     meta = context.meta if context else {}
     ca, cert, key = (meta.get(f"fastkv.{name}") for name in ("ca_file", "cert_file", "key_file"))
     if ca is None and (cert or key):
-        raise click.UsageError("--cert and --key need --ca: whom to believe")
+        raise click.UsageError("--cert and --key require --ca to verify the nodes")
     if key and not cert:
-        raise click.UsageError("--key needs --cert, the certificate that it belongs to")
+        raise click.UsageError("--key requires --cert")
     try:
         return create_tls_context(ca is not None if ca in (None, SYSTEM) else ca, (cert, key) if cert and key else cert)
     except OSError as error:        # includes ssl.SSLError
         reason = error.strerror or getattr(error, "reason", None) or error
-        raise click.UsageError(f"--ca, --cert, --key: a certificate cannot be used: {reason}") from None
+        raise click.UsageError(f"cannot load a certificate from --ca, --cert or --key: {reason}") from None
 
 
 def credentials() -> bytes:
     """Read credentials from the environment, a file or a prompt; never from arguments, which any process can see."""
     user, password, token = os.environ.get("FASTKV_USER", ""), _secret("PASSWORD"), _secret("ACCESS_TOKEN")
     if user and not password and sys.stdin.isatty():
-        password = os.environ["FASTKV_PASSWORD"] = click.prompt(f"password of {user}", hide_input=True, err=True)
+        password = os.environ["FASTKV_PASSWORD"] = click.prompt(f"password for {user}", hide_input=True, err=True)
     try:
         return encode_credentials(user, password, token)
     except ValueError as error:
@@ -56,7 +56,7 @@ def _secret(name: str) -> str:
         except OSError as error:
             raise click.UsageError(f"{variable}: cannot read {file}: {error.strerror}") from None
         except UnicodeDecodeError:
-            raise click.UsageError(f"{variable}: {file} is no text in UTF-8") from None
+            raise click.UsageError(f"{variable}: {file} is not valid UTF-8") from None
     return os.environ.get(f"FASTKV_{name}", "")
 
 
@@ -67,7 +67,7 @@ def _read_secret(file: Path) -> str:
     A world-readable file only causes a warning, because containers mount secrets that way by default.
     """
     if os.name == "posix" and file.stat().st_mode & stat.S_IROTH:  # Windows reports this bit for every file
-        click.echo(f"warning: everybody on this machine may read {file}: chmod 600 it", err=True)
+        click.echo(f"warning: {file} is world-readable; restrict it with chmod 600", err=True)
     return file.read_text(encoding="utf-8").rstrip("\r\n")
 
 

@@ -54,17 +54,17 @@ def cluster() -> None:
 
 @cluster.command(context_settings={"allow_extra_args": True})
 @config_option
-@click.option("--nodes", type=click.IntRange(1, 99), help="How many nodes. [default: those of the configuration]")
+@click.option("--nodes", type=click.IntRange(1, 99), help="Number of nodes. [default: from the configuration]")
 @data_dir_option
-@click.option("--base-http-port", type=int, help="node-i serves HTTP on this port + i - 1.")
-@click.option("--base-raft-port", type=int, help="node-i serves raw TCP on this port + i - 1.")
+@click.option("--base-http-port", type=int, help="The HTTP port of node-1. Other nodes use the following ports.")
+@click.option("--base-raft-port", type=int, help="The binary protocol port of node-1. Others use the following ports.")
 @click.option(
     "--postgres", metavar="DSN",
-    help="Keep the nodes' stores in this PostgreSQL database, too, a schema for each: postgresql://USER@HOST/DB. "
-    "Give the password in KV_DB_PASSWORD: other users can see arguments.",
+    help="Mirror each node's store to its own schema in this PostgreSQL database: postgresql://USER@HOST/DB. "
+    "Pass the password in KV_DB_PASSWORD, because other users can see arguments.",
 )
-@click.option("--clean", "clean_first", is_flag=True, help="Remove the data of the cluster that was here before.")
-@click.option("--detach", is_flag=True, help="Return once there is a leader; `fastkv cluster stop` ends it.")
+@click.option("--clean", "clean_first", is_flag=True, help="Delete any existing cluster data first.")
+@click.option("--detach", is_flag=True, help="Run in the background. Stop it with `fastkv cluster stop`.")
 @click.option(
     "--wait", "deadline_s", type=NumberRange(min=0.1), default=60.0, show_default=True, metavar="SECONDS",
     help="How long to wait for a leader.",
@@ -100,7 +100,7 @@ def up(
     if click.get_current_context().args:        # click would quote them, and they may be part of a connection string
         raise click.UsageError("unexpected extra arguments: put a value that contains spaces in quotes")
     if as_json and not detach:
-        raise click.UsageError("--json needs --detach: in the foreground there are the nodes' logs")
+        raise click.UsageError("--json requires --detach: in the foreground, the output is the nodes' logs")
     levels = (("--log-level", log_level), ("--log-format", log_format))
     serve_options = tuple(part for option, value in levels if value is not None for part in (option, value))
     with exit_on_error(as_json=as_json):
@@ -139,7 +139,7 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
     if leader is None:
         detached.stop(plan.data_dir)
         logs = detached.log_path(plan.data_dir, "node-*")
-        message = f"no leader within {deadline_s:g} s; stopped again. The logs: {logs}"
+        message = f"no leader within {deadline_s:g} s, so the nodes were stopped; see {logs}"
         fail(message, "NO_LEADER", Exit.UNREACHABLE, as_json=as_json)
     if as_json:
         nodes = next(iter(plan.nodes.values())).cluster.nodes
@@ -147,7 +147,7 @@ def _up_detached(plan: ClusterPlan, deadline_s: float, as_json: bool) -> None:
         print_json({"leader": leader, "nodes": addresses, "data_dir": str(plan.data_dir)})
         return
     _print_addresses(plan, leader)
-    _announce(f"runs in the background, logs in {plan.data_dir}; to stop it:")
+    _announce(f"running in the background, with logs in {plan.data_dir}; to stop it:")
     _announce(f"  fastkv cluster stop --data-dir {plan.data_dir}")
 
 
@@ -170,12 +170,12 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
         try:
             outcome = detached.stop(directory)
         except PermissionError as error:
-            message = f"the nodes belong to another user ({error.strerror}): stop them as that one"
+            message = f"the nodes belong to another user ({error.strerror}): stop them as that user"
             fail(message, "FAILED", Exit.FAILED, as_json=as_json)
     others = {} if outcome else running_nodes(directory)
     if others:
         named = ", ".join(f"{name} (process {process.pid})" for name, process in others.items())
-        message = f"not started with --detach, and left alone: {named}; Ctrl-C where they run, or `kill` stops them"
+        message = f"not started with --detach, so left running: {named}; stop them with Ctrl-C or `kill`"
         fail(message, "FAILED", Exit.FAILED, as_json=as_json)
     if as_json:
         print_json({"data_dir": str(directory), "nodes": outcome})
@@ -193,7 +193,7 @@ def stop(data_dir: Path | None, as_json: bool) -> None:
 @click.option(
     "--data-dir",
     type=NonEmptyPath(file_okay=False),
-    help="Ask the cluster that was started here with --detach, instead of --endpoints.",
+    help="Query the cluster started with --detach in this directory, instead of --endpoints.",
 )
 @timeout_option
 @json_option
@@ -268,7 +268,7 @@ def _show(view: dict[str, Any]) -> None:
     click.echo(f"leader: {view['leader'] or 'none'}")
     versions = {version for node in view["nodes"] if (version := node.get("cluster_protocol_version"))}
     if versions:
-        click.echo(f"the cluster speaks version {max(versions)} of the protocol")
+        click.echo(f"cluster protocol version: {max(versions)}")
 
 
 def _data_dir(given: Path | None) -> Path:
@@ -284,9 +284,9 @@ def _print_addresses(plan: ClusterPlan, leader: str) -> None:
     """Print the addresses of a new cluster, and three commands to try."""
     first = next(iter(plan.nodes.values()))
     addresses = first.cluster.nodes
-    _announce(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} leads. Data in {plan.data_dir}")
+    _announce(f"{len(addresses)} nodes of {first.cluster.name} are up; {leader} is the leader. Data in {plan.data_dir}")
     for name, address in addresses.items():
-        _announce(f"  {name}   http://{address.http}   raw TCP {address.raft}")
+        _announce(f"  {name}   http://{address.http}   binary protocol {address.raft}")
     one, other = addresses[first.node_id].http, list(addresses.values())[-1].http
     _announce("try:")
     _announce(f"  curl http://{one}/cluster/status")

@@ -25,7 +25,7 @@ def completion(context: click.Context, shell: str) -> None:
     from click.shell_completion import get_completion_class
 
     kind = get_completion_class(shell)
-    assert kind is not None, "click knows these shells"
+    assert kind is not None, "click supports these shells"
     name = context.find_root().info_name or "fastkv"
     script = kind(context.find_root().command, {}, name, f"_{name}_COMPLETE".replace("-", "_").upper())
     # Avoid `source()`: it runs bash to check the version, and warns if bash is not installed.

@@ -29,17 +29,17 @@ from fastkv.wire.counter import HIGH, LOW
 if_revision_option = click.option(
     "--if-revision",
     type=click.IntRange(min=0, max=(1 << 64) - 1),
-    help="Only if the key is at this revision; 0: only if it does not exist.",
+    help="Write only if the key is at this revision; 0 means that it must not exist.",
 )
 
-prev_option = click.option("--prev", is_flag=True, help="Print the value that there was, and not the revision.")
+prev_option = click.option("--prev", is_flag=True, help="Print the previous value instead of the usual output.")
 
 
 @click.command(cls=RawArgsCommand)
 @click.argument("key")
 @consistency_option
 @revision_option
-@click.option("--raw", is_flag=True, help="Print only the value's bytes, on a terminal too.")
+@click.option("--raw", is_flag=True, help="Print the value's exact bytes, even on a terminal.")
 @cluster_options
 def get(
     key: str,
@@ -62,7 +62,7 @@ def get(
       fastkv get logo > logo.png
     """
     if raw and as_json:
-        raise click.UsageError("--raw and --json contradict each other")
+        raise click.UsageError("--raw and --json are mutually exclusive")
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         item = kv.get(argument_bytes(key), consistency=consistency, revision=revision)
         fields = item_fields(item, TtlLookup(kv) if revision is None else None) if as_json else {}
@@ -108,8 +108,8 @@ def mget(keys: tuple[str, ...], consistency: ConsistencyName, endpoints: str, ti
 @click.command(cls=RawArgsCommand)
 @click.argument("key")
 @click.argument("value", required=False)
-@click.option("--value", "text", metavar="TEXT", help='Store TEXT, whatever it is: "-" and "--all" too. For scripts.')
-@click.option("--file", type=click.File("rb"), metavar="FILE", help='Store what is in FILE; "-" is standard input.')
+@click.option("--value", "text", metavar="TEXT", help='Store TEXT literally, even "-" or "--all". For scripts.')
+@click.option("--file", type=click.File("rb"), metavar="FILE", help='Read the value from FILE; "-" is standard input.')
 @ttl_option
 @lease_option
 @if_revision_option
@@ -143,7 +143,7 @@ def put(
       fastkv put session:7 "$data" --ttl 30min
     """
     if ttl_s is not None and lease is not None:
-        raise click.UsageError("a key has a --ttl of its own or a --lease, not both")
+        raise click.UsageError("--ttl and --lease are mutually exclusive")
     match value, text, file:
         case str(), None, None:
             data = value_bytes(value)
@@ -152,7 +152,7 @@ def put(
         case None, None, opened if opened is not None:
             data = read_all(opened)
         case _:
-            raise click.UsageError("give VALUE, --value TEXT or --file FILE, one of them")
+            raise click.UsageError("pass exactly one of VALUE, --value TEXT and --file FILE")
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s, exactly_once=False) as kv:
         if prev:
             previous = kv.get_and_set(argument_bytes(key), data, if_revision=if_revision, ttl=ttl_s, lease=lease)
@@ -168,9 +168,9 @@ def put(
 
 @click.command(name="del", cls=RawArgsCommand)
 @click.argument("key", required=False)
-@click.option("--prefix", metavar="PREFIX", help="Every key that begins so, in place of KEY; asks first on a terminal.")
-@click.option("--all", "every_key", is_flag=True, help="Every key, in place of KEY. Needs --yes without a terminal.")
-@click.option("--yes", is_flag=True, help="With --prefix or --all: do not ask.")
+@click.option("--prefix", metavar="PREFIX", help="Delete all keys with PREFIX instead of KEY. Prompts on a terminal.")
+@click.option("--all", "every_key", is_flag=True, help="Delete all keys. Requires --yes without a terminal.")
+@click.option("--yes", is_flag=True, help="With --prefix or --all, do not prompt for confirmation.")
 @if_revision_option
 @prev_option
 @cluster_options
@@ -196,7 +196,7 @@ def delete(
       fastkv del --prefix session:
     """
     if (key is not None) + (prefix is not None) + every_key != 1 or (key is None and (if_revision is not None or prev)):
-        raise click.UsageError("give KEY, or one of --prefix and --all without --if-revision and --prev")
+        raise click.UsageError("pass exactly one of KEY, --prefix and --all; --if-revision and --prev require KEY")
     if prefix == "":
         click.echo("warning: an empty --prefix matches every key; use --all if that is intended", err=True)
     if key is None:
@@ -221,10 +221,10 @@ def delete(
 
 @click.command(cls=RawArgsCommand)
 @click.argument("prefix", required=False)
-@click.option("--start", help="Begin with this key.")
+@click.option("--start", help="Start at this key.")
 @click.option("--end", help="Stop before this key.")
 @click.option("--limit", type=click.IntRange(min=1), help="Print at most this many keys.")
-@click.option("--reverse", is_flag=True, help="From the last key to the first.")
+@click.option("--reverse", is_flag=True, help="Scan in descending key order.")
 @click.option("--keys-only", is_flag=True, help="Print the keys without their values.")
 @consistency_option
 @revision_option
@@ -254,7 +254,7 @@ def scan(
       fastkv scan --start a --end b --limit 10 --reverse
     """
     if prefix is not None and (start is not None or end is not None):
-        raise click.UsageError("give PREFIX, or --start and --end")
+        raise click.UsageError("PREFIX cannot be combined with --start or --end")
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         items = kv.scan(
             prefix=None if prefix is None else argument_bytes(prefix),
@@ -300,7 +300,7 @@ def cas(key: str, revision: int, value: str, endpoints: str, timeout_s: float, a
 @click.command(cls=RawArgsCommand)
 @click.argument("key")
 @click.option("--by", type=click.IntRange(LOW, HIGH), default=1, show_default=True, metavar="N",
-              help="How much to add; may be negative.")  # fmt: skip
+              help="The amount to add; may be negative.")  # fmt: skip
 @ttl_option
 @cluster_options
 def incr(key: str, by: int, ttl_s: float | None, endpoints: str, timeout_s: float, as_json: bool) -> None:
@@ -375,7 +375,7 @@ def _delete_prefix(prefix: bytes, *, confirmed: bool, endpoints: str, timeout_s:
     with exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         if prompt:
             count = sum(1 for _ in kv.scan(prefix, keys_only=True))
-            which = f"that begin with {escape_bytes(prefix)!r}" if prefix else "that there are"
+            which = f"with prefix {escape_bytes(prefix)!r}" if prefix else "in the cluster"
             if count and not click.confirm(f"Delete the {count:,} keys {which}?", err=True):
                 raise click.Abort
         deleted = kv.delete_prefix(prefix) if prefix else kv.delete_all()

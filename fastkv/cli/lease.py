@@ -55,7 +55,7 @@ def grant(ttl_s: float, endpoints: str, timeout_s: float, as_json: bool) -> None
 
 @lease.command(name="keep-alive")
 @click.argument("lease_id", metavar="ID", type=LEASE_ID)
-@click.option("--forever", is_flag=True, help="Go on until Ctrl-C or SIGTERM, or until the lease has ended.")
+@click.option("--forever", is_flag=True, help="Keep renewing until Ctrl-C or SIGTERM, or until the lease is lost.")
 @cluster_options
 def keep_alive(lease_id: int, forever: bool, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Renew lease ID for its full TTL. Exit status 1 if the lease is not found.
@@ -144,7 +144,7 @@ def list_leases(endpoints: str, timeout_s: float, as_json: bool) -> None:
         ((str(one.lease_id), f"{one.left_ms / 1000:g} s", f"{one.ttl_ms / 1000:g} s", str(one.key_count)), None)
         for one in found
     ]
-    print_table(("lease", "left", "of", "keys"), rows)
+    print_table(("lease", "remaining", "granted", "keys"), rows)
 
 
 def _fields(one: Lease) -> dict[str, Any]:

@@ -33,14 +33,14 @@ ttl_option = click.option(
     default="10s",
     show_default=True,
     metavar="TIME",
-    help="How long it stays taken if this machine is lost. It is kept alive until then.",
+    help="How long the lock stays held if this machine fails. It is renewed automatically.",
 )
 wait_option = click.option(
     "--wait",
     "wait_s",
     type=Duration(allow_zero=True),
     metavar="TIME",
-    help="How long to wait while others have it; 0: not at all. [default: as long as it takes]",
+    help="How long to wait while another client holds the lock; 0 fails immediately. [default: no limit]",
 )
 
 
@@ -125,7 +125,7 @@ def elect(
       fastkv elect scheduler
     """
     if candidate is None and command:
-        raise click.UsageError("give CANDIDATE, the name under which others see who leads")
+        raise click.UsageError("COMMAND requires CANDIDATE, the name that other clients see as the leader")
     with until_stopped(), exit_on_error(as_json=as_json), connect(endpoints, timeout=timeout_s) as kv:
         election = kv.election(argument_bytes(name))
         if candidate is None:
@@ -139,7 +139,7 @@ def elect(
 def _print_leader(leader: Item, name: bytes, *, as_json: bool) -> int:
     if leader.value is None:
         fail(
-            f"nobody leads {escape_bytes(name)}", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json,
+            f"election {escape_bytes(name)} has no leader", "KEY_NOT_FOUND", Exit.NOT_FOUND, as_json=as_json,
             **as_fields("name", name),
         )  # fmt: skip
     if as_json:
@@ -161,7 +161,7 @@ def _hold(
         )
         fail(message, "FAILED", Exit.FAILED, as_json=as_json)
     if not held.acquire():
-        fail(f"others hold {name}", "FAILED", Exit.FAILED, as_json=as_json)
+        fail(f"{name} is held by another client", "FAILED", Exit.FAILED, as_json=as_json)
     status, lost = int(Exit.DONE), False
     watched = WatchedKey(kv, held, held.key, held.token)
     try:

@@ -5,17 +5,17 @@ from __future__ import annotations
 import click
 
 VARIABLES = (
-    ("FASTKV_ENDPOINTS", "raw-TCP addresses of the cluster's nodes, as --endpoints"),
-    ("FASTKV_USER, FASTKV_PASSWORD", "who asks, where a cluster wants to know; a terminal asks for the password"),
+    ("FASTKV_ENDPOINTS", "binary protocol addresses of the cluster's nodes, like --endpoints"),
+    ("FASTKV_USER, FASTKV_PASSWORD", "the credentials; on a terminal, a missing password is prompted for"),
     ("FASTKV_PASSWORD_FILE", "a file with the password"),
-    ("FASTKV_ACCESS_TOKEN", "a token instead of both"),
+    ("FASTKV_ACCESS_TOKEN", "an access token, instead of a user and password"),
     ("FASTKV_ACCESS_TOKEN_FILE", "a file with the token"),
-    ("NO_COLOR", "no colours, also on a terminal"),
+    ("NO_COLOR", "disables colours on a terminal"),
 )
 
 
 @click.command()
-@click.option("--markdown", is_flag=True, help="The same as Markdown: the page docs/cli.md.")
+@click.option("--markdown", is_flag=True, help="Print Markdown instead, as in docs/cli.md.")
 @click.pass_context
 def man(context: click.Context, markdown: bool) -> None:
     """Print the man page, to view with `man` or install as fastkv.1.
@@ -35,5 +35,5 @@ def man(context: click.Context, markdown: bool) -> None:
     if markdown:
         click.echo(markdown_page(described), nl=False)
         return
-    node = [(name, f"as --{flag.replace('_', '-')} of fastkv serve") for flag, name in ENVIRONMENT.items()]
+    node = [(name, f"like --{flag.replace('_', '-')} of fastkv serve") for flag, name in ENVIRONMENT.items()]
     click.echo(man_page(described, __version__, [*VARIABLES, *node]), nl=False)

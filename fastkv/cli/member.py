@@ -40,8 +40,8 @@ def list_members(endpoints: str, timeout_s: float, as_json: bool) -> None:
 @click.argument("node_id")
 @click.argument("raft")
 @click.argument("http", default="")
-@click.option("--learner", is_flag=True, help="Give it the data, but no vote.")
-@click.option("--replaces", default="", metavar="NODE_ID", help="A dead voter, removed when NODE_ID gets its vote.")
+@click.option("--learner", is_flag=True, help="Keep the node as a non-voting learner.")
+@click.option("--replaces", default="", metavar="NODE_ID", help="A dead voter to remove when the new node is promoted.")
 @cluster_options
 def add(
     node_id: str, raft: str, http: str, learner: bool, replaces: str, endpoints: str, timeout_s: float, as_json: bool
@@ -113,7 +113,7 @@ def leader() -> None:
 
 @leader.command()
 @click.argument("node_id", default="")
-@click.option("--from", "leaving", default="", metavar="NODE_ID", help="Only if this node leads; done, if it does not.")
+@click.option("--from", "leaving", default="", metavar="NODE_ID", help="Do nothing unless this node is the leader.")
 @cluster_options
 def transfer(node_id: str, leaving: str, endpoints: str, timeout_s: float, as_json: bool) -> None:
     """Transfer leadership to NODE_ID, or by default to the most suitable follower.
@@ -144,4 +144,4 @@ def _show(members: list[MemberStatus]) -> None:
         role = "leader" if one["is_leader"] else one["role"]
         match = "" if one["match"] is None else str(one["match"])
         rows.append(((one["id"], role, one["raft"], one["http"], match), "green" if one["is_leader"] else None))
-    print_table(("member", "role", "raw TCP", "HTTP", "entries"), rows)
+    print_table(("member", "role", "binary protocol", "HTTP", "entries"), rows)

@@ -130,4 +130,4 @@ def leader_address(endpoints: str, timeout_s: float) -> Address:
             return Address.parse(status["leader"]["address"])
     if statuses:
         raise Unavailable("the cluster has no leader")
-    raise Unavailable("no node answers: " + "; ".join(f"{endpoint}: {why}" for endpoint, why in results.items()))
+    raise Unavailable("no node is reachable: " + "; ".join(f"{endpoint}: {why}" for endpoint, why in results.items()))

@@ -44,7 +44,7 @@ def parse_duration(text: str, *, allow_zero: bool = False) -> float:
     seconds = parse_quantity(text.strip(), "s")
     if seconds is None or not 0 <= seconds <= LONGEST_TTL_S or not (seconds or allow_zero):
         least = "" if allow_zero else "above 0 and "
-        raise ValueError(f"{text!r} is not a time {least}up to a hundred years, as in 30s, 500ms or 5min")
+        raise ValueError(f"invalid duration {text!r}: expected {least}at most 100 years, as in 30s, 500ms or 5min")
     return float(seconds)
 
 
@@ -73,7 +73,7 @@ class NonEmptyPath(click.Path):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Convert an argument to a path."""
         if not os.fspath(value):
-            self.fail("a path is expected, and this is an empty text.", param, ctx)
+            self.fail("the path must not be empty.", param, ctx)
         return super().convert(value, param, ctx)
 
 
@@ -85,7 +85,7 @@ _endpoints = click.option(
     show_envvar=True,
     default=DEFAULT_ENDPOINTS,
     show_default=True,
-    help="Raw-TCP addresses of the cluster's nodes; one that answers is enough.",
+    help="Binary protocol addresses of the cluster's nodes. One reachable node is enough.",
 )
 
 
@@ -103,11 +103,11 @@ _tls_options = (
     ),
     click.option(
         "--cert", "cert_file", metavar="FILE", envvar="FASTKV_CERT", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help="This client's certificate, where nodes ask for one.",
+        callback=_store_in_context, help="The client certificate, if the nodes require one.",
     ),
     click.option(
         "--key", "key_file", metavar="FILE", envvar="FASTKV_CERT_KEY", show_envvar=True, expose_value=False,
-        callback=_store_in_context, help="The certificate's key, if it is in another file.",
+        callback=_store_in_context, help="The client certificate's private key, if it is in a separate file.",
     ),
 )  # fmt: skip
 
@@ -126,34 +126,34 @@ timeout_option = click.option(
     default=5.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long to go on trying.",
+    help="How long to wait for a result, including retries.",
 )
-json_option = click.option("--json", "as_json", is_flag=True, help="Answer in JSON, errors too.")
+json_option = click.option("--json", "as_json", is_flag=True, help="Print results and errors as JSON.")
 consistency_option = click.option(
     "--consistency",
     type=click.Choice(["linearizable", "lease", "stale"]),
     default="linearizable",
     show_default=True,
-    help="How fresh the answer has to be. stale: what one node has, without asking the others.",
+    help="The read consistency level. stale reads one node's local state without contacting the others.",
 )
 revision_option = click.option(
     "--revision",
     type=click.IntRange(min=1, max=(1 << 64) - 1),
     metavar="N",
-    help="As it was at this revision of the cluster: one of the last minutes.",
+    help="Read at this past revision, which must still be in the history (the last few minutes).",
 )
 ttl_option = click.option(
     "--ttl",
     "ttl_s",
     type=Duration(),
     metavar="TIME",
-    help="Let the key end by itself after this time, as in 30s or 5min.",
+    help="Expire the key after this time, such as 30s or 5min.",
 )
 lease_option = click.option(
     "--lease",
     type=LEASE_ID,
     metavar="ID",
-    help="Let the key end with this lease.",
+    help="Attach the key to this lease, so that it expires with the lease.",
 )
 config_option = click.option(
     "--config",
@@ -163,7 +163,7 @@ config_option = click.option(
 data_dir_option = click.option(
     "--data-dir",
     type=NonEmptyPath(file_okay=False),
-    help="Where nodes keep their data, each in DIR/NODE_ID. Also KV_DATA_DIR.",
+    help="The base data directory. Each node uses DIR/NODE_ID. Also KV_DATA_DIR.",
 )
 log_level_option = click.option("--log-level", help="debug, info, warning or error. Also KV_LOG_LEVEL.")
 log_format_option = click.option("--log-format", help="console or json. Also KV_LOG_FORMAT.")
@@ -183,20 +183,20 @@ def node_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 _NODE_OPTIONS = (
     config_option,
-    click.option("--node-id", help="Which of the cluster's nodes this is. Also RAFT_NODE_ID."),
+    click.option("--node-id", help="The ID of this node. Also RAFT_NODE_ID."),
     data_dir_option,
-    click.option("--http-port", type=int, help="Also KV_HTTP_PORT. [default: raw-TCP port - 920]"),
-    click.option("--raft-port", type=int, help="The raw-TCP port, for clients and nodes. Also KV_RAFT_PORT."),
+    click.option("--http-port", type=int, help="The HTTP port. Also KV_HTTP_PORT. [default: --raft-port minus 920]"),
+    click.option("--raft-port", type=int, help="The binary protocol port, for clients and peers. Also KV_RAFT_PORT."),
     click.option("--host", help="The address to listen on. Also KV_HOST. [default: the node's own, or 127.0.0.1]"),
     click.option(
         "--join",
         is_flag=True,
         default=None,
-        help="Wait to be added to a cluster that is there already. Also KV_JOIN.",
+        help="Wait to be added to an existing cluster. Also KV_JOIN.",
     ),
     click.option(
         "--protocol-version",
-        help="The newest version of the protocol to speak: hold it, and a cluster can go back to the former release. "
+        help="The highest protocol version to use. Pin it to allow a downgrade to the previous release. "
         "Also KV_PROTOCOL_VERSION.",
     ),
     log_level_option,

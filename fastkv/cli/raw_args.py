@@ -56,9 +56,9 @@ class ExecCommand(RawArgsCommand):
             own = [*own, "--", *positional]
         rest = super().parse_args(ctx, own)
         if ctx.params["command"] and not ctx.resilient_parsing:
-            ctx.fail(f"{ctx.params['command'][0]!r} is one argument too many; a command to run stands behind a --")
+            ctx.fail(f"unexpected argument {ctx.params['command'][0]!r}; put the command to run after --")
         if child and shutil.which(child[0]) is None and not ctx.resilient_parsing:
-            ctx.fail(f"there is no command {child[0]!r} to run")
+            ctx.fail(f"command not found: {child[0]!r}")
         ctx.params["command"] = tuple(child)
         return rest
 

@@ -47,21 +47,21 @@ def snapshot() -> None:
 @click.option(
     "--directory",
     type=NonEmptyPath(file_okay=False),
-    help="Instead of FILE: make a file there, named by cluster, date and log index.",
+    help="Instead of FILE, create a file in this directory, named by cluster, date and log index.",
 )
 @click.option(
     "--keep",
     type=click.IntRange(min=1),
     metavar="N",
-    help="With --directory: then remove all but the newest N, which are those with the highest revision.",
+    help="With --directory, delete all but the N backups with the highest revisions afterwards.",
 )
 @click.option(
     "--archive",
     type=NonEmptyPath(file_okay=False),
-    help="With --keep: also remove from this archive of the log what no backup there needs.",
+    help="With --keep, also prune the files in this log archive that no remaining backup needs.",
 )
-@click.option("--stale", is_flag=True, help="What one node has, without asking the others: if there is no majority.")
-@click.option("--cluster", default="", metavar="NAME", help="Refuse if another cluster answers.")
+@click.option("--stale", is_flag=True, help="Back up one node's local state. Works without a majority.")
+@click.option("--cluster", default="", metavar="NAME", help="Fail unless the cluster has this name.")
 @endpoints_option
 @click.option(
     "--timeout",
@@ -70,7 +70,7 @@ def snapshot() -> None:
     default=600.0,
     show_default=True,
     metavar="SECONDS",
-    help="How long a node may take to make the snapshot.",
+    help="How long a node may take to create the snapshot.",
 )
 @json_option
 def save(
@@ -98,15 +98,15 @@ def save(
     from fastkv.offline import backup_files
 
     if (file is None) == (directory is None):
-        raise click.UsageError("give FILE, or --directory")
+        raise click.UsageError("pass exactly one of FILE and --directory")
     if (keep and not directory) or (archive and not keep):
-        raise click.UsageError("--keep goes with --directory, and --archive with --keep")
+        raise click.UsageError("--keep requires --directory, and --archive requires --keep")
     if archive is not None:
         require_server("--archive")
     parent = directory if directory is not None else file.parent if file is not None else Path()
     with _exit_on_file_error(as_json), progress_bar("save", quiet=as_json) as on_progress:
         if file is not None and file.exists():
-            raise BackupExists(f"{file} is there already, and is left as it is")
+            raise BackupExists(f"{file} already exists and was not overwritten")
         parent.stat()        # report a missing directory by its own name, not by that of a file in it
         _lower_priority()
 
@@ -152,7 +152,7 @@ def status(file: Path, as_json: bool) -> None:
         shown = f"{value:,}" if heading in ("keys", "bytes") else value
         click.echo(f"{heading.replace('_', ' '):<12}{shown}")
     click.echo(f"{'checksum':<12}{described['image_checksum']}")
-    click.echo(f"{click.style('whole', fg='green', bold=True)}       every byte was read, and is what was written")
+    click.echo(f"{click.style('intact', fg='green', bold=True)}      every byte was read and verified")
 
 
 def _parse_time(context: click.Context, parameter: click.Parameter, value: str | None) -> float | None:
@@ -163,7 +163,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
     except ValueError:
         moment = None
     if moment is None or moment.tzinfo is None:
-        raise click.BadParameter("a time with its offset from UTC, as in 2026-11-27T19:30:00Z", context, parameter)
+        raise click.BadParameter("expected a time with a UTC offset, such as 2026-11-27T19:30:00Z", context, parameter)
     return moment.timestamp()
 
 
@@ -173,20 +173,23 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
     "--from-postgres",
     "schema",
     metavar="SCHEMA",
-    help="Instead of FILE: restore from a node's schema, in the database that storage.postgres names.",
+    help="Instead of FILE, restore from a node's schema in the database set in storage.postgres.",
 )
 @config_option
-@click.option("--node-id", help="Which of the new cluster's nodes this is. Also RAFT_NODE_ID.")
+@click.option("--node-id", help="The ID of this node in the new cluster. Also RAFT_NODE_ID.")
 @data_dir_option
 @click.option(
     "--archive",
     type=NonEmptyPath(file_okay=False, exists=True),
-    help="Go on from the backup with the log that was archived there.",
+    help="Replay the log archived in this directory on top of the backup.",
 )
-@click.option("--to-index", type=click.IntRange(min=1), help="With --archive: up to this entry of the log.")
-@click.option("--to-revision", type=click.IntRange(min=1), help="With --archive: up to this revision.")
+@click.option("--to-index", type=click.IntRange(min=1), help="With --archive, replay up to this log index.")
+@click.option("--to-revision", type=click.IntRange(min=1), help="With --archive, replay up to this revision.")
 @click.option(
-    "--to-time", callback=_parse_time, metavar="TIME", help="With --archive: what was known to be committed by then."
+    "--to-time",
+    callback=_parse_time,
+    metavar="TIME",
+    help="With --archive, replay the entries known to be committed by this time.",
 )
 @click.option(
     "--bump-revision",
@@ -195,12 +198,12 @@ def _parse_time(context: click.Context, parameter: click.Parameter, value: str |
     default=1_000_000_000,
     show_default=True,
     metavar="N",
-    help="How much higher than in the backup revisions and log indexes begin: more than the old cluster can have "
-    "written since.",
+    help="Advance revisions and log indexes by N, which must exceed the number of writes to the old cluster "
+    "since the backup.",
 )
-@click.option("--keep-name", is_flag=True, help="Keep the old cluster's name: only if no node of it is left.")
-@click.option("--from-cluster", default="", metavar="NAME", help="Refuse a backup of another cluster.")
-@click.option("--yes", is_flag=True, help="From a node's data directory: do it without asking.")
+@click.option("--keep-name", is_flag=True, help="Reuse the old cluster's name. Safe only if none of its nodes is left.")
+@click.option("--from-cluster", default="", metavar="NAME", help="Fail unless the backup is from this cluster.")
+@click.option("--yes", is_flag=True, help="Do not prompt when restoring from a node's data directory.")
 @json_option
 def restore(
     file: Path | None,
@@ -243,13 +246,13 @@ def restore(
 
     source = Schema(schema) if schema else file
     if source is None or (schema and file):
-        raise click.UsageError("give either FILE or --from-postgres SCHEMA")
+        raise click.UsageError("pass either FILE or --from-postgres SCHEMA")
     if may_contain_password("schema", schema or "") or str(file).startswith(("postgres:", "postgresql:")):
         raise click.UsageError("pass --from-postgres a schema's name, and set the connection in storage.postgres")
     if sum(one is not None for one in (to_index, to_revision, to_time)) > 1:
-        raise click.UsageError("--to-index, --to-revision and --to-time exclude each other")
+        raise click.UsageError("--to-index, --to-revision and --to-time are mutually exclusive")
     if archive is None and (to_index or to_revision or to_time):
-        raise click.UsageError("to go on from the backup, --archive is needed")
+        raise click.UsageError("--to-index, --to-revision and --to-time require --archive")
     with _exit_on_file_error(as_json):
         settings = load_config(config, os.environ, {"node_id": node_id, "data_dir": data_dir})
         target = RestoreTarget(to_index, to_revision, to_time)
@@ -266,29 +269,27 @@ def restore(
         return
     click.echo(f"restored {done['directory']}: {done['node']} of cluster {done['cluster']}")
     click.echo(f"from {done['from']['file']}, up to entry {done['index']} and revision {done['revision']}")
-    click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}; restore {done['restored']}, as on every node")
-    click.echo(f"goes on with revision {done['first_revision']}; members {', '.join(done['members'])}")
+    click.echo(f"{done['keys']:,} keys, state hash {done['state_hash']}; restore {done['restored']}, same on all nodes")
+    click.echo(f"continues at revision {done['first_revision']}; members {', '.join(done['members'])}")
 
 
 def _confirm(survivor: SurvivingNode, *, yes: bool, as_json: bool) -> None:
     """Explain the consequences of restoring from one surviving node, and exit unless the user confirms."""
-    others = ", ".join(survivor.others) or "nobody else"
+    others = ", ".join(survivor.others) or "none"
     uncommitted = survivor.last_index - survivor.committed
     for line in (
-        click.style(
-            f"This gives up cluster {survivor.cluster!r}, and goes on with what {survivor.node} has.", bold=True
-        ),
-        f"  lost:  what others ({others}) have acknowledged and {survivor.node} does not have. Its log ends with entry "
-        f"{survivor.last_index} of term {survivor.last_term}",
-        f"  kept:  all of its log, also its end, which a majority may or may not have had (entries: {uncommitted})",
-        "  never: start the old cluster again. It would be another one, with other data",
+        click.style(f"This abandons cluster {survivor.cluster!r} and keeps only {survivor.node}'s data.", bold=True),
+        f"  lost:  writes that other nodes ({others}) acknowledged and {survivor.node} lacks. Its log ends at "
+        f"entry {survivor.last_index} of term {survivor.last_term}",
+        f"  kept:  its entire log, including a tail that may not have been committed (entries: {uncommitted})",
+        "  never: restart the old cluster, because its data would diverge from the new cluster's",
     ):
         click.echo(line, err=True)
     if yes:
         return
     if as_json or not sys.stdin.isatty():
-        fail("nothing was changed: say --yes to do it", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
-    click.confirm("Make a new cluster of it?", abort=True, err=True)
+        fail("nothing was changed: pass --yes to confirm", "NOT_CONFIRMED", Exit.USAGE, as_json=as_json)
+    click.confirm("Create a new cluster from this node?", abort=True, err=True)
 
 
 def _lower_priority() -> None:

@@ -24,9 +24,9 @@ from fastkv.client import Change, ClientClosed
 
 @click.command(cls=ExecCommand)
 @click.argument("key", required=False)
-@click.option("--prefix", metavar="PREFIX", help="Every key that begins so, in place of KEY; an empty one: all keys.")
+@click.option("--prefix", metavar="PREFIX", help='Watch all keys with PREFIX instead of KEY; "" matches every key.')
 @click.option("--from", "first", type=click.IntRange(min=1, max=(1 << 64) - 1), metavar="REVISION",
-              help="Begin with this revision's changes: one of the last minutes. [default: begin now]")  # fmt: skip
+              help="Start at this revision, which must still be in the history. [default: now]")  # fmt: skip
 @click.option("--prev", "--former", "prev", is_flag=True, help="Also print the previous value of each changed key.")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
 @cluster_options
@@ -58,7 +58,7 @@ def watch(
       fastkv watch --prefix sites/ -- ./publish.sh
     """
     if (key is None) == (prefix is None):
-        raise click.UsageError("give KEY or --prefix, one of them")
+        raise click.UsageError("pass exactly one of KEY and --prefix")
     name = None if key is None else argument_bytes(key)
     start = None if prefix is None else argument_bytes(prefix)
     after = None if first is None else first - 1
@@ -131,7 +131,7 @@ def _run(command: tuple[str, ...], change: Change, *, prev: bool, as_json: bool)
         **(encode_variable("FASTKV_FORMER", before) if prev else {}),
     }
     if status := run(command, extra_env, value):
-        what = f"{command[0]} ended with status {status} for revision {change.revision}"
+        what = f"{command[0]} exited with status {status} for revision {change.revision}"
         print_error(
             f"{what}, {change.kind} {escape_bytes(change.key)}", "FAILED", as_json=as_json, revision=change.revision
         )

@@ -129,7 +129,7 @@ def test_on_a_terminal_it_asks_before_it_deletes_many(
     done = subprocess.run(command, cwd=ROOT, stdin=terminal, capture_output=True, text=True, timeout=60, check=False)
     os.close(terminal)
     os.close(person)
-    assert (done.returncode, "Delete the 3 keys that begin with 'asked:'?" in done.stderr) == (status, True), done
+    assert (done.returncode, "Delete the 3 keys with prefix 'asked:'?" in done.stderr) == (status, True), done
     assert len(fastkv(cluster.endpoints, "scan", "asked:")[1].splitlines()) == left
 
 

@@ -22,16 +22,16 @@ def test_an_authority_a_node_and_a_client(tmp_path: Path) -> None:
     again = run("cert", "ca", *where, "--json")
     assert (again.exit_code, "CERTIFICATE_EXISTS" in again.stdout) == (1, True)
     stranger = run("cert", "node", "c", "--config", str(config), *where)
-    assert "knows no node 'c'" in stranger.stderr
+    assert "node 'c' not found" in stranger.stderr
 
 
 @pytest.mark.parametrize(
     ("options", "says"),
     [
-        (["--cert", "alice.crt"], "need --ca"),
-        (["--ca", "system", "--key", "alice.key"], "needs --cert"),
+        (["--cert", "alice.crt"], "require --ca"),
+        (["--ca", "system", "--key", "alice.key"], "requires --cert"),
         (["--ca", "nowhere.crt"], "No such file or directory"),
-        (["--ca", __file__], "a certificate cannot be used"),
+        (["--ca", __file__], "cannot load a certificate"),
     ],
 )
 def test_what_is_wrong_with_a_certificate_is_said_before_anybody_is_asked(options: list[str], says: str) -> None:

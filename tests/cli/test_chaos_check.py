@@ -91,7 +91,7 @@ def test_what_is_not_known_is_no_pass(path: Path) -> None:
     ("content", "says"),
     [
         ('{"client": "c1"}\n', "line 1: no field 'ev'"),
-        ("", "has no answered operation"),
+        ("", "has no completed operation"),
         ('{"client":"c1","op_id":1,"t":1,', "line 1: the file ends in the middle of this line"),
     ],
 )

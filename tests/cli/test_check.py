@@ -70,7 +70,7 @@ def test_a_whole_directory(data: Path, made: tuple[Path, State]) -> None:
     text = run("check", data).stdout
     assert "entries 1 to 120" in text
     assert "applied up to entry 80" in text
-    assert "no damage was found" in text
+    assert "no corruption found" in text
 
 
 def test_damage_is_said_with_file_offset_meaning_and_what_to_do(data: Path) -> None:
@@ -176,7 +176,7 @@ def test_a_repair_needs_a_yes_and_damage(data: Path) -> None:
     flip(data / "store" / "data.mdb", 4096 * 2)
     before = content(data)
     assert answered("repair", data, status=2)["code"] == "NOT_CONFIRMED"
-    assert "say --yes" in run("repair", data).stderr
+    assert "pass --yes" in run("repair", data).stderr
     assert content(data) == before
 
 

@@ -45,10 +45,10 @@ def pids(supervisor: int) -> dict[str, int]:
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
 def test_up_says_where_it_is_and_what_to_try_and_stops_all_nodes(fastkv: Fastkv, number: signal.Signals) -> None:
     running = fastkv.up()
-    running.wait_for("3 nodes of distributed-kv-cluster are up; node-1 leads")
+    running.wait_for("3 nodes of distributed-kv-cluster are up; node-1 is the leader")
     commands = [running.wait_for(f"curl {rest}").partition("| ")[2] for rest in ("http", "-X PUT", "http")]
     for i in range(3):
-        assert f"raw TCP localhost:{fastkv.base + i}" in running.text
+        assert f"binary protocol localhost:{fastkv.base + i}" in running.text
     assert commands[0].strip() == f"curl http://localhost:{fastkv.base + 5}/cluster/status"
     nodes = pids(running.process.pid)
     assert sorted(nodes) == ["node-1", "node-2", "node-3"]
@@ -73,7 +73,7 @@ def test_a_node_that_ends_is_reported_with_the_command_that_starts_it_again(fast
     running.wait_for("are up")
     victim = pids(running.process.pid)["node-2"]
     os.kill(victim, signal.SIGKILL)
-    assert f"node-2 (process {victim}) was killed by SIGKILL" in running.wait_for("Start it again with")
+    assert f"node-2 (process {victim}) was killed by SIGKILL" in running.wait_for("Restart it with")
     command = running.wait_for("fake_node.py").partition("| ")[2]
     assert running.process.poll() is None, "the others go on"
     # The very command, from another directory and with an environment that would mislead a node that looked at it.
@@ -102,8 +102,8 @@ def test_the_printed_command_is_the_real_one_in_a_real_start() -> None:
 
 def test_two_of_three_are_enough_to_start(fastkv: Fastkv) -> None:
     running = fastkv.up(FAKE_NODES="node-3=exit:3")
-    running.wait_for("node-1 leads")
-    assert "ended with status 3" in running.wait_for("node-3 (process")
+    running.wait_for("node-1 is the leader")
+    assert "exited with status 3" in running.wait_for("node-3 (process")
     running.signal(signal.SIGINT)
     assert running.finish() == 0
 
@@ -129,13 +129,13 @@ def test_a_second_interrupt_does_not_wait(fastkv: Fastkv) -> None:
     running.wait_for("stopping node-1, node-2, node-3")
     running.signal(signal.SIGINT)
     assert running.finish() == 1
-    assert "node-2 did not stop in time and is killed" in running.text
+    assert "node-2 did not stop in time; killing it" in running.text
 
 
 def test_when_nobody_reads_any_more_the_nodes_are_stopped(fastkv: Fastkv) -> None:
     process = fastkv.open("cluster", "up", *fastkv.ports, "--data-dir", str(fastkv.data))
     assert process.stdout is not None
-    while "raw TCP" not in process.stdout.readline():
+    while "binary protocol" not in process.stdout.readline():
         assert process.poll() is None
     nodes = pids(process.pid)
     assert len(nodes) == 3
@@ -162,14 +162,14 @@ def test_a_port_in_use_is_named_before_anything_is_started(fastkv: Fastkv) -> No
         taken.listen()
         running = fastkv.up()
         assert running.finish() == 1
-    assert f"127.0.0.1:{fastkv.base + 1} (raw TCP of node-2): already in use" in running.text
+    assert f"127.0.0.1:{fastkv.base + 1} (binary protocol of node-2): already in use" in running.text
     assert "here with" not in running.text
     assert not (fastkv.data / "node-1").exists()
 
 
 def test_variables_that_are_a_node_s_own_are_not_handed_to_all(fastkv: Fastkv) -> None:
     running = fastkv.up(RAFT_NODE_ID="node-3", KV_HTTP_PORT="1", KV_RAFT_PORT="1", KV_HOST="10.1.2.3")
-    running.wait_for("node-1 leads")
+    running.wait_for("node-1 is the leader")
     assert "node-2 Follower  0 | here with []" in running.lines
     running.signal(signal.SIGINT)
     assert running.finish() == 0
@@ -181,7 +181,7 @@ def test_variables_that_are_a_node_s_own_are_not_handed_to_all(fastkv: Fastkv) -
 def test_detach_returns_with_a_leader_and_stop_ends_it(fastkv: Fastkv) -> None:
     running = fastkv.up("--detach")
     assert running.finish() == 0, running.text
-    assert "node-1 leads" in running.text
+    assert "node-1 is the leader" in running.text
     record = json.loads((fastkv.data / "cluster.json").read_text())["nodes"]
     assert sorted(record) == ["node-1", "node-2", "node-3"]
     with urllib.request.urlopen(f"http://127.0.0.1:{fastkv.base + 6}/cluster/status", timeout=LIMIT_S) as answer:
@@ -221,7 +221,7 @@ def test_a_cluster_of_somebody_else_s_is_named_and_left_alone(fastkv: Fastkv) ->
     with lock.open("w") as held, subprocess.Popen(["sleep", "60"], stdin=held) as node:
         lock.write_text(f"{node.pid}\n")
         status, text = fastkv.run("cluster", "stop", "--data-dir", str(fastkv.data))
-        assert (status, f"left alone: node-1 (process {node.pid})" in text) == (1, True), text
+        assert (status, f"left running: node-1 (process {node.pid})" in text) == (1, True), text
         running = fastkv.up("--clean")
         assert (running.finish(), f"already running: node-1 (process {node.pid})" in running.text) == (1, True)
         assert node.poll() is None
@@ -249,7 +249,7 @@ def test_a_running_detached_cluster_is_not_started_again(fastkv: Fastkv) -> None
 def test_detached_nodes_that_end_at_the_start_are_a_failure_and_leave_nothing(fastkv: Fastkv) -> None:
     running = fastkv.up("--detach", FAKE_NODES="node-1=exit:2,node-3=exit:2")
     assert running.finish() == 1
-    assert "node-1, node-3 ended at the start; see" in running.text
+    assert "node-1, node-3 exited during startup; see" in running.text
     assert str(fastkv.data / "node-3.log") in running.text
     assert not (fastkv.data / "cluster.json").exists()
 

@@ -356,9 +356,9 @@ def test_without_a_file_cluster_up_is_the_cluster_of_the_file() -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        (("--base-raft-port", "65535"), "3 nodes from port 65535 on do not fit"),
-        (("--base-raft-port", "900"), "--base-http-port: 3 nodes from port -20 on"),
-        (("--base-raft-port", "9001", "--base-http-port", "9003"), "these overlap"),
+        (("--base-raft-port", "65535"), "3 ports starting at 65535 are not all within"),
+        (("--base-raft-port", "900"), "--base-http-port: 3 ports starting at -20"),
+        (("--base-raft-port", "9001", "--base-http-port", "9003"), "the ranges overlap"),
         (("--config", "/no/such.yaml"), "cannot read the configuration /no/such.yaml"),
     ],
 )
@@ -418,7 +418,7 @@ def test_bench_takes_a_workload_and_a_rate(generator: list[dict[str, Any]]) -> N
     assert result.exit_code == 0, result.output
     assert {asked_by(generator[0]["workload"]) for _ in range(500)} == {"get", "insert"}
     assert generator[0]["rate"] == 5000
-    assert "5,000 a second due" in result.stdout
+    assert "5,000 operations/s scheduled" in result.stdout
 
 
 def test_bench_knows_the_workloads_that_there_are() -> None:

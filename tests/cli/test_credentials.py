@@ -30,7 +30,7 @@ def test_files_without_a_secret(file: Path) -> None:
     with pytest.raises(click.UsageError, match="cannot read"):
         credentials()
     file.write_bytes(b"\xff")
-    with pytest.raises(click.UsageError, match="no text"):
+    with pytest.raises(click.UsageError, match="not valid UTF-8"):
         credentials()
     file.write_text("\n")
     assert credentials() == b""

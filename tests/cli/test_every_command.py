@@ -49,5 +49,5 @@ def test_an_empty_path_is_not_the_working_directory() -> None:
     paths = [kind for kind in given if isinstance(kind, click.Path)]
     assert len(paths) > 10
     for kind in paths:
-        with pytest.raises(click.BadParameter, match="an empty text"):
+        with pytest.raises(click.BadParameter, match="must not be empty"):
             kind.convert("", None, None)

@@ -26,7 +26,7 @@ def test_one_command_at_a_time_each_with_a_greater_token(
     held = real_fastkv.start("lock", "jobs/a", "--endpoints", one_node)
     held.wait_for("is held, with token")
     refused = run("lock", "jobs/a", "--wait", "0", "--endpoints", one_node, "--json", "--", "true")
-    assert (refused.exit_code, json.loads(refused.stdout)["error"]) == (1, "others hold jobs/a")
+    assert (refused.exit_code, json.loads(refused.stdout)["error"]) == (1, "jobs/a is held by another client")
     others = [
         real_fastkv.start("lock", "jobs/a", "--endpoints", one_node, "--", "bash", "-c", script) for _ in range(2)
     ]
@@ -66,7 +66,7 @@ def test_who_stops_waiting_leaves_the_line(one_node: str, real_fastkv: Fastkv) -
 def test_a_name_may_look_like_an_option(one_node: str) -> None:
     for name in (("-5",), ("--", "--5")):
         assert run("lock", "--wait", "0", "--endpoints", one_node, *name, "--", "true").exit_code == 0
-    assert "there is no command" in run("lock", "a", "--", "no-such-command").stderr
+    assert "command not found" in run("lock", "a", "--", "no-such-command").stderr
 
 
 def test_everybody_sees_who_leads(one_node: str, real_fastkv: Fastkv) -> None:

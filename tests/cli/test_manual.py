@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from fastkv.cli import cli
 from fastkv.cli.docgen.config_tables import regenerate_tables
+from fastkv.cli.docgen.markdown import shared_options
 from fastkv.cli.docgen.model import Command, commands
 from fastkv.config import ENVIRONMENT
 
@@ -53,12 +54,27 @@ def test_the_man_page_has_every_command_with_its_options_and_example(command: Co
 @pytest.mark.needs("groff")
 def test_the_man_page_says_what_statuses_and_variables_mean(shown: str) -> None:
     assert all(variable in shown for variable in [*ENVIRONMENT.values(), "FASTKV_ENDPOINTS"])
-    assert "5 unknown: the write may or may not have been done" in shown
+    assert "5 outcome unknown: the write may or may not have been applied" in shown
 
 
 def test_the_page_of_the_documentation_is_that_of_the_commands() -> None:
     page = (Path(__file__).parents[2] / "docs/cli.md").read_text()
     assert page == printed("--markdown"), "scripts/docs.sh update writes it anew"
+
+
+def test_shared_options_are_described_once_and_named_by_each_command() -> None:
+    page, shared = printed("--markdown"), shared_options(EVERY)
+    flags = [option.flag for option in shared]
+    assert {"--endpoints", "--ca", "--timeout", "--json"} <= set(flags)
+    assert len(flags) == len(set(flags)), "a flag must identify one shared option"
+    assert page.count("| `--endpoints HOST:PORT,…` | Binary protocol addresses of the cluster's nodes") == 1
+    for command in EVERY[1:]:
+        section = page.partition(f"\n## {command.name}\n")[2].partition("\n## ")[0]
+        named = section.partition("(#shared-options): ")[2]
+        for option in command.options:
+            row = "| `{}` |".format(option.spelling.replace("|", r"\|"))
+            assert (f"`{option.flag}`" in named) == (option in shared)
+            assert (row in section) == (option not in shared and not option.is_help)
 
 
 def test_the_tables_of_settings_are_those_of_the_code() -> None:

@@ -90,7 +90,7 @@ def test_a_command_for_each_change_one_at_a_time(one_node: str, real_fastkv: Fas
     lines = [line for line in watch.lines if line != "end"]
     told = ["4 none", "6 none", "0 //4=", "0 YQBi", "0 none", "5 none", "4 none"]
     expected = [f"begin put run:{number} {first + number} {said}" for number, said in enumerate(told)]
-    expected.insert(6, f"error: bash ended with status 1 for revision {first + 5}, put run:5")
+    expected.insert(6, f"error: bash exited with status 1 for revision {first + 5}, put run:5")
     assert lines == [*expected, f"begin delete run:0 {first + len(values)} 0 none"]
     assert [(tmp_path / f"run:{number}").read_bytes() for number in range(1, 7)] == values[1:]
 

@@ -233,11 +233,11 @@ def test_the_page_s_commands(former: Cluster) -> None:
                         within_s=WITHIN_S, what=shlex.join(command),
                     )  # fmt: skip
             if command == ["fastkv", "cluster", "status"] and "node-1" not in released:
-                assert f"the cluster speaks version {OLDEST_PROTOCOL_VERSION} of the protocol" in said
+                assert f"cluster protocol version: {OLDEST_PROTOCOL_VERSION}" in said
             writers.until(20)
         eventually(lambda: spoken(former) == {PROTOCOL_VERSION}, within_s=WITHIN_S, what="the cluster to go on")
         said = typed("fastkv", "cluster", "status", *endpoints).stdout
-    assert f"the cluster speaks version {PROTOCOL_VERSION} of the protocol" in said
+    assert f"cluster protocol version: {PROTOCOL_VERSION}" in said
     assert said.count(__version__) == 3
     assert writers.failures == []
     assert writers.lost() == []

@@ -2,61 +2,80 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 
-from fastkv.cli.docgen.model import Command, Paragraph, is_example
+from fastkv.cli.docgen.model import Command, Option, Paragraph, is_example
+
+SHARED_BY = 4
+"""An option is described once, under "Shared options", if at least this many commands define it identically."""
 
 HEAD = """\
-<!-- Made by `scripts/docs.sh update` from the commands themselves (fastkv/cli/docgen). Do not edit. -->
-# The command line
+<!-- Generated from the commands by `scripts/docs.sh update` (fastkv/cli/docgen). Do not edit. -->
+# Command line reference
 
-`fastkv` is the same as `python -m fastkv`. Every command has `--help`. With `--json` it answers in JSON, errors too.
-`--endpoints` (or `FASTKV_ENDPOINTS`) names raw-TCP addresses of the nodes; one that answers is enough. Colours and
-progress bars appear on a terminal only, and not with `NO_COLOR`.
+`fastkv` is the same as `python -m fastkv`. Every command has `--help`. Colours and progress bars appear only on a
+terminal, and `NO_COLOR` disables colours. `fastkv completion --help` explains how to set up completion for bash, zsh
+and fish, and `fastkv man | man -l -` shows the man page.
 
-| exit status | means |
+## Exit statuses and errors
+
+| Exit status | Meaning |
 |---|---|
 | 0 | done |
-| 1 | failed: an error says why, and a hint what to do |
-| 2 | wrong usage or configuration |
+| 1 | failed; see the error and its hint |
+| 2 | usage or configuration error |
 | 3 | not found |
-| 4 | no leader, or no node that answers: nothing was done |
-| 5 | unknown: the write may or may not have been done |
+| 4 | no leader, or no reachable node: nothing was done |
+| 5 | outcome unknown: the write may or may not have been applied |
 
-An error is a line `error: …` on standard error. If its text does not say what to do, a line `hint: …` follows. With
-`--json` an error is `{"error", "code", "hint"}` on standard output. [Failures](failures.md#error-codes) explains the
-codes.
+An error is printed on standard error as `error: …`, followed by `hint: …` unless the message already explains what to
+do. With `--json`, an error is printed on standard output as `{"error", "code", "hint"}`.
+[Failures](failures.md#error-codes) describes the codes.
 
-`fastkv completion --help` says how to complete commands in bash, zsh and fish. `fastkv man | man -l -` shows the man
-page.
+## Shared options
+
+Each command's section lists which of these options it accepts.
 """
 
 
-def markdown_page(described: Iterable[Command]) -> str:
+def markdown_page(commands: Iterable[Command]) -> str:
     """Return the text of docs/cli.md."""
-    every = list(described)[1:]
-    lines = [HEAD, "| command | does |", "|---|---|"]
-    lines += [f"| [`{command.name}`](#{_anchor(command.name)}) | {_cell(command.summary)} |" for command in every]
-    for command in every:
-        lines += _section(command)
-    return "\n".join(lines) + "\n"
+    subcommands = list(commands)[1:]
+    shared = shared_options(subcommands)
+    lines = [HEAD, *_option_table(shared), "\n## Commands\n", "| Command | Summary |", "|---|---|"]
+    lines += [f"| [`{command.name}`](#{_anchor(command.name)}) | {_cell(command.summary)} |" for command in subcommands]
+    for command in subcommands:
+        lines += _section(command, shared)
+    return "\n".join(lines).replace("\n\n\n", "\n\n").rstrip("\n") + "\n"
+
+
+def shared_options(commands: Iterable[Command]) -> list[Option]:
+    """Return the options that at least SHARED_BY commands have in common, the most widely used first."""
+    uses = Counter(option for command in commands for option in command.options if not option.is_help)
+    return [option for option, count in uses.most_common() if count >= SHARED_BY]
 
 
 def _anchor(name: str) -> str:
     return name.replace(" ", "-")
 
 
-def _section(command: Command) -> Iterator[str]:
+def _section(command: Command, shared: Sequence[Option]) -> Iterator[str]:
     yield f"\n## {command.name}\n"
     yield f"```text\n{command.name} {command.usage}\n```\n"
     for paragraph in command.paragraphs:
         yield from _paragraph(paragraph)
-    options = [option for option in command.options if not option.is_help]
-    if options:
-        yield "| option | meaning |"
-        yield "|---|---|"
-        for option in options:
-            yield f"| `{_cell(option.spelling)}` | {_cell(_escaped(option.help))} |"
+    if own := [option for option in command.options if not option.is_help and option not in shared]:
+        yield from _option_table(own)
+    if flags := ", ".join(f"`{option.flag}`" for option in command.options if option in shared):
+        yield f"\n[Shared options](#shared-options): {flags}."
+
+
+def _option_table(options: Iterable[Option]) -> Iterator[str]:
+    yield "| Option | Description |"
+    yield "|---|---|"
+    for option in options:
+        yield f"| `{_cell(option.spelling)}` | {_cell(_escaped(option.help))} |"
 
 
 def _paragraph(paragraph: Paragraph) -> Iterator[str]:

@@ -35,6 +35,11 @@ class Option:
     """The description, with the default, range and environment variable."""
 
     @property
+    def flag(self) -> str:
+        """The first name, without the value, such as `--limit`."""
+        return self.spelling.split()[0].rstrip(",")
+
+    @property
     def is_help(self) -> bool:
         """Whether it is `--help`, which every command has."""
         return self.spelling.endswith("--help")
@@ -77,7 +82,7 @@ def commands(group: click.Command, name: str = "fastkv", parent: click.Context |
     if isinstance(group, click.Group):
         for sub in sorted(group.list_commands(context)):
             found = group.get_command(context, sub)
-            assert found is not None, f"{name} lists {sub} and does not have it"
+            assert found is not None, f"{name} lists the unknown command {sub}"
             if not found.hidden:
                 below.append((sub, found))
     yield _describe(group, name, context)

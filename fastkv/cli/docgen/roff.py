@@ -8,14 +8,14 @@ from fastkv.cli.docgen.model import Command, Paragraph
 
 EXIT_STATUS = (
     ("0", "done"),
-    ("1", "failed; an error names what, and a hint what to do"),
-    ("2", "wrong usage or configuration"),
+    ("1", "failed; see the error and its hint"),
+    ("2", "usage or configuration error"),
     ("3", "not found"),
-    ("4", "no leader, or no node that answers: nothing was done"),
-    ("5", "unknown: the write may or may not have been done"),
+    ("4", "no leader, or no reachable node: nothing was done"),
+    ("5", "outcome unknown: the write may or may not have been applied"),
 )
 FILES = (
-    ("config/multi-node-cluster.yaml", "an example of a configuration; docs/configuration.md lists every key"),
+    ("config/multi-node-cluster.yaml", "an example configuration; docs/configuration.md lists every key"),
     ("./data/NODE_ID", "a node's data directory"),
 )
 

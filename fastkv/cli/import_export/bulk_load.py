@@ -72,7 +72,7 @@ class ImportSummary:
         """Count the warnings of one entry."""
         for warning in warnings:
             known = warning in self.warnings or len(self.warnings) < MAX_WARNINGS
-            self.warnings[warning if known else "further warnings"] += 1
+            self.warnings[warning if known else "other warnings"] += 1
 
 
 async def store(

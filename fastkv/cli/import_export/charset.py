@@ -21,7 +21,7 @@ BOMS = (
 )
 NOT_TEXT = (
     (b"PK\x03\x04", "is a spreadsheet or another zip archive: save it as CSV"),
-    (b"\x1f\x8b", "is compressed: `zcat FILE | fastkv import -` reads it"),
+    (b"\x1f\x8b", "is compressed: use `zcat FILE | fastkv import -`"),
 )
 
 
@@ -49,4 +49,4 @@ def open_text(file: BinaryIO, encoding: str | None = None) -> TextIO:
     try:
         return open(file.fileno(), encoding=encoding, errors="surrogateescape", newline="", closefd=False)
     except LookupError:
-        raise BadImportError(f"there is no encoding called {encoding!r}") from None
+        raise BadImportError(f"unknown encoding {encoding!r}") from None

@@ -134,7 +134,7 @@ def _entry(line: int, cells: list[str], layout: _Layout) -> Entry | Refused:
         cells.pop()                                     # spreadsheets pad rows to the widest one
     coded = cells[width:] == [BASE64_MARKER]
     if not max(layout.key, layout.value) < len(cells) <= width + coded:
-        hint = "; a value with the delimiter in it has to be in quotes" if len(cells) > width else ""
+        hint = "; a value that contains the delimiter must be quoted" if len(cells) > width else ""
         return Refused(line, f"{len(cells)} columns, not {width}{hint}")
     read = from_base64 if coded else encode_text
     try:
@@ -156,7 +156,7 @@ def _rows(lines: Iterable[str], delimiter: str, *, spaced: bool = False) -> Iter
             yield first_line, cells
             first_line = reader.line_num + 1
     except csv.Error as error:
-        raise BadImportError(f"line {first_line}: a value in quotes does not end as it should ({error})") from None
+        raise BadImportError(f"line {first_line}: a quoted value is not terminated correctly ({error})") from None
 
 
 # -- layout detection --------------------------------------------------------------------------------------------------
@@ -185,7 +185,7 @@ def _detect_layout(head: str, has_header: bool | None, certain: bool) -> _Layout
         return _Layout(best[0], spaced[best[0]], first_line, guessed=has_header is None)
     if best:
         marks = " or ".join(map(repr, best))
-        raise BadImportError(f"line 1: columns may be separated by {marks}: put a header above them, such as key;value")
+        raise BadImportError(f"line 1: ambiguous delimiter, {marks}: add a header row, such as key;value")
     line, text = next((number, line) for number, line in enumerate(head.splitlines(), 1) if line.strip())
     raise BadImportError(f"line {line} is {text[:60]!r}: {EXPECTED}, or JSON")
 

@@ -31,4 +31,4 @@ def read_entries(
         else:
             yield from read_table(text, head, header=header, certain=kind == "csv" or header is not None)
     except UnicodeDecodeError as error:
-        raise BadImportError(f"it is no text, or not {error.encoding.upper()}: --encoding names another") from None
+        raise BadImportError(f"the file is not {error.encoding.upper()} text: pass its --encoding") from None

@@ -59,7 +59,7 @@ def export(
       fastkv export settings/ settings.csv --format csv
     """
     if as_json and str(file) == "-":
-        raise click.UsageError("--json needs a FILE: without one, the keys go to standard output")
+        raise click.UsageError("--json requires FILE: without it, the keys go to standard output")
     if raw and kind != "csv":
         raise click.UsageError("--raw requires --format csv")
     count = 0
@@ -87,8 +87,8 @@ def export(
     if as_json:
         print_json({"keys": count, "file": str(file)})
     elif count == 0:
-        hint = '; a FILE comes after the PREFIX, and "" is the prefix of all' if prefix and str(file) == "-" else ""
-        click.echo(f"there is no key that begins with {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
+        hint = '; FILE comes after PREFIX, and the prefix "" selects all keys' if prefix and str(file) == "-" else ""
+        click.echo(f"no keys found with prefix {escape_bytes(argument_bytes(prefix))!r}{hint}", err=True)
     elif str(file) != "-":
         click.echo(f"{count:,} keys")
 

@@ -42,16 +42,16 @@ class Source(NonEmptyPath):
 @click.command(name="import")
 @click.argument("file", type=Source(exists=True, dir_okay=False, allow_dash=True))
 @click.option("--format", "kind", type=click.Choice(["auto", "json", "csv"]), default="auto", show_default=True,
-              help="The format of FILE. auto: recognised by how FILE begins.")  # fmt: skip
+              help="The format of FILE. auto detects it from the contents.")  # fmt: skip
 @click.option("--encoding", help="The encoding of FILE, such as cp1252, if it is not UTF-8 and has no byte-order mark.")
 @click.option("--header/--no-header", default=None, help="Whether a table's first row is a header. Default: detect it.")
 @click.option("--leased", type=click.Choice(["expire", "skip", "permanent"]), default="expire", show_default=True,
-              help="What becomes of keys that had a lease. expire: they get its remaining time as a TTL.")  # fmt: skip
+              help="How to import leased keys. expire gives them the lease's remaining time as a TTL.")  # fmt: skip
 @click.option("--lease-ttl", "lease_ttl_s", type=Duration(), metavar="TIME",
               help="The TTL of leased keys whose remaining time is not in FILE, as in etcd's output.")  # fmt: skip
 @click.option("--allow-partial", "partial", is_flag=True,
               help="Accept an incomplete source: one shard of a Redis Cluster, or one page from etcd.")  # fmt: skip
-@click.option("--dry-run", is_flag=True, help="Read and compare everything, and write nothing.")
+@click.option("--dry-run", is_flag=True, help="Report what would change, without writing.")
 @cluster_options
 def import_(
     file: Path | str,
@@ -109,7 +109,7 @@ def import_(
         except (FastKVError, KeyboardInterrupt):
             if outcome.total:
                 left = f"stopped after {outcome.total:,} of {total:,} entries"
-                click.echo(f"{left}; the same command goes on from there", err=True)
+                click.echo(f"{left}; rerun the command to resume", err=True)
             raise
     _print_summary(outcome, dry_run=dry_run, as_json=as_json)
     sys.exit(Exit.FAILED if outcome.counts["refused"] else Exit.DONE)

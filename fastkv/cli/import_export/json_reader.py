@@ -154,5 +154,5 @@ def _text(named: dict[str, Any], name: str) -> bytes:
         raise UnreadableError(EXPECTED)
     value = named[name]
     if not isinstance(value, str):
-        raise UnreadableError(f"{name} is {json.dumps(value)[:40]}, which is no text: put it in quotes")
+        raise UnreadableError(f"{name} is {json.dumps(value)[:40]}, which is not a string: put it in quotes")
     return encode_text(value, name)

@@ -24,7 +24,7 @@ END_MARK_BYTES = 40
 """The length of the marker that `redis-cli --rdb -` writes after the file."""
 STRING, DEADLINE_MS, DEADLINE_S, DATABASE, END = 0, 252, 253, 254, 255
 SLOT_INFO, AUX = 244, 250
-IMPORT_VIA_REDIS = "start a Redis on it, and import from its address"
+IMPORT_VIA_REDIS = "load it into a Redis server and import from that server's URL"
 
 Skipper = Callable[[Cursor], object]
 """Advances a cursor past one element."""
@@ -64,7 +64,7 @@ def _module(cursor: Cursor) -> None:
     cursor.length()
     while kind := cursor.length():
         if kind > len(fields):
-            raise cursor.corruption_error("a module has no such field")
+            raise cursor.corruption_error("unknown module field type")
         fields[kind - 1](cursor)
 
 
@@ -135,9 +135,9 @@ def read_rdb(file: BinaryIO, *, verify: bool, partial: bool = False) -> Iterator
     if header >= FIRST_WITH_CHECKSUM:
         computed = cursor.checksum() if verify else 0
         if cursor.number(8) not in (0, computed) and verify:        # 0 with `rdbchecksum no`
-            raise cursor.corruption_error("its checksum is wrong")
+            raise cursor.corruption_error("checksum mismatch")
     if cursor.left_bytes and not (cursor.left_bytes == END_MARK_BYTES and cursor.read(END_MARK_BYTES).isalnum()):
-        raise BadImportError(f"the file goes on behind its keys, as an append-only file does: {IMPORT_VIA_REDIS}")
+        raise BadImportError(f"unexpected data after the last key, as in an append-only file: {IMPORT_VIA_REDIS}")
 
 
 def _entries(cursor: Cursor, shard_allowed: bool) -> Iterator[Entry | Refused]:

@@ -28,12 +28,12 @@ class Cursor:
 
     def corruption_error(self, why: str) -> BadImportError:
         """Return the error for corruption at the current offset."""
-        return BadImportError(f"the file is damaged before byte {self._file.tell():,}: {why}")
+        return BadImportError(f"the file is corrupt before byte {self._file.tell():,}: {why}")
 
     def read(self, nbytes: int) -> bytes:
         """Read exactly `nbytes` bytes."""
         if nbytes > self.left_bytes:
-            raise BadImportError("the file ends too early: it was not written or copied to its end")
+            raise BadImportError("the file is truncated: it was not completely written or copied")
         self.left_bytes -= nbytes
         return self._file.read(nbytes)
 
@@ -51,7 +51,7 @@ class Cursor:
         if first < 0x80:
             return (first & 0x3F) << 8 | self.number(1)
         if first > 0x81:
-            raise self.corruption_error("no length begins so")
+            raise self.corruption_error("invalid length encoding")
         return int.from_bytes(self.read(4 if first == 0x80 else 8), "big")
 
     def string(self, *, wanted: bool = True) -> bytes:
@@ -67,7 +67,7 @@ class Cursor:
             return packed
         data = _lzf_decompress(packed, min(nbytes, LONGEST_STRING_BYTES))
         if data is None or len(data) != nbytes:
-            raise self.corruption_error("a compressed string is not as long as it says")
+            raise self.corruption_error("a compressed string does not match its declared length")
         return data
 
     def checksum(self) -> int:

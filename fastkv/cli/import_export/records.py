@@ -62,7 +62,7 @@ def encode_text(text: str, what: str) -> bytes:
     except UnicodeEncodeError as error:
         byte = ord(text[error.start]) & 0xFF
         raise UnreadableError(
-            f"{what} has a byte (0x{byte:02x}) that is not UTF-8: save the file as UTF-8, or name its --encoding"
+            f"{what} has a byte (0x{byte:02x}) that is not UTF-8: save the file as UTF-8, or pass its --encoding"
         ) from None
 
 

@@ -23,7 +23,7 @@ class RedisSource:
         try:
             from redis import Redis
         except ImportError as error:
-            missing = f"to read from Redis needs more than there is: pip install 'fastkv-raft[redis]' ({error})"
+            missing = f"importing from a Redis server requires redis-py: pip install 'fastkv-raft[redis]' ({error})"
             raise BadImportError(missing) from None
         _check_address(url)
         with _redis_errors(url):

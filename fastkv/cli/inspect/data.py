@@ -19,10 +19,10 @@ DIFFERENCES_SHOWN = 1000
 
 
 @click.command()
-@click.option("--prefix", default="", help="Only keys that begin so.")
+@click.option("--prefix", default="", help="Compare only the keys with this prefix.")
 @click.option(
     "--limit", type=click.IntRange(min=0), default=100, show_default=True,
-    help="Show so many pairs. All are compared, and what differs is always shown.",
+    help="The number of keys to show. All keys are compared, and differences are shown beyond this limit.",
 )  # fmt: skip
 @endpoints_option
 @timeout_option
@@ -91,7 +91,7 @@ def _unread_fields(unread: dict[str, FastKVError]) -> dict[str, Any]:
         return {}
     errors = {name: {"error": str(error), "code": error.code} for name, error in unread.items()}
     first = next(iter(unread.values()))
-    return {"error": f"no answer from {', '.join(unread)}", "code": first.code, "unread": errors}
+    return {"error": f"cannot read from {', '.join(unread)}", "code": first.code, "unread": errors}
 
 
 def _pair_fields(pair: Pair) -> dict[str, Any]:
@@ -122,20 +122,20 @@ def _show(view: dict[str, Any]) -> None:
         rows.append(([text_of(pair, "key"), shortened(text_of(pair, "value")), f"{pair['revision']:,}",
                       pair["agreement"]], style))
         for name, item in pair.get("elsewhere", {}).items():
-            value = "(not there)" if item is None else shortened(text_of(item, "value"))
+            value = "(missing)" if item is None else shortened(text_of(item, "value"))
             rows.append((["", value, "" if item is None else f"{item['revision']:,}", f"on {name}"], style))
     print_table(("key", "value", "revision", "nodes"), rows)
     if view["keys"] > len(view["pairs"]):
-        click.echo(f"… {view['keys'] - len(view['pairs']):,} more; --limit shows more of them")
+        click.echo(f"… {view['keys'] - len(view['pairs']):,} more; raise --limit to show them")
     for name, node in view["nodes"].items():
         click.echo(f"{name}: {node['keys']:,} keys at revision {node['revision']:,}")
     unread = view.get("unread", {})
     for name, why in unread.items():
         click.echo(f"{name}: {why['error']}", err=True)
-    subject = "the nodes that answer" if unread else "the nodes"
+    subject = "the reachable nodes" if unread else "the nodes"
     if view["different"]:
         click.echo(f"{subject} DIFFER in {view['different']:,} keys")
     elif view["behind"]:
-        click.echo(f"{subject} agree; {view['behind']:,} keys have not reached all of them yet")
+        click.echo(f"{subject} agree; {view['behind']:,} keys are not replicated to all nodes yet")
     else:
         click.echo(f"{subject} agree")

@@ -18,7 +18,8 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("directory", type=NonEmptyPath(file_okay=False, exists=True, writable=True))
-@click.option("--seconds", type=click.FloatRange(min=0.1, max=3600), default=10.0, show_default=True, help="How long.")
+@click.option("--seconds", type=click.FloatRange(min=0.1, max=3600), default=10.0, show_default=True,
+              help="Duration of the measurement.")  # fmt: skip
 @json_option
 def disk(directory: Path, seconds: float, as_json: bool) -> None:
     """Measure fsync latency in DIRECTORY and recommend Raft timeouts.
@@ -36,7 +37,7 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
     try:
         found = benchmark_disk(directory, seconds)
     except OSError as error:
-        fail(f"the disk cannot be measured: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
+        fail(f"cannot measure the disk of {directory}: {error}", "STORAGE_ERROR", Exit.FAILED, as_json=as_json)
     settings = {
         "raft.election_timeout_ms": found.election_timeout_ms,
         "raft.heartbeat_timeout_ms": found.heartbeat_timeout_ms,
@@ -44,13 +45,13 @@ def disk(directory: Path, seconds: float, as_json: bool) -> None:
     if as_json:
         print_json({"path": str(directory), **asdict(found), "settings": settings})
         return
-    _show("alone", found.alone)
+    _show("idle", found.alone)
     _show("busy", found.beside_writes)
-    click.echo(f"{'':<10}while {found.written_bytes_per_second / 1e6:,.0f} MB a second were written beside it")
+    click.echo(f"{'':<10}with {found.written_bytes_per_second / 1e6:,.0f} MB/s of concurrent writes")
     for name, value in settings.items():
-        click.echo(f"{'suits it' if 'election' in name else '':<10}{name}: {value}")
+        click.echo(f"{'suggested' if 'election' in name else '':<10}{name}: {value}")
 
 
 def _show(when: str, syncs: SyncLatency) -> None:
-    most = f"half within {syncs.p50_ms:.2f} ms, 99 % within {syncs.p99_ms:.2f} ms"
-    click.echo(f"{when:<10}{syncs.count:,} syncs: {most}, the slowest took {syncs.slowest_ms:.1f} ms")
+    percentiles = f"p50 {syncs.p50_ms:.2f} ms, p99 {syncs.p99_ms:.2f} ms"
+    click.echo(f"{when:<10}{syncs.count:,} syncs: {percentiles}, max {syncs.slowest_ms:.1f} ms")

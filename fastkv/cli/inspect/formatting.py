@@ -17,7 +17,7 @@ MAX_VALUE_WIDTH = 60
 
 watch_option = click.option(
     "--watch", "every_s", type=NumberRange(min=0.1), metavar="SECONDS",
-    help="Look again every so often, until Ctrl-C.",
+    help="Refresh at this interval until Ctrl-C.",
 )  # fmt: skip
 
 

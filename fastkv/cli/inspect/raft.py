@@ -18,11 +18,12 @@ HEADINGS = ("index", "term", "kind", "bytes", "key", "")
 
 
 @click.command()
-@click.option("--first", type=click.IntRange(min=1), help="The first entry to show. [default: the newest ones]")
-@click.option("--limit", type=click.IntRange(1, MAX_LOG_ENTRIES), default=LOG_ENTRIES, show_default=True)
+@click.option("--first", type=click.IntRange(min=1), help="The first log index to show. [default: the newest entries]")
+@click.option("--limit", type=click.IntRange(1, MAX_LOG_ENTRIES), default=LOG_ENTRIES, show_default=True,
+              help="The maximum number of entries to show.")  # fmt: skip
 @click.option(
     "--data-dir", type=NonEmptyPath(file_okay=False), metavar="DIR",
-    help="The directory of one node that does not run, DIR/NODE_ID, instead of --endpoints.",
+    help="Read a stopped node's own directory, such as data/node-1, instead of using --endpoints.",
 )  # fmt: skip
 @endpoints_option
 @timeout_option

@@ -44,8 +44,8 @@ def smoke_test(endpoints: str, timeout_s: float, as_json: bool) -> None:
              "green" if step["passed"] else "red")
             for step in steps
         ]
-        print_table(("step", "on", "", "found"), rows)
-        click.echo("every node takes writes and sees them at once" if passed else "NOT every node works as it must")
+        print_table(("step", "node", "", "found"), rows)
+        click.echo("every node accepts writes and reads them back" if passed else "at least one step FAILED")
     sys.exit(Exit.DONE if passed else Exit.FAILED)
 
 
@@ -72,9 +72,9 @@ async def _test_through(writer: str, clients: dict[str, AsyncClient]) -> list[St
     steps = [_step_result("put", writer, put, ...)]
     if isinstance(put, FastKVError) and not isinstance(put, OutcomeUnknown):
         return steps  # the put was not applied
-    steps += await read_everywhere(f"get what was put on {writer}", value)
+    steps += await read_everywhere(f"get after put on {writer}", value)
     steps.append(_step_result("delete", writer, await _outcome(clients[writer].delete(key)), True))
-    return steps + await read_everywhere(f"see it gone after {writer}", None)
+    return steps + await read_everywhere(f"get after delete on {writer}", None)
 
 
 def _step_result(name: str, node: str, found: object, expected: object) -> Step:

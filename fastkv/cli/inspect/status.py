@@ -70,7 +70,7 @@ def _node(endpoint: str, result: dict[str, Any] | FastKVError) -> dict[str, Any]
         **{name: health[name] for name in ("commit_index", "applied_index", "revision", "keys", "log_bytes")},
         "engine": health.get("engine"),     # older releases do not report it
         "health": health["status"],
-        "problems": [*(f"check {name!r} fails" for name in failed), *health["problems"]],
+        "problems": [*(f"check {name!r} failed" for name in failed), *health["problems"]],
     }
 
 

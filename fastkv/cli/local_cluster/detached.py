@@ -51,13 +51,13 @@ def read_record(data_dir: Path) -> dict[str, DetachedNode]:
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
-        raise BadRecordError(f"{path} cannot be read ({error!r}); stop the nodes by hand, and remove it") from None
+        raise BadRecordError(f"{path} cannot be read ({error!r}); stop the nodes manually and remove it") from None
 
 
 def _address(text: str) -> HostPort:
     address = parse_host_port(text)
     if address is None:
-        raise ValueError(f"{text!r} is no address")
+        raise ValueError(f"invalid address {text!r}")
     return address
 
 
@@ -78,7 +78,7 @@ def check_not_running(data_dir: Path) -> None:
     if alive:
         raise CannotStartError(
             f"the cluster in {data_dir} is already running: {', '.join(alive)}; stop it first: "
-            f"`fastkv cluster stop --data-dir {data_dir}`, or Ctrl-C where it runs in the foreground"
+            f"`fastkv cluster stop --data-dir {data_dir}`, or Ctrl-C if it runs in the foreground"
         )
 
 
@@ -130,7 +130,7 @@ def wait_for_leader(plan: ClusterPlan, *, deadline_s: float) -> str | None:
         while time.monotonic() < deadline:
             if len(handles) < plan.quorum:
                 logs = ", ".join(str(log_path(plan.data_dir, name)) for name in sorted(exited))
-                raise CannotStartError(f"{', '.join(sorted(exited))} ended at the start; see {logs}")
+                raise CannotStartError(f"{', '.join(sorted(exited))} exited during startup; see {logs}")
             leader = agreed_leader(fetch_all({name: nodes[name].http for name in handles}))
             if leader:
                 return leader

@@ -104,7 +104,7 @@ class Supervisor:
         status = await process.wait()
         self._activity.set()
         if not self._stopping.is_set():
-            self._announce(f"{name} (process {process.pid}) {describe_exit(status)}. Start it again with:")
+            self._announce(f"{name} (process {process.pid}) {describe_exit(status)}. Restart it with:")
             self._announce(f"  {self._plan.command_line(name)}")
 
     def _running(self) -> list[str]:
@@ -132,7 +132,7 @@ class Supervisor:
 
     def _explain_no_leader(self) -> Exit:
         if len(self._running()) < self._plan.quorum:
-            self._announce("too few nodes are left for a majority; their last lines above say why")
+            self._announce("too few nodes are left for a majority; see their logs above")
             return Exit.FAILED
         self._announce(f"no leader within {self._deadline_s:g} s; stopping")
         return Exit.UNREACHABLE
@@ -152,14 +152,14 @@ class Supervisor:
         kill_requested.cancel()
         late = self._running()
         for name in late:
-            self._announce(f"{name} did not stop in time and is killed")
+            self._announce(f"{name} did not stop in time; killing it")
             _signal(self._processes[name], signal.SIGKILL)
         await all_exited
         failed = [
             name for name in alive if name not in late and self._processes[name].returncode not in CLEAN_RETURN_CODES
         ]
         for name in failed:
-            self._announce(f"{name} {describe_exit(self._processes[name].returncode or 0)} while it was stopped")
+            self._announce(f"{name} {describe_exit(self._processes[name].returncode or 0)} during shutdown")
         if alive and not late and not failed:
             self._announce("all nodes stopped")
         return not late and not failed
@@ -193,7 +193,7 @@ def describe_exit(status: int) -> str:
     """Describe a process's return code."""
     if status < 0:
         return f"was killed by {signal.Signals(-status).name}"
-    return f"ended with status {status}"
+    return f"exited with status {status}"
 
 
 def supervise(plan: ClusterPlan, *, announce: LineWriter, ready: Callable[[str], None], deadline_s: float) -> Exit:
@@ -211,7 +211,7 @@ def supervise(plan: ClusterPlan, *, announce: LineWriter, ready: Callable[[str],
             with contextlib.suppress(RuntimeError):         # the event loop is already closed
                 loop.call_soon_threadsafe(supervisor.stop)
 
-        output = NonblockingStream(sys.stdout, "cluster | {} lines were not read in time\n".format, on_gone=gone)
+        output = NonblockingStream(sys.stdout, "cluster | {} lines dropped: output blocked\n".format, on_gone=gone)
         with contextlib.redirect_stdout(output):
             status = await supervisor.run()
         output.drain()

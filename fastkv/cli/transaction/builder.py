@@ -15,9 +15,9 @@ from fastkv.client.transaction import Deferred, Steps, Transaction
 class Kind(enum.Enum):
     """The type of an option, with its description for error messages."""
 
-    TEXT = "a text"
-    TIME = "a time, as in 30s"
-    INTEGER = "a whole number"
+    TEXT = "a string"
+    TIME = "a duration, such as 30s"
+    INTEGER = "an integer"
     FLAG = "true or false"
 
 
@@ -43,9 +43,9 @@ def _put(steps: Steps, *, prev: bool = False, **fields: Any) -> Deferred[Any]:
 
 def _delete(steps: Steps, *, key: bytes = b"", prefix: bytes | None = None, prev: bool = False) -> Deferred[Any]:
     if (prefix is None) != bool(key) or (prefix is not None and prev):
-        raise ValueError("delete takes a key, or a prefix and no more")
+        raise ValueError("delete takes a key, or a prefix without other options")
     if prefix == b"":
-        raise ValueError("an empty prefix is that of every key")
+        raise ValueError("the prefix must not be empty: it would match every key")
     if prefix is not None:
         return steps.delete_prefix(prefix)
     return steps.get_and_delete(key) if prev else steps.delete(key)
@@ -78,10 +78,10 @@ class Branch:
         """Add a step. Raises ValueError or FastKVError if it is invalid."""
         verb = VERBS[name]
         if missing := [text for text in verb.positional[: verb.required] if text not in fields]:
-            raise ValueError(f"{name} needs a {missing[0]}")
+            raise ValueError(f"{name} requires a {missing[0]}")
         for field, (low, high) in RANGES.items():
             if field in fields and not low <= fields[field] <= high:
-                raise ValueError(f"{field} is from {low} to {high}, not {fields[field]}")
+                raise ValueError(f"{field} must be from {low} to {high}, not {fields[field]}")
         verb.add(self._steps, **fields)
         self._added.append((name, fields))
 

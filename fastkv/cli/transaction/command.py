@@ -47,10 +47,10 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
       fastkv txn --json < transaction.json
     """
     if sys.stdin.isatty():
-        click.echo("Type the transaction, a line for each requirement and step; Ctrl-D ends it.", err=True)
+        click.echo("Type the transaction, one condition or step per line. Finish with Ctrl-D.", err=True)
     text = read_all(sys.stdin.buffer).decode("utf-8-sig", errors="surrogateescape")
     if not text.strip():
-        raise click.UsageError("there is no transaction on standard input")
+        raise click.UsageError("standard input is empty: expected a transaction")
     with exit_on_error(as_json=as_json):
         builder = read_document(text) if text.lstrip()[0] in "{[" else read_lines(text)
         with connect(endpoints, timeout=timeout_s, exactly_once=False) as kv, contextlib.suppress(PreconditionFailed):
@@ -62,6 +62,6 @@ def txn(endpoints: str, timeout_s: float, as_json: bool) -> None:
         for line in builder.as_lines():
             click.echo(line)
         if not done.succeeded:
-            click.echo("what is required is not so" + ("" if done.decides else "; nothing was changed"), err=True)
+            click.echo("a condition failed" + ("" if done.decides else "; nothing was changed"), err=True)
         click.echo(f"revision {done.revision}")
     sys.exit(Exit.DONE if done.succeeded else Exit.FAILED)

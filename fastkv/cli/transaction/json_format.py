@@ -15,11 +15,11 @@ def read_document(text: str) -> TransactionBuilder:
     try:
         return _build(parse_transaction(json.loads(text, object_pairs_hook=_reject_duplicates)))
     except json.JSONDecodeError as error:
-        raise RequestError(f"line {error.lineno}, character {error.colno}: this is no JSON: {error.msg}") from None
+        raise RequestError(f"line {error.lineno}, character {error.colno}: invalid JSON: {error.msg}") from None
     except DocumentError as error:
         raise RequestError(str(error)) from None
     except (ValueError, RecursionError) as error:
-        raise RequestError(f"the transaction: {error}") from None
+        raise RequestError(f"invalid transaction: {error}") from None
 
 
 def _build(document: Document) -> TransactionBuilder:
@@ -42,6 +42,6 @@ def _reject_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in pairs:
         if name in found:
-            raise ValueError(f"{name!r} stands twice in one object")
+            raise ValueError(f"duplicate field {name!r}")
         found[name] = value
     return found

@@ -71,7 +71,7 @@ def _words(line: str) -> Iterator[Word]:
         while at < end and not line[at].isspace():
             found = _PART.match(line, at)
             if found is None:
-                raise ValueError(f"nothing ends what begins with {line[at]}; as a character it is \\{line[at]}")
+                raise ValueError(f"unterminated {line[at]}; write \\{line[at]} for the literal character")
             quoted, escaped, plain = found.groups()
             text += quoted if quoted is not None else _ESCAPE.sub(_unescaped, escaped if plain is None else plain)
             bare, at = bare and plain is not None, found.end()
@@ -82,7 +82,7 @@ def _unescaped(found: re.Match[str]) -> str:
     escape = found[1]
     if len(escape) == 1:
         if escape not in _CONTROLS and escape not in _PUNCTUATION:
-            raise ValueError(f"\\{escape} stands for nothing; a backslash is \\\\")
+            raise ValueError(f"invalid escape \\{escape}; write \\\\ for a backslash")
         return _CONTROLS.get(escape, escape)
     code = int(escape[1:], 16)
     # A single byte above 0x7f is not valid UTF-8, so represent it as surrogateescape does.
@@ -93,7 +93,7 @@ def _require(builder: TransactionBuilder, words: list[Word]) -> None:
     """Parse a condition: `KEY exists`, `KEY missing` or `KEY revision = 41`. `--prefix PREFIX` may replace KEY."""
     prefix = words.pop(0) if words[0].bare and words[0].text == b"--prefix" else None
     if not words:
-        raise ValueError("--prefix needs a prefix")
+        raise ValueError("--prefix requires a prefix")
     name = words.pop(0).text
     which = {"key" if prefix is None else "prefix": name}
     match list(map(str, words)):
@@ -104,8 +104,8 @@ def _require(builder: TransactionBuilder, words: list[Word]) -> None:
             builder.require({**which, "op": relation, what: operand})
         case _:
             raise ValueError(
-                f"a requirement is KEY exists, KEY missing, or KEY with one of {', '.join(COMPARED)}, "
-                f"one of {' '.join(RELATIONS)}, and what to compare it with"
+                f"invalid condition: expected KEY exists, KEY missing, or KEY followed by one of "
+                f"{', '.join(COMPARED)}, one of {' '.join(RELATIONS)}, and an operand"
             )
 
 
@@ -113,7 +113,7 @@ def _add(branch: Branch, words: list[Word]) -> None:
     """Parse a step such as `put KEY VALUE --ttl 30s`."""
     name = str(words.pop(0))
     if name not in COMMANDS:
-        raise ValueError(f"there is no step {name!r}; there are {', '.join(COMMANDS)}")
+        raise ValueError(f"unknown step {name!r}; expected one of {', '.join(COMMANDS)}")
     verb = VERBS[COMMANDS[name]]
     options = {"--" + option.replace("_", "-"): option for option in verb.options}
     fields: dict[str, Any] = {}
@@ -125,10 +125,10 @@ def _add(branch: Branch, words: list[Word]) -> None:
             continue
         option, _, inline = str(word).partition("=")
         if option not in options:
-            raise ValueError(f"{name} has no {option}; a text that begins so stands in quotes")
+            raise ValueError(f"{name} has no option {option}; quote it to pass it as a key or value")
         fields[options[option]] = _value(verb.options, options[option], inline, rest)
     if len(positional) > len(verb.positional):
-        raise ValueError(f"{name} takes {' and '.join(verb.positional)}; a text with blanks stands in quotes")
+        raise ValueError(f"{name} takes {' and '.join(verb.positional)}; quote an argument that contains spaces")
     branch.add(COMMANDS[name], {**dict(zip(verb.positional, positional, strict=False)), **fields})
 
 
@@ -139,7 +139,7 @@ def _value(options: Mapping[str, Kind], option: str, inline: str, rest: Iterator
         return True
     word = Word(inline.encode(errors="surrogateescape"), bare=True) if inline else next(rest, None)
     if word is None:
-        raise ValueError(f"--{option} needs {kind.value}")
+        raise ValueError(f"--{option} requires {kind.value}")
     if kind is Kind.TEXT:
         return word.text
     return parse_duration(str(word)) if kind is Kind.TIME else _parse_int(option, str(word))
@@ -149,4 +149,4 @@ def _parse_int(what: str, text: str) -> int:
     try:
         return int(text)
     except ValueError:
-        raise ValueError(f"{what} is a whole number, not {text!r}") from None
+        raise ValueError(f"{what} must be an integer, not {text!r}") from None

@@ -109,10 +109,10 @@ def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes], escaped: bool
 @pytest.mark.parametrize(
     ("content", "line", "cause"),
     [
-        ("key,value\na,1\nb,hello, world\n", 3, "has to be in quotes"),
+        ("key,value\na,1\nb,hello, world\n", 3, "must be quoted"),
         ("key,value\na,1\n  \nb\n", 4, "1 columns, not 2"),
         ("a,1\nb,J\xfcrgen\n".encode("latin-1"), 2, "0xfc) that is not UTF-8"),
-        ('{"key":"a","value":"1"}\n{"key":"b","value":2}\n', 2, "2, which is no text: put it in quotes"),
+        ('{"key":"a","value":"1"}\n{"key":"b","value":2}\n', 2, "2, which is not a string: put it in quotes"),
         ('{"key":"a","value":"1"}\n{"key":"b"}\n', 2, "expected an object with key"),
         ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":"soon"}', 2, "invalid ttl 'soon'"),
         ('{"key":"a","value":"1"}\n{"key":"b","value":"2","ttl":true}', 2, "invalid ttl"),
@@ -120,9 +120,9 @@ def test_a_table_gives_back_every_byte(stored: dict[bytes, bytes], escaped: bool
         ("key,value,ttl\na,1\nb,2,-5\n", 3, "invalid ttl '-5'"),
         ("key,value,expires_at\na,1\nb,2,2031-05-06 07:00\n", 3, "expected a time with a zone"),
         ("a,1\n# saved on Monday, by Ann\n", 2, "looks like a comment"),
-        ('{"a": "1", "b": 2}', 1, "'b': value is 2, which is no text"),
+        ('{"a": "1", "b": 2}', 1, "'b': value is 2, which is not a string"),
         ('{"key":"a","value":"1"}\n{"key":"b","value_base64":"?"}\n', 2, "value_base64 is not base64"),
-        ('[\n{"key":"a","value":"1"},\n\n{"key":"b","value":null}]\n', 4, "null, which is no text"),
+        ('[\n{"key":"a","value":"1"},\n\n{"key":"b","value":null}]\n', 4, "null, which is not a string"),
     ],
 )
 def test_one_bad_entry_is_named_and_the_others_are_read(
@@ -142,8 +142,8 @@ def test_one_bad_entry_is_named_and_the_others_are_read(
         ("", "the file is empty"),
         ("\n \r\n", "the file is empty"),
         ("server:\n  port:\n", "line 1 is 'server:': expected two columns"),
-        ("price;1,5\nheight;2,5\n", "separated by ',' or ';': put a header above them"),
-        ('key,value\na,"1\nb,2\n', "line 2: a value in quotes does not end"),
+        ("price;1,5\nheight;2,5\n", "ambiguous delimiter, ',' or ';': add a header row"),
+        ('key,value\na,"1\nb,2\n', "line 2: a quoted value is not terminated"),
         ('[{"key":"a","flags":0,"value":""},{"key"', "line 1: not JSON"),
         ('[{"key":"a","flags":0,"value":""}', "a part of it is missing"),
         ('{"key":"a","value":"1"}\n{"key":"b","value":"', "line 2: the file is truncated"),
@@ -171,7 +171,7 @@ def test_what_is_no_such_file_is_refused_whole_with_its_cause(
 
 def test_another_encoding_can_be_named(tmp_path: Path) -> None:
     assert pairs("a,Jürgen\n".encode("cp1252"), tmp_path, "cp1252") == {"a": "Jürgen"}
-    with pytest.raises(BadImportError, match="no encoding called 'klingon'"):
+    with pytest.raises(BadImportError, match="unknown encoding 'klingon'"):
         pairs("a,1\n", tmp_path, "klingon")
 
 

@@ -56,7 +56,7 @@ def test_what_redis_cli_has_fetched_needs_no_redis(tmp_path) -> None:
         piped = subprocess.run([*fetch, "-"], stdout=subprocess.PIPE, check=False, timeout=60).stdout
     with running_cluster(tmp_path, 1) as cluster, connect(cluster.endpoints) as kv:
         (node,) = cluster
-        assert "ends too early" in fastkv(node, "import", "-", stdin=file.read_bytes()[:-1])[2]
+        assert "the file is truncated" in fastkv(node, "import", "-", stdin=file.read_bytes()[:-1])[2]
         assert fastkv(node, "import", str(file))[:2] == (1, b"3 new, 0 replaced, 0 unchanged, 1 refused\n")
         assert (kv.get("k").value, kv.get("k").ttl) == (b"v" * 100, None)
         assert 0 < (kv.get("session").ttl or 0) <= 1000

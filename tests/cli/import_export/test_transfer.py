@@ -103,11 +103,11 @@ def test_an_interrupted_import_says_how_to_go_on(node: Node, tmp_path: Path) -> 
         running.send_signal(signal.SIGINT)
         _, errors = running.communicate(timeout=60)
     assert running.returncode == 1
-    assert "of 100,000 entries; the same command goes on from there" in errors
+    assert "of 100,000 entries; rerun the command to resume" in errors
 
 
 def test_nothing_to_export_is_told(node: Node) -> None:
     status, out, errors = fastkv(node, "export", "all.jsonl")
     assert (status, out) == (0, b"")
-    assert errors.startswith("there is no key that begins with 'all.jsonl'; a FILE comes after the PREFIX")
+    assert errors.startswith("no keys found with prefix 'all.jsonl'; FILE comes after PREFIX")
     assert fastkv(node, "export", "", "--json")[0] == 2
