@@ -1,18 +1,16 @@
-"""The compiled leaf: what runs once for each operation. Imports nothing from the rest of fastkv.
+"""The compiled core: code that runs once per operation. It imports nothing from the rest of fastkv.
 
-    frontend/    connections, frames, the batches that requests join, and answers
-    log/     entries and batches, AppendEntries, records on disk, and the thread that writes them
-    state/   keys and their records, transactions, leases, the last changes and deletions, sessions, the state hash, and
-             the check of a store's file
-    client/  what a client does for each operation: callers' keys and values as bytes, batches of requests, items of
-             answers, and their text for people
-    load/    the load generator of the benchmarks
-    operations: what a client may have done to a key, a row for each
-    codes, buffer, cursor, decimal: the numbers of the wire and the log, bytes that grow, and reading within bounds
+* `frontend`: connections, frame parsing, request batching and replies.
+* `log`: entries and batches, AppendEntries, WAL records and the WAL writer thread.
+* `state`: the keyspace, transactions, leases, history, sessions, the state hash and LMDB page verification.
+* `client`: the client's per-operation work: encoding keys, values and batches, and decoding and escaping items.
+* `loadgen`: the benchmark load generator.
+* `operations`: the table of write operations.
+* `codes`, `buffer`, `cursor`, `decimal`: protocol constants, a growable buffer, bounds-checked reads, decimal integers.
 
-Each module has a `.pyi` that states its Python face, and what is hard to see through has a page of design in its
-`.pxd`. What the formats and the state machine must do stands once more, slow and readable, in `tests/reference/`;
-property tests hold the two together.
+Each module declares its Python interface in a `.pyi`. Complex modules describe their design in their `.pxd`.
+`tests/reference/` has slow, readable reference implementations of the formats and the state machine, and property tests
+compare the two.
 """
 
 try:

@@ -1,4 +1,4 @@
-# WriteBuffer: growable bytes that encoders append to. See buffer.pyx.
+# WriteBuffer: a growable byte buffer for encoders. See buffer.pyx.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
@@ -9,8 +9,8 @@ cdef class WriteBuffer:
     cdef Py_ssize_t capacity
 
     cdef int _grow(self, Py_ssize_t needed) except -1
-    # Lengthens the buffer by nbytes and returns where they start; the caller fills them. The pointer is good until
-    # the next call that may grow the buffer.
+    # Grow the buffer by `nbytes` and return a pointer to the new bytes, for the caller to fill. The pointer is valid
+    # until the next call that may grow the buffer.
     cdef uint8_t* extend(self, Py_ssize_t nbytes) except NULL
     cdef int put(self, const uint8_t* data, Py_ssize_t nbytes) except -1
     cdef int put_u8(self, uint8_t value) except -1

@@ -1,4 +1,4 @@
-"""Growable bytes for the encoders: every frame, entry and result is written here first, without an object for each."""
+"""A growable byte buffer. Frames, entries and results are encoded into it without allocating an object for each."""
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stdlib cimport free, realloc
@@ -7,12 +7,12 @@ from libc.string cimport memcpy
 from fastkv._core.cursor cimport store_u16, store_u32, store_u64
 
 cdef Py_ssize_t FIRST_CAPACITY = 512
-# A buffer that once held a burst gives the memory back, so that ten thousand quiet connections stay small.
+# A buffer that grew beyond this size frees its memory when cleared, so that idle connections stay small.
 cdef Py_ssize_t MAX_IDLE_CAPACITY = 1 << 20
 
 
 cdef class WriteBuffer:
-    """An append-only byte buffer. Growth doubles; `take` hands out all bytes and empties the buffer."""
+    """An append-only byte buffer that doubles its capacity as needed."""
 
     def __cinit__(self):
         self.data = NULL
@@ -65,13 +65,13 @@ cdef class WriteBuffer:
         return 0
 
     cpdef bytes take(self):
-        """All bytes written so far; the buffer is empty afterwards."""
+        """Return the contents and empty the buffer."""
         cdef bytes taken = PyBytes_FromStringAndSize(<char*>self.data, self.length) if self.length else b""
         self.clear()
         return taken
 
     cpdef object clear(self):
-        """Forget the bytes; give memory back when there was much."""
+        """Empty the buffer, and free its memory if it has grown large."""
         self.length = 0
         if self.capacity > MAX_IDLE_CAPACITY:
             free(self.data)
@@ -89,15 +89,15 @@ cdef class WriteBuffer:
         self.put_u8(value)
 
     def write_u16(self, uint16_t value):
-        """Append a little-endian 16-bit number."""
+        """Append a little-endian 16-bit integer."""
         self.put_u16(value)
 
     def write_u32(self, uint32_t value):
-        """Append a little-endian 32-bit number."""
+        """Append a little-endian 32-bit integer."""
         self.put_u32(value)
 
     def write_u64(self, uint64_t value):
-        """Append a little-endian 64-bit number."""
+        """Append a little-endian 64-bit integer."""
         self.put_u64(value)
 
     def __len__(self):

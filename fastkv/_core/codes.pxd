@@ -1,12 +1,12 @@
-# The numbers of the wire and of the log, in one place. `codes.pyx` turns each enum into a Python IntEnum of the same
-# name, so that compiled and interpreted code cannot disagree. A number is never given a second meaning.
+# Constants of the wire protocol and the log. `codes.pyx` exposes each enum as a Python IntEnum of the same name, so
+# compiled and interpreted code cannot disagree. A number is never reused with a different meaning.
 
 cpdef enum Opcode:
     HELLO = 0x01
     ERROR = 0x03
     PING = 0x04
-    GOODBYE = 0x05         # a clean stop: what was not answered before it was not done
-    # what a client may ask
+    GOODBYE = 0x05         # graceful shutdown: requests still unanswered were not executed
+    # Client requests.
     GET = 0x10
     PUT = 0x11
     DELETE = 0x12
@@ -17,15 +17,15 @@ cpdef enum Opcode:
     WATCH = 0x17
     LEASE = 0x18           # grant, keep alive, revoke
     SESSION = 0x19
-    LOG = 0x1A             # a page of the log, to be looked at
-    ADMIN = 0x1B           # members and leadership; a peer forwards it with the same opcode
-    BACKUP = 0x1C          # a part of a snapshot, to be kept elsewhere
+    LOG = 0x1A             # a page of the log, for inspection
+    ADMIN = 0x1B           # membership and leadership; peers forward it with the same opcode
+    BACKUP = 0x1C          # a part of a snapshot, for a backup
     APPEND_VALUE = 0x1D
     GET_AND_SET = 0x1E
     GET_AND_DELETE = 0x1F
     DELETE_RANGE = 0x20
-    LEASES = 0x21          # the leases there are, or one with its keys
-    # what a peer may say
+    LEASES = 0x21          # list all leases, or one lease with its keys
+    # Peer messages.
     RAFT = 0x40
     APPEND = 0x41
     FORWARD = 0x42
@@ -34,8 +34,8 @@ cpdef enum Opcode:
     SNAPSHOT_ASK = 0x45
     SNAPSHOT_CHUNK = 0x46
     ADMIN_REPLY = 0x47
-    TRACE = 0x48           # where tracing is on: what the next FORWARD belongs to
-    PUBLISH = 0x49         # a message for the Redis clients that listen to a channel
+    TRACE = 0x48           # trace context of the next FORWARD, if tracing is enabled
+    PUBLISH = 0x49         # a Redis pub/sub message
 
 cpdef enum Status:
     OK = 0
@@ -51,30 +51,30 @@ cpdef enum Status:
     UNAUTHENTICATED = 10
     WRONG_CLUSTER = 11
     UNSUPPORTED = 12
-    REMOVED = 13           # to a peer: it was removed from the cluster
-    WRONG_DISK = 14        # to a peer: the cluster knows it with another disk
-    CHANGE_REFUSED = 15    # of members or leadership; nothing has changed
-    WRONG_ADDRESS = 16     # to a peer: the cluster knows it at another address, and not by its disk yet
-    NOT_A_NUMBER = 17      # what is stored is none, or the sum would be none
+    REMOVED = 13           # to a peer that was removed from the cluster
+    WRONG_DISK = 14        # to a peer that the cluster knows with a different disk
+    CHANGE_REFUSED = 15    # membership or leadership change refused; nothing changed
+    WRONG_ADDRESS = 16     # to a peer known at a different address, whose disk is not recorded yet
+    NOT_A_NUMBER = 17      # the stored value is not an integer, or the sum would overflow
     LEASE_NOT_FOUND = 18
-    WRITTEN_TWICE = 19     # a transaction would write a key twice
-    # provably not done: safe to try again
+    WRITTEN_TWICE = 19     # a transaction would write the same key twice
+    # Definitely not done: safe to retry.
     NO_LEADER = 20
     NOT_LEADER = 21        # between nodes only; never reaches a client
     OVERLOADED = 22
     NO_SPACE = 23
     SHUTTING_DOWN = 24
     SESSION_EXPIRED = 25   # this attempt was not done; an earlier one may have been
-    CORRUPT_STATE = 26     # this node's state differs from the others': it serves nothing
-    # a read that found no answer in time
+    CORRUPT_STATE = 26     # this node's state has diverged, so it serves no requests
+    # Reads that could not be served in time.
     TIMEOUT = 30
     CURSOR_EXPIRED = 31
-    COMPACTED = 32         # the changes since that revision are not kept any more
+    COMPACTED = 32         # the history since the requested revision has been discarded
     FUTURE_REVISION = 33
-    WATCH_ENDED = 34       # go on behind the revision that it names
-    # may or may not have been done
+    WATCH_ENDED = 34       # resume after the revision in the response
+    # May or may not have been done.
     OUTCOME_UNKNOWN = 40
-    # more than is possible, however often one tries; nothing was done
+    # Permanent errors: nothing was done, and a retry will not help.
     TRANSACTION_TOO_LARGE = 50
     TOO_MANY_KEYS = 51
     INVALID_TTL = 52
@@ -95,35 +95,35 @@ cpdef enum Kind:
     ENTRY_SESSION = 17
     ENTRY_LEASE = 18
     ENTRY_TXN = 19
-    ENTRY_TIME = 20        # the cluster's time; what is due by then ends
-    ENTRY_RULES = 21       # who may do what
-    ENTRY_AS_USER = 22     # a command that grants or names a lease, and the user who sent it
+    ENTRY_TIME = 20        # advances the cluster time and expires keys and leases
+    ENTRY_RULES = 21       # replaces the auth document (users, roles and tokens)
+    ENTRY_AS_USER = 22     # wraps a command that grants or uses a lease, with its user
 
 cpdef enum FrameFlag:
     RESPONSE = 0x80
     CREATED = 0x01
     FORWARDED = 0x02
     STALE = 0x04
-    RESULT_DROPPED = 0x08          # a write that was done before: what it answered then was too long to be remembered
+    RESULT_DROPPED = 0x08          # duplicate write whose original payload was too large to save
 
 cpdef enum CommandFlag:
     COMPARE = 0x01
     WITH_LEASE = 0x02
     WITH_SESSION = 0x04
-    STRICT = 0x08          # of INCR: numbers are as Redis has them
+    STRICT = 0x08          # INCR only: parse integers by Redis's rules
 
 cpdef enum LeaseOp:
     GRANT = 1
     KEEP_ALIVE = 2
     REVOKE = 3
 
-cpdef enum CompareTarget:       # what a transaction looks at
+cpdef enum CompareTarget:       # the property of a key that a transaction compares
     VALUE_OF = 1
     MOD_REVISION_OF = 2
     CREATE_REVISION_OF = 3
-    VERSION_OF = 4         # 0: there is no such key
+    VERSION_OF = 4         # 0 if the key does not exist
     LEASE_OF = 5
-    DELETION_OF = 6        # a revision behind which the key was not deleted
+    DELETION_OF = 6        # a revision after which the key was not deleted
 
 cpdef enum Relation:
     EQUAL = 0
@@ -139,7 +139,7 @@ cpdef enum Consistency:
 cpdef enum ScanFlag:
     REVERSE = 0x01
     KEYS_ONLY = 0x02
-    AS_OF = 0x04           # of SCAN and, alone, of GET: a u64 at the end names the revision to look back to
+    AS_OF = 0x04           # SCAN, and GET (its only flag): a trailing u64 is the revision to read at
 
 cpdef enum:
     FRAME_HEADER_BYTES = 16
@@ -147,20 +147,20 @@ cpdef enum:
     COMMAND_HEADER_BYTES = 4
     RECORD_HEADER_BYTES = 32
     RESULT_BYTES = 16
-    MAX_KEY_BYTES = 511    # LMDB's bound
+    MAX_KEY_BYTES = 511             # LMDB's limit
     SESSION_ENTRY_BYTES = 8
-    SESSION_WITH_ID_BYTES = 16     # the same, and the session's number
+    SESSION_WITH_ID_BYTES = 16      # a session entry followed by the session ID
     LEASE_REQUEST_BYTES = 24
-    MAX_STEPS = 25_000     # of a transaction, comparisons and nested ones included
-    MAX_WRITES_WITH_RANGES = 1024     # the most that it may write if ranges are among it: each is compared with all
-    MAX_DEPTH = 4          # of transactions within each other
-    MAX_TXN_RESULT_BYTES = 4 << 20   # of a transaction
-    MAX_KEYS_PER_ENTRY = 25_000   # a lease has, one entry deletes, and one comparison looks at no more keys than that
-    MAX_BYTES_PER_ENTRY = 64 << 20   # of the records that one entry deletes by ranges: the history keeps them
+    MAX_STEPS = 25_000              # per transaction, including comparisons and nested steps
+    MAX_WRITES_WITH_RANGES = 1024   # per transaction with a range write; each range is compared with every write
+    MAX_DEPTH = 4                   # nesting depth of transactions
+    MAX_TXN_RESULT_BYTES = 4 << 20
+    MAX_KEYS_PER_ENTRY = 25_000     # keys per lease, deleted by one entry, or read by one comparison
+    MAX_BYTES_PER_ENTRY = 64 << 20  # record bytes that one entry deletes by range; the history keeps them
     MAX_LEASES = 1_000_000
-    OPEN_SESSION = 1       # the first byte of a SESSION request, and of its entry
+    OPEN_SESSION = 1                # first byte of a SESSION request and of its entry
     MAX_SESSIONS = 65536
-    SESSION_WINDOW = 1024  # of a session's writes, so many of the newest are remembered
+    SESSION_WINDOW = 1024           # number of recent results saved per session
 
     # The protocol version that introduced each feature (docs/upgrades.md). `version.py` has the supported range.
     HELLO_RANGE_MIN_VERSION = 2           # HELLO carries a range of versions
@@ -174,5 +174,5 @@ cpdef enum:
     PUBLISH_MIN_VERSION = 3               # published messages are forwarded to the other nodes
     STRICT_INCR_MIN_VERSION = 4           # CommandFlag.STRICT
     EXPIRY_LIMIT_MIN_VERSION = 4          # ENTRY_TIME can limit the number of keys that it expires
-    COMPARE_DELETION_MIN_VERSION = 5      # Compared.DELETION_OF
+    COMPARE_DELETION_MIN_VERSION = 5      # CompareTarget.DELETION_OF
     LEASE_OWNER_MIN_VERSION = 6           # ENTRY_AS_USER

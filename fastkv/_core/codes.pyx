@@ -1,1 +1,1 @@
-"""Opcodes, statuses and flags as Python IntEnums; the numbers stand in `codes.pxd`."""
+"""Opcodes, statuses and flags as Python IntEnums. The values are defined in `codes.pxd`."""

@@ -1,10 +1,10 @@
-# A bounded cursor over borrowed bytes, and unaligned little-endian loads and stores.
+# A bounds-checked cursor over borrowed bytes, and unaligned little-endian loads and stores.
 #
-# All bounds safety of the decoders lives here: a read that would pass the end answers -1 and moves nothing. Decoders
-# therefore contain no pointer arithmetic of their own. Header only, so that every call is inlined.
+# All bounds checks of the decoders are here: a read past the end returns -1 and does not move the cursor, so decoders
+# need no pointer arithmetic. Header only, so that every call is inlined.
 #
-# The bytes on the wire and on disk are little-endian and so is every machine this runs on; the #error below turns a
-# build on a big-endian machine into a clear failure instead of a silently different format.
+# The wire and disk formats are little-endian, like every supported machine. The #error below fails a big-endian build,
+# which would otherwise silently use a different format.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcpy
@@ -62,7 +62,7 @@ cdef inline size_t cursor_left(const Cursor* cursor) noexcept nogil:
 
 
 cdef inline int read_span(Cursor* cursor, size_t nbytes, const uint8_t** out) noexcept nogil:
-    """Borrow the next `nbytes` bytes. 0, or -1 when fewer are left."""
+    """Borrow the next `nbytes` bytes. Return 0, or -1 if fewer remain."""
     if nbytes > cursor_left(cursor):
         return -1
     out[0] = cursor.at

@@ -1,13 +1,14 @@
-# Whole numbers of 64 bits as decimal text, as counters are stored. Header only; `fastkv/wire/counter.py` is its twin.
+# Conversion between 64-bit integers and decimal text, the stored form of counters. Header only.
+# `fastkv/wire/counter.py` is the Python equivalent.
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 
 cdef enum:
-    MAX_DIGITS = 19                # more may not fit into 64 bits
-    ZERO = 0x30                     # the digit
+    MAX_DIGITS = 19                # more digits may overflow 64 bits
+    ZERO = 0x30                    # ASCII "0"
 
 
-# 1 where the text is a number: digits, behind a sign or not. 0 where it is something else, or does not fit.
+# Parse digits with an optional sign. Return False if the text is not an integer or overflows.
 cdef inline bint read_decimal(const uint8_t* text, size_t nbytes, int64_t* out) noexcept nogil:
     cdef bint negative = nbytes > 0 and text[0] == b"-"
     cdef size_t at = 1 if nbytes > 0 and (text[0] == b"-" or text[0] == b"+") else 0
@@ -24,14 +25,14 @@ cdef inline bint read_decimal(const uint8_t* text, size_t nbytes, int64_t* out) 
     return True
 
 
-# The same for the one text that `write_decimal` makes of a number: no sign but a minus, no leading zero.
+# Like `read_decimal`, but accept only the form that `write_decimal` produces: no plus sign and no leading zero.
 cdef inline bint read_strict_decimal(const uint8_t* text, size_t nbytes, int64_t* out) noexcept nogil:
     if nbytes > 1 and (text[0] == b"+" or text[1 if text[0] == b"-" else 0] == ZERO):
         return False
     return read_decimal(text, nbytes, out)
 
 
-# Writes at most 20 bytes; answers how many.
+# Write at most 20 bytes and return the length.
 cdef inline size_t write_decimal(int64_t number, uint8_t* at) noexcept nogil:
     cdef uint64_t left = <uint64_t>(-(number + 1)) + 1 if number < 0 else <uint64_t>number
     cdef uint8_t[20] backwards

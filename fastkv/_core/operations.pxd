@@ -1,14 +1,14 @@
-# What a client may have done to a key: one row for each operation. See operations.pyx.
+# The table of write operations, one row each. See operations.pyx.
 #
-#   request (opcode) ──► entry of the log (kind) ──► decide(command, the key as it is) ──► change and answer
+#   request (opcode) ──► log entry (kind) ──► decide(command, current record) ──► change and response payload
 
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 
 
-# A decoded command; key and argument point into the body it was parsed from.
+# A decoded command. `key` and `value` point into the body that it was parsed from.
 cdef struct Command:
     const uint8_t* key
-    const uint8_t* value            # the argument: what follows the key
+    const uint8_t* value            # the argument: the bytes after the key
     uint32_t value_len
     uint16_t key_len
     uint8_t kind
@@ -20,28 +20,28 @@ cdef struct Command:
 
 
 cdef enum Mutation:
-    KEEP = 0                        # the key stays as it is
-    STORE = 1                       # it gets a new value
+    KEEP = 0                        # leave the key unchanged
+    STORE = 1                       # write a new value
     REMOVE = 2
 
 
-# The value of a key, as a command finds it.
+# The current record of a command's key.
 cdef struct Found:
-    const uint8_t* record           # NULL where there is no such key
+    const uint8_t* record           # NULL if the key does not exist
     size_t nbytes
 
 
-# What becomes of the key, and what is answered. All pointers are good until the key changes.
+# The mutation to apply and the response to send. All pointers are valid until the key changes.
 cdef struct Change:
     Mutation mutation
     uint16_t status
-    const uint8_t* value            # the new value in two parts, one behind the other: either may be empty
+    const uint8_t* value            # the new value is `value` followed by `more`; either may be empty
     size_t value_len
     const uint8_t* more
     size_t more_len
-    const uint8_t* payload           # nothing, for most
+    const uint8_t* payload          # response payload; empty for most operations
     size_t payload_len
-    uint8_t[32] scratch                # for a value or an answer that is made here
+    uint8_t[32] scratch             # storage for a computed value or payload
 
 
 ctypedef void (*Decide)(const Command* command, const Found* found, Change* change) noexcept nogil
@@ -49,41 +49,41 @@ ctypedef void (*Decide)(const Command* command, const Found* found, Change* chan
 
 cpdef enum Argument:
     NOTHING = 0
-    VALUE = 1                       # any bytes
-    NUMBER = 2                      # a whole number of 64 bits, little-endian
-    SUFFIX = 3                    # u32 longest value, any bytes. The node that takes the request fills in the limit
-    RANGE_END = 4                       # where the range that begins with the key ends; nothing: it has no end
-    STEPS = 5                       # a transaction, see txn_json.pyx; it has no key of its own, nor has the next
-    LEASE_REQUEST = 6                        # `u8 LeaseOp | 7 × u8 0 | u64 lease | u64 ttl in ms`
+    VALUE = 1                       # arbitrary bytes
+    NUMBER = 2                      # little-endian int64
+    SUFFIX = 3                      # `u32 value limit | bytes`; the receiving node fills in the limit
+    RANGE_END = 4                   # end of the range that starts at the key; empty means unbounded
+    STEPS = 5                       # a transaction (see txn_codec.pyx); this type and the next have no key
+    LEASE_REQUEST = 6               # `u8 LeaseOp | 7 × u8 0 | u64 lease | u64 ttl in ms`
 
 
 cpdef enum KeyAccess:
-    READS = 1                       # the answer tells what the key held
+    READS = 1                       # the response reveals the key's value
     WRITES = 2
-    KEEPS_LEASE = 4                 # a key that ends some time ends then, as before
+    KEEPS_LEASE = 4                 # an expiring key keeps its lease or deadline
 
 
 cdef struct Operation:
     const char* name
-    uint8_t opcode                  # of the request
-    uint8_t kind                    # of its entry in the log
+    uint8_t opcode                  # request opcode
+    uint8_t kind                    # log entry kind
     uint8_t argument
-    uint8_t access                 # what it does to its key, as Touch
-    uint8_t since                   # the version of the protocol that brought it
-    Decide decide                   # NULL where it is about more than one key: `apply` knows how
+    uint8_t access                  # KeyAccess flags
+    uint8_t since                   # protocol version that introduced the operation
+    Decide decide                   # NULL unless it is a single-key operation; `apply` handles the others
 
 
 cdef inline bint has_key(const Operation* operation) noexcept nogil:
     return operation.argument < STEPS
 
 
-# How long its argument may be, where a value may have `value_limit` bytes. A transaction may be as long as its frame.
+# Return the maximum argument length for a value size limit. A transaction is limited only by its frame.
 cdef inline size_t max_argument_bytes(const Operation* operation, size_t value_limit) noexcept nogil:
     if operation.argument == STEPS:
         return <size_t>-1
     return value_limit + 4 if operation.argument == SUFFIX else value_limit
 
 
-# The operation of an opcode, or of a kind of entry; NULL where there is none.
+# Look up an operation by opcode or by entry kind. Return NULL if there is none.
 cdef const Operation* operation_by_opcode(uint8_t opcode) noexcept nogil
 cdef const Operation* operation_by_kind(uint8_t kind) noexcept nogil

@@ -16,7 +16,7 @@ class KeyAccess(IntEnum):
     KEEPS_LEASE = 4
 
 class NamedOperation(NamedTuple):
-    """A row of the table, for whoever names or lists operations."""
+    """A row of the table as a Python value."""
 
     name: str
     opcode: int

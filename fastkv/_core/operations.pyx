@@ -1,11 +1,11 @@
-"""The table of operations: everything that a client may have done to a key, each in one row.
+"""The table of write operations, one row each.
 
-A row says how an operation is asked for, how it stands in the log, what it reads and writes, and which function decides
-what becomes of the key. All else follows from the row: the door takes it, the log stores it, sessions repeat its
-answer, metrics and the inspected log have its name. A new operation is a row, a function, and its test.
+A row gives the request opcode, the log entry kind, the key access, and the function that decides the mutation. The
+front end, the log, sessions, metrics and log inspection are all driven by this table, so a new operation needs only a
+row, a function and a test.
 
-A function decides from the command and the key as it is, and from nothing else, so that all nodes decide alike. It is
-asked only if the command's own condition holds. It changes nothing: `apply` carries out what it says.
+A decide function depends only on the command and the key's current record, so all nodes reach the same result. It is
+called only if the command's precondition holds. It has no side effects: `Keyspace.apply_command` applies the change.
 """
 
 from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint64_t
@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 
 class NamedOperation(NamedTuple):
-    """A row, for whoever names or lists operations."""
+    """A row of the table as a Python value."""
 
     name: str
     opcode: int
@@ -52,7 +52,7 @@ cdef bint read_stored(const Found* found, bint strict, int64_t* number) noexcept
 
 
 cdef void incr(const Command* command, const Found* found, Change* change) noexcept nogil:
-    """Numbers are stored as decimal text; a key that is not there counts as 0."""
+    """Add to an integer stored as decimal text. A missing key counts as 0."""
     cdef int64_t by = <int64_t>load_u64(command.value), stored = 0
     cdef bint strict = command.flags & CommandFlag.STRICT
     if found.record != NULL and not read_stored(found, strict, &stored):
@@ -69,7 +69,7 @@ cdef void incr(const Command* command, const Found* found, Change* change) noexc
 
 
 cdef void append(const Command* command, const Found* found, Change* change) noexcept nogil:
-    """A key that is not there counts as empty. The answer is how long the value is."""
+    """Append to the value. A missing key counts as empty. The payload is the new length."""
     cdef size_t before = found.nbytes - RECORD_HEADER_BYTES if found.record != NULL else 0
     cdef size_t more = command.value_len - 4
     if before + more > load_u32(command.value):
@@ -87,7 +87,7 @@ cdef void append(const Command* command, const Found* found, Change* change) noe
 
 
 cdef void get_and_set(const Command* command, const Found* found, Change* change) noexcept nogil:
-    """The answer is the record that there was; nothing for a new key."""
+    """Set the value. The payload is the previous record, or empty for a new key."""
     put(command, found, change)
     change.payload = found.record
     change.payload_len = found.nbytes
@@ -121,13 +121,13 @@ TABLE[6] = Operation(
 TABLE[7] = Operation(b"txn", Opcode.TXN, Kind.ENTRY_TXN, STEPS, READS | WRITES, TXN_MIN_VERSION, NULL)
 TABLE[8] = Operation(b"lease", Opcode.LEASE, Kind.ENTRY_LEASE, LEASE_REQUEST, WRITES, LEASE_MIN_VERSION, NULL)
 
-# The row of each opcode and kind; NULL where there is none.
+# Rows indexed by opcode and by entry kind; NULL for unused numbers.
 cdef Operation* BY_OPCODE[256]
 cdef Operation* BY_KIND[256]
 
 
 cdef tuple index_table():
-    """Fill the two arrays; the rows as Python values."""
+    """Fill BY_OPCODE and BY_KIND, and return the rows as Python values."""
     cdef Operation* row
     cdef int i
     cdef list named = []

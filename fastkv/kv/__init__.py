@@ -1,11 +1,13 @@
-"""The replicated state machine, which carries out the commands in the log.
+"""The replicated state machine, which applies the commands in the log.
 
-* `state`: keys with their revisions, applied one committed run at a time; when to write a checkpoint.
-* `checkpoint`: one that is under way, and how fast it has to be written.
-* `store`: what it needs of the durable store below, implemented by `storage`.
-* `views`: views that are kept open for a while, so that all pages of a listing show one state.
-* `commands`: describes entries of the log for people.
+* `state_machine`: applies committed entries, serves scans and schedules checkpoints.
+* `checkpoint`: a checkpoint in progress and its pacing.
+* `store`: the interface of the durable store, implemented by `storage`.
+* `disk_reads`: asynchronous reads of records that are not in memory.
+* `scan_views`: views kept open so that all pages of a scan show the same state.
+* `auth`: users, roles and tokens.
+* `entry_format`: human-readable descriptions of log entries.
 
-`_core.operations` decides what an operation does to a key, and `_core.state.apply` carries it out. Everything here is
-deterministic: equal entries make equal states.
+`_core.operations` defines what each operation does to a key, and `_core.state.apply` applies it. Everything here is
+deterministic: the same entries produce the same state.
 """

@@ -1,7 +1,7 @@
-"""Who may do what: the users, roles and tokens of a cluster, and how an operator changes them.
+"""Access control: a cluster's users, roles and tokens, and changes to them.
 
-All of it is one document, which is part of the state: each change makes a new one. It has hashes of passwords and
-tokens, and never these themselves.
+They are stored as one document in the replicated state, and each change replaces the whole document. It contains only
+hashes of passwords and tokens, never the secrets.
 """
 
 from __future__ import annotations
@@ -17,25 +17,26 @@ from fastkv._core.frontend.acl import Grants
 from fastkv._core.log.command import prefix_end
 
 ADMIN = "admin"
-"""The role that may do everything. It is always there."""
+"""The built-in role with every permission."""
 RIGHTS = ("status", "log", "backup", "members", "users")
-"""What concerns no key: to see figures and the console, to see the log, to take backups, to change members and leader,
-and to change all this."""
+"""Permissions that are not about keys: view status and the console, read the log, take backups, change members and the
+leader, and manage users.
+"""
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 NAME_ALLOWED = "1 to 64 letters, digits, dots, dashes, underscores or @, beginning with a letter or a digit"
 
 Range = tuple[bytes, bytes]
-"""The keys from the first up to the second, which is empty for no bound."""
+"""The keys in [start, end). An empty end means unbounded."""
 ALL_KEYS: Range = (b"", b"")
 
 
 class AuthChangeRefusedError(Exception):
-    """The change makes sense, but not here and now; the text says why."""
+    """The change is well-formed but not allowed in the current state. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Role:
-    """What its users may do."""
+    """A set of permissions."""
 
     reads: tuple[Range, ...] = ()
     writes: tuple[Range, ...] = ()
@@ -47,7 +48,7 @@ ADMINISTRATOR = Role((ALL_KEYS,), (ALL_KEYS,), frozenset(RIGHTS))
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """Somebody who asks. Without a password they have tokens, or a certificate."""
+    """A user. One without a password authenticates with a token or a certificate."""
 
     password: str = ""
     roles: tuple[str, ...] = ()
@@ -55,25 +56,25 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """What a program shows instead of a password."""
+    """A bearer token, which programs use instead of a password."""
 
     user: str
     sha256: str
     ends_ms: int = 0
-    """By the cluster's time; 0: never."""
+    """Expiry in cluster time; 0 means never."""
     note: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class AuthDocument:
-    """The document."""
+    """All users, roles and tokens of a cluster."""
 
     users: Mapping[str, User] = field(default_factory=dict)
     roles: Mapping[str, Role] = field(default_factory=dict)
     tokens: Mapping[str, Token] = field(default_factory=dict)
 
     def effective_role(self, name: str) -> Role:
-        """All that a user may do, by all their roles."""
+        """Return the union of a user's roles."""
         user = self.users.get(name, User())
         roles = [ADMINISTRATOR if role == ADMIN else self.roles.get(role, Role()) for role in user.roles]
         return Role(
@@ -83,7 +84,7 @@ class AuthDocument:
         )
 
     def encode(self) -> bytes:
-        """For the log. Keys are written as Latin-1, which has a letter for every byte."""
+        """Encode the document for the log. Keys are written as Latin-1, which maps every byte to a character."""
         roles = {
             name: {
                 "reads": _encode_ranges(role.reads),
@@ -96,7 +97,7 @@ class AuthDocument:
 
     @classmethod
     def decode(cls, document: bytes) -> AuthDocument:
-        """The document of the log; nobody is known where it is empty."""
+        """Decode a document from the log. Empty input gives a document without users."""
         if not document:
             return cls()
         found = orjson.loads(document)
@@ -110,7 +111,7 @@ class AuthDocument:
         )
 
     def describe(self) -> dict[str, Any]:
-        """For people: without hashes, and with ranges as they are asked for."""
+        """Return the document for display: without hashes, and with ranges in the syntax of `parse_key_range`."""
         return {
             "users": {
                 name: {"roles": list(user.roles), "password": bool(user.password)} for name, user in self.users.items()
@@ -139,14 +140,14 @@ def _decode_ranges(texts: list[list[str]]) -> tuple[Range, ...]:
 
 
 def _format_ranges(ranges: tuple[Range, ...]) -> list[str]:
-    """Prefixes end with a star; a key stands alone. No other ranges are granted."""
+    """Format prefixes with a trailing `*` and single keys without. No other ranges can be granted."""
     return [
         start.decode(errors="backslashreplace") + ("" if end == start + b"\0" else "*") for start, end in ranges
     ]
 
 
 def parse_key_range(text: str) -> Range:
-    """The keys that somebody names: `app/*` for all that begin with `app/`, `*` for all, `app` for that one."""
+    """Parse a key pattern: `app/*` is a prefix, `*` is all keys, and `app` is a single key."""
     if text.endswith("*"):
         prefix = text[:-1].encode(errors="surrogateescape")
         return prefix, prefix_end(prefix)
@@ -158,7 +159,10 @@ def parse_key_range(text: str) -> Range:
 
 
 def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocument:
-    """What a change makes of it. ValueError where that makes no sense, AuthChangeRefusedError where it cannot be."""
+    """Return the document with one user, role or token set or removed.
+
+    Raises ValueError if the request is malformed, and AuthChangeRefusedError if the current state does not allow it.
+    """
     kind, name = _string_field(request, "set") or _string_field(request, "remove"), _string_field(request, "name")
     if kind not in ("user", "role", "token") or ("set" in request) == ("remove" in request):
         raise ValueError('exactly one of "set" and "remove" is required, and must be "user", "role" or "token"')
@@ -187,7 +191,7 @@ def apply_change(document: AuthDocument, request: Mapping[str, Any]) -> AuthDocu
 
 
 def _check_ranges(user_name: str, role: Role) -> None:
-    """Refuse what the door has no room for: once it is in the log, every node has to follow it."""
+    """Refuse ranges that exceed the front end's ACL limits: once they are in the log, every node must load them."""
     try:
         Grants().replace(role.reads, role.writes)
     except ValueError as error:

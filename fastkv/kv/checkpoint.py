@@ -1,7 +1,7 @@
-"""A checkpoint under way: what it writes, and whether it has to hurry.
+"""A checkpoint in progress: the changes to write, and its pacing.
 
-It keeps step with the memtable that fills meanwhile. So it takes the same share of the processors all the time, and not
-little at first and all of them in the end.
+The checkpoint is paced against the next memtable as that fills. It therefore uses a steady share of the CPU, instead of
+little at first and all of it at the end.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from fastkv._core.state.memtable import Memtable
 from fastkv.kv.store import Changes, Items, StoreMeta
 
 FULLNESS_AT_START, FULLNESS_AT_END = 0.05, 0.75
-"""How full the next memtable may be at the first and at the last key. The rest of the time is for the commit."""
+"""Target fullness of the next memtable at the first and last key written. The remaining time is for the commit."""
 
 
 class Checkpoint:
-    """Kept until the store has it, through every retry. `fullness()` is that of the next memtable, from 0 to 1."""
+    """A frozen state, kept across retries until it is stored. `fullness()` is the next memtable's, from 0 to 1."""
 
     def __init__(self, data: Memtable, system_records: Items, meta: StoreMeta, fullness: Callable[[], float]) -> None:
         self._data, self._system_records, self._fullness = data, system_records, fullness
@@ -26,7 +26,7 @@ class Checkpoint:
 
     @property
     def changes(self) -> Changes:
-        """For the store's thread."""
+        """The changes, for the store's writer thread."""
         return Changes(self._items, lambda: self._system_records, self._is_behind)
 
     def _items(self) -> Items:

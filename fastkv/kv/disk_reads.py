@@ -1,7 +1,8 @@
-"""Records that are on the disk, brought into memory for those who cannot wait there: one fetch at a time.
+"""Asynchronous reads that load cold records into memory, so that the event loop never blocks on the disk.
 
-Whoever has stopped before such a record asks, gets a ticket, and tries again once that is done. All who stop during a
-fetch share the next one. A read that is served by itself is put off until then: a later state is as good for it.
+One fetch runs at a time. A caller that needs a cold record requests a fetch, gets a ticket, and retries when that
+ticket is done. All requests made during a fetch share the next one. An unbatched read is deferred until then, which is
+safe because it may be served from a later state.
 """
 
 from __future__ import annotations
@@ -15,24 +16,24 @@ from fastkv._core.state.store_lookup import Span
 from fastkv.kv.store import Store
 
 MAX_DEFERRED_READS = 1 << 16
-"""Reads that may wait for a fetch. More are refused."""
+"""Maximum number of reads waiting for a fetch. Further reads fail with OVERLOADED."""
 
 
 class DiskReader:
-    """The fetches of one node. The table says what is awaited; `on_done` is called after each."""
+    """Fetches the keys and spans in the table's `fetch_queue`, and calls `on_done` after each fetch."""
 
     def __init__(self, store: Store, table: Table) -> None:
         self._store = store
         self._table = table
         self._started = 0
         self.done = 0
-        """Tickets up to this one are served."""
+        """The highest completed ticket."""
         self.on_done: Callable[[], object] = lambda: None
         self._reads: deque[tuple[int, Callable[[], object], Callable[[int], object]]] = deque()
         table.defer = self.defer
 
     def defer(self, wanted: bytes | Span, serve: Callable[[], object], fail: Callable[[int], object]) -> None:
-        """Have `serve()` called once this is fetched, with all else that is awaited; or `fail(status)`."""
+        """Queue `wanted` and call `serve()` once it is fetched, or `fail(status)` if the read is refused."""
         if len(self._reads) >= MAX_DEFERRED_READS:
             fail(Status.OVERLOADED)
             return
@@ -40,13 +41,13 @@ class DiskReader:
         self._reads.append((self.request_fetch(), serve, fail))
 
     def fail_deferred(self, status: int) -> None:
-        """Answer the reads that were put off."""
+        """Fail all deferred reads with `status`."""
         reads, self._reads = self._reads, deque()
         for _, _, fail in reads:
             fail(status)
 
     def request_fetch(self) -> int:
-        """The ticket of the fetch that has what is awaited now."""
+        """Start a fetch unless one is running, and return the ticket that covers everything queued so far."""
         if self._started > self.done:
             return self._started + 1
         self._begin()

@@ -1,4 +1,4 @@
-"""Describes entries of the log for people."""
+"""Human-readable descriptions of log entries."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NAMES: dict[int, str] = {
 
 
 def _format_lease_request(request: bytes) -> bytes:
-    """What is done to a lease, and to which."""
+    """Format a lease request as its operation and lease ID."""
     op, lease_id = LeaseOp(request[0]).name.lower().replace("_", " "), int.from_bytes(request[8:16], "little")
     return f"{op} {lease_id}".encode() if lease_id else op.encode()
 
@@ -39,12 +39,12 @@ _FORMATTERS: dict[int, Callable[[bytes], bytes]] = {
     Argument.STEPS: lambda steps: b"%d bytes of steps" % len(steps),
     Argument.LEASE_REQUEST: _format_lease_request,
 }
-"""How to show the argument of an operation, by its type."""
+"""Formatters for an operation's argument, by argument type."""
 
 
 @dataclass(frozen=True, slots=True)
 class Description:
-    """What an entry is; only a command has a key, and only some have a value."""
+    """A description of an entry. Only commands have a key, and only some have a value."""
 
     name: str
     nbytes: int
@@ -54,7 +54,7 @@ class Description:
 
 
 def describe(entry: Entry) -> Description:
-    """Describe an entry. ValueError if it is a command that cannot be read."""
+    """Describe an entry. Raises ValueError if it is a malformed command."""
     if entry.kind == Kind.ENTRY_AS_USER:
         return describe(Entry(*command_of(entry.body)))
     name = NAMES.get(entry.kind, f"kind {entry.kind}")

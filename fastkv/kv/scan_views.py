@@ -1,11 +1,11 @@
-"""Views that are kept open for listings: a limited number, for a limited time, shared by as many as possible.
+"""Views kept open for paginated scans. They are limited in number and lifetime, and shared where possible.
 
-A listing's pages show the state at the revision of its first page. All listings that begin while the same memtable is
-written share one view: the memtable keeps what each of their revisions needs, so that another listing costs nothing. So
-it does not matter how many readers take a first page and never ask for a second one.
+All pages of a scan show the state at the revision of its first page. Scans that start while the same memtable is active
+share one view: the memtable keeps the records that each of their revisions needs, so an additional scan costs nothing.
+Clients that read a first page and never request the second therefore do no harm.
 
-A cursor is `u64 view id | u64 revision | u32 number of the scan_id | last key`. Ids begin at a number that the node
-draws at random, so that it does not accept a cursor from another node, or from before its last start.
+A cursor is `u64 view ID | u64 revision | u32 scan ID | last key`. View IDs start at a random number, so a node rejects
+cursors from other nodes and from before its last restart.
 """
 
 from __future__ import annotations
@@ -20,17 +20,17 @@ from fastkv._core.state.read_view import TableView, decode_items
 from fastkv.errors import CursorExpired
 
 MAX_UNREAD_VIEWS = 8
-"""How many views are kept of which nobody has read a second page: the newest ones."""
+"""Maximum number of views kept from which no second page has been read. The newest are kept."""
 MAX_TRACKED_SCANS = 1000
-"""How many unfinished listings a view keeps count of. With more, only time ends it."""
+"""Maximum number of unfinished scans tracked per view. A view with more is closed only by its TTL."""
 ADAPTER_PAGE_ITEMS = 256
-"""How many items of the present are read at a time, for what was before to be laid over them."""
+"""Number of items that StoreViewAdapter reads at a time."""
 
 _CURSOR = struct.Struct("<QQI")
 
 
 class Cursor(NamedTuple):
-    """The place where a listing goes on."""
+    """The position at which a scan resumes."""
 
     view_id: int
     revision: int
@@ -38,12 +38,12 @@ class Cursor(NamedTuple):
     last_key: bytes
 
     def encode(self) -> bytes:
-        """The bytes that the client gets."""
+        """Encode the cursor for the client."""
         return _CURSOR.pack(*self[:3]) + self.last_key
 
     @classmethod
     def decode(cls, cursor: bytes) -> Cursor:
-        """Read a client's cursor. CursorExpired if the bytes are none."""
+        """Decode a client's cursor. Raises CursorExpired if it is invalid."""
         if len(cursor) <= _CURSOR.size:
             raise CursorExpired("invalid scan cursor for this cluster; restart the scan without it")
         view_id, revision, scan_id = _CURSOR.unpack_from(cursor)
@@ -51,13 +51,13 @@ class Cursor(NamedTuple):
 
 
 class StoreViewAdapter:
-    """A view of the present as a store's view, for what was before to be laid over it."""
+    """Presents a view of the current state as a `StoreView`, so that historical records can be layered over it."""
 
     def __init__(self, present: TableView) -> None:
         self._present = present
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """(key, record) of [start, end) in order, or backwards; an empty `end` is no bound."""
+        """Yield (key, record) for [start, end) in order or in reverse. An empty `end` means unbounded."""
         more = True
         while more:
             page, _, last, more = self._present.scan(start, end, ADAPTER_PAGE_ITEMS, 0, reverse)
@@ -68,7 +68,7 @@ class StoreViewAdapter:
                 start = last + b"\0"
 
     def close(self) -> None:
-        """Close it."""
+        """Close the underlying view."""
         self._present.close()
 
 
@@ -77,15 +77,15 @@ class _OpenView:
     view: TableView
     expires_at: int
     read: bool = False
-    """Whether a listing has read a second page of it."""
+    """Whether any scan has read a second page from this view."""
     last_scan_id: int = 0
     unfinished: set[int] = field(default_factory=set)
 
 
 class ScanViews:
-    """At most `limit` views, each for `ttl_ticks` after its last use. A new one replaces the least recently used.
+    """At most `limit` open views, each kept for `ttl_ticks` after its last use, with LRU eviction.
 
-    `renew(view)` makes an open view show the present state, too.
+    `renew(view)` advances an open view to the current revision; its earlier revisions stay readable.
     """
 
     def __init__(self, *, limit: int, ttl_ticks: int, first_id: int, renew: Callable[[TableView], None]) -> None:
@@ -95,13 +95,13 @@ class ScanViews:
         self._renew = renew
         self._now = 0
         self._views: OrderedDict[int, _OpenView] = OrderedDict()
-        self._current: int | None = None        # the view of the memtable that is being written
+        self._current: int | None = None        # ID of the view on the active memtable
 
     def __len__(self) -> int:
         return len(self._views)
 
     def current_view(self) -> TableView | None:
-        """An open view that shows the present state, if there is one."""
+        """Return the shared view, advanced to the current revision, or None if there is none."""
         if self._current is None:
             return None
         view = self._views[self._current].view
@@ -109,13 +109,13 @@ class ScanViews:
         return view
 
     def begin(self, view: TableView, last_key: bytes) -> Cursor:
-        """Keep a view of the present state, unless one is kept already, for a listing that has more pages."""
+        """Register a scan of the current state that has more pages. Keep `view` unless a shared view exists."""
         if self._current is None:
             self._current = self._keep(view)
         return self._add_scan(self._current, view, last_key)
 
     def begin_historical(self, view: TableView, last_key: bytes) -> Cursor:
-        """Keep a view of an earlier state for a listing. Nobody shares it."""
+        """Register a scan at an earlier revision. Its view is not shared."""
         view_id = self._keep(view)
         return self._add_scan(view_id, view, last_key)
 
@@ -134,7 +134,7 @@ class ScanViews:
         return Cursor(view_id, view.revision, entry.last_scan_id, last_key)
 
     def get(self, cursor: Cursor) -> TableView:
-        """The view of a cursor, which stays open for another `ttl_ticks`. CursorExpired if it is closed."""
+        """Return a cursor's view and extend its TTL. Raises CursorExpired if the view is closed."""
         if cursor.view_id not in self._views:
             raise CursorExpired("scan cursor expired: its view is no longer kept on this node; restart the scan")
         entry = self._use(cursor.view_id)
@@ -144,7 +144,7 @@ class ScanViews:
         return entry.view
 
     def finish(self, cursor: Cursor) -> None:
-        """Note that a listing has had its last page."""
+        """Record that a scan has read its last page, and close the view if no other scan uses it."""
         entry = self._views[cursor.view_id]
         if len(entry.unfinished) <= MAX_TRACKED_SCANS:
             entry.unfinished.discard(cursor.scan_id)
@@ -152,14 +152,14 @@ class ScanViews:
                 self._close(cursor.view_id)
 
     def on_memtable_rotated(self) -> None:
-        """Note that another memtable is being written: listings that begin after this use another view."""
+        """Stop sharing the current view, because later scans need a view of the new memtable."""
         self._current = None
         unread = [view_id for view_id, entry in self._views.items() if not entry.read]
         for view_id in unread[:-MAX_UNREAD_VIEWS]:
             self._close(view_id)
 
     def tick(self, passed: int = 1) -> None:
-        """Count ticks, and close the views that were not used for too long."""
+        """Advance time by `passed` ticks and close expired views."""
         self._now += passed
         while self._views:
             view_id, entry = next(iter(self._views.items()))

@@ -1,9 +1,9 @@
-"""The state machine: applies committed entries in memory, and decides when to write a checkpoint.
+"""The state machine: applies committed entries in memory and schedules checkpoints.
 
-Applying touches memory only: a key that no memtable holds is looked up in the store, and if its record is on the disk,
-the entry waits until that was fetched. A checkpoint freezes the memtable, and hands it to the store, which writes it in
-the background, together with the applied index. Until that is durable, reads still use the frozen memtable. So the
-store always has a complete state, and memory has every change since.
+Applying an entry only touches memory. A key that is in no memtable is looked up in the store, and if its record is on
+disk, the entry waits until it has been fetched. A checkpoint freezes the memtable and passes it to the store, which
+writes it in the background together with the applied index. Reads use the frozen memtable until that write is durable.
+The store therefore always has a complete state, and memory has every later change.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ from fastkv.kv.store import Store, StoreFull, StoreMeta, StorePinned, StoreUnava
 from fastkv.raft_log_types import Segment
 
 HARD_LIMIT = 2
-"""Memtables may grow to this many times `memtable_bytes` while checkpoints fail; then writes are refused."""
+"""While checkpoints fail, the memtable may grow to this multiple of `memtable_bytes`. Then writes are refused."""
 
 LARGE_STORE_KEYS = 2_000_000
-"""From so many keys on, a store is large."""
+"""Number of keys at which a store counts as large."""
 
 KEYS_PER_MEMTABLE = 500_000
-"""A large store's checkpoints wait for `memtable_bytes` of changes for each so many keys."""
+"""A large store accumulates `memtable_bytes` of changes per this many keys before a checkpoint."""
 
 CACHE_WARM_KEYS_PER_TICK = 2000
-"""Keys that the cache takes over from a checkpoint in a tick: a few tenths of a millisecond."""
+"""Keys copied from a flushed memtable into the cache per tick. This takes a few tenths of a millisecond."""
 
 SLOW_RETRIES = 30
-"""A copy is called slow once a checkpoint has taken as long as so many pauses between two tries."""
+"""The mirror is reported as slow once a checkpoint has taken this many retry intervals."""
 
 IN_FLIGHT_MARGIN_BYTES = 128 << 20
-"""More than a leader has under way when it begins to refuse writes."""
+"""More than the writes that a leader can have in flight when it starts to refuse new ones."""
 
 
 class ScanParameters(Protocol):
-    """What `scan` reads of a SCAN request."""
+    """The fields of a SCAN request that `scan` uses."""
 
     @property
     def start(self) -> bytes: ...
@@ -67,7 +67,7 @@ class ScanParameters(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """One page of a listing. `items` are encoded as in an answer to SCAN. The last page has an empty cursor."""
+    """One page of a scan. `items` is encoded as in a SCAN response. The last page has an empty cursor."""
 
     revision: int
     count: int
@@ -76,7 +76,7 @@ class Page:
 
 
 class StateMachine:
-    """Keys, values and revisions at `applied_index`. All times are ticks."""
+    """Keys, values and revisions at `applied_index`. All times are in ticks."""
 
     def __init__(
         self,
@@ -95,7 +95,10 @@ class StateMachine:
         cache_bytes: int = 0,
         has_mirror: bool = False,
     ) -> None:
-        """With `has_mirror`, a checkpoint is due at once, for what a copy of the store may lack."""
+        """Load the state from `store`.
+
+        With `has_mirror`, a checkpoint is due immediately, because the mirror may be missing data.
+        """
         self._store = store
         self._memtable_bytes = memtable_bytes
         self._max_memtable_bytes = max_memtable_bytes
@@ -119,13 +122,13 @@ class StateMachine:
         )
         self.disk_reader = DiskReader(store, self.table)
         self.ticket = 0
-        """The fetch that the next entry waits for; 0 if it waits for none."""
+        """Ticket of the fetch that the next entry waits for, or 0."""
         self.applied_index = meta.applied_index
         self.applied_term = meta.applied_term
         self.membership = meta.membership
-        """The body of the newest ENTRY_CONFIG that has been applied; empty before the first."""
+        """Body of the last applied ENTRY_CONFIG; empty before the first."""
         self.durable_applied_index = meta.applied_index
-        """The last entry that the store has. To recover this node, only the log after it is needed."""
+        """Index of the last entry in the store. Recovery needs only the log after it."""
         self.scan_views = ScanViews(
             limit=max_views, ttl_ticks=view_ttl_ticks, first_id=first_view_id, renew=self.table.renew
         )
@@ -145,33 +148,34 @@ class StateMachine:
 
     @property
     def revision(self) -> int:
-        """How many commands have changed something, in the whole life of the cluster."""
+        """The number of entries that have changed keys since the cluster was created."""
         return self.table.revision
 
     @property
     def key_count(self) -> int:
-        """How many keys exist."""
+        """The number of keys."""
         return self.table.key_count
 
     @property
     def state_hash(self) -> int:
-        """A hash of the state. It is equal on all nodes with the same `applied_index`, unless their states differ."""
+        """A hash of the state. It is equal on all nodes at the same `applied_index` unless they have diverged."""
         return self.table.state_hash
 
     def apply(self, segment: Segment, first: int, last: int, results: WriteBuffer | None) -> int:
-        """Apply entries `first` to `last` of a committed run, and append a result for each to `results`, if given.
+        """Apply the committed entries `first` to `last`, appending their results to `results` if given.
 
-        Returns the last entry that was applied. That is an entry before `last` if the results have grown large: the
-        caller hands them on, and then applies the rest. It is one before `last`, or before `first`, where the next
-        entry needs a record that is on the disk: then this `waiting_for_fetch`, and the rest is applied later. AssertionError if
-        the entries do not follow what has been applied, or cannot be read: the node has to stop.
+        Returns the index of the last entry applied. It is less than `last` in two cases. If the results have grown
+        large, the caller delivers them and then applies the rest. If the next entry needs a record from disk, possibly
+        nothing is applied: `waiting_for_fetch` is true, and the caller applies the rest later.
+
+        Raises AssertionError if the entries are out of order or corrupt. The node must then stop.
         """
         if first != self.applied_index + 1:
             raise AssertionError(f"cannot apply entry {first} after entry {self.applied_index}")
         batch = segment.batch
         start = first - segment.first_index
         blocking = self.ticket > 0
-        if blocking:             # what this entry needs has been fetched
+        if blocking:             # this entry's records have been fetched
             last, self.ticket = first, 0
         stop = self.table.apply(batch, start, last - segment.first_index + 1, first, results, blocking)
         if stop <= last - segment.first_index and self.table.fetch_queue:
@@ -183,7 +187,7 @@ class StateMachine:
             self.membership = membership
         self.applied_index = last
         self.applied_term = segment.term
-        # A run is often applied in pieces: each piece counts for its share of the bytes.
+        # A segment is often applied in several calls; each counts its share of the bytes.
         self._log_bytes += segment.nbytes * (last - first + 1) // batch.count
         return last
 
@@ -193,11 +197,11 @@ class StateMachine:
         return self.ticket > self.disk_reader.done
 
     def open_view(self) -> TableView:
-        """A view of the present state. The caller closes it."""
+        """Open a view of the current state. The caller must close it."""
         return self.table.view(self._store.view())
 
     def read_txn(self, steps: bytes, done: Callable[[int, bytes], object]) -> None:
-        """Call `done` with the status and the answer of a transaction that only reads: now, or after a fetch."""
+        """Execute a read-only transaction and call `done(status, payload)`, either now or after a fetch."""
         try:
             status, payload = self.table.read_txn(steps, blocking=False)
         except WouldBlock as blocked:
@@ -208,14 +212,17 @@ class StateMachine:
             done(status, payload)
 
     def revision_if_unchanged(self, since: dict[bytes, int]) -> int | None:
-        """The present revision, if the history shows that none of these keys has changed behind its own. Else None."""
+        """Return the current revision if the history proves that no key changed after its revision in `since`.
+
+        Otherwise return None.
+        """
         return None if since and self.table.history.may_have_changed(since) else self.revision
 
     def scan(self, request: ScanParameters, *, max_items: int, max_bytes: int, blocking: bool = True) -> Page:
-        """A page of a range. All pages of a cursor show one view; CursorExpired if that is closed.
+        """Return one page of a range. All pages of a cursor come from the same view.
 
-        A listing as of an earlier revision needs the changes since then: Compacted if they are not kept. Who is not
-        `blocking` gets WouldBlock where records are on the disk.
+        Raises CursorExpired if that view is closed, and Compacted if a scan at an earlier revision needs history that
+        was discarded. Unless `blocking`, raises WouldBlock if the records are on disk.
         """
         limit = min(request.limit or max_items, max_items)
         limit_bytes = min(request.limit_bytes or max_bytes, max_bytes)
@@ -223,7 +230,7 @@ class StateMachine:
         shared = None
         if request.cursor:
             cursor = Cursor.decode(request.cursor)
-            # Never beyond the range that is asked for: whoever may read it has not said where the cursor begins.
+            # Clamp to the requested range: permissions were checked for the range, not for the cursor's key.
             if request.reverse:
                 end = min(end, cursor.last_key) if end else cursor.last_key
             else:
@@ -255,7 +262,7 @@ class StateMachine:
         return Page(revision, count, items, b"")
 
     def _historical_view(self, start: bytes, end: bytes, revision: int) -> TableView:
-        """The keys of a range as they were at a revision: what they held before they changed, over the present."""
+        """Build a view of a range at `revision` by layering previous records over the current state."""
         history = self.table.history
         if revision > self.revision:
             raise FutureRevision(revision=self.revision)
@@ -267,43 +274,44 @@ class StateMachine:
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
     def _scaled_limit(self, limit_bytes: int) -> int:
-        """How much may have changed before a checkpoint, in a store of as many keys as this one has.
+        """Scale a checkpoint threshold with the number of keys in the store.
 
-        A checkpoint writes whole pages. In a large store hardly two changes fall on one page, unless there are many.
+        A checkpoint writes whole pages. In a large store, changes rarely share a page unless there are many of them.
         """
-        keys = self.table.key_count + self.table.active_count       # deleted ones are changes, too
+        keys = self.table.key_count + self.table.active_count       # deleted keys also count as changes
         if keys < LARGE_STORE_KEYS:
             return limit_bytes
         return max(limit_bytes, min(keys // KEYS_PER_MEMTABLE * self._memtable_bytes, self._max_memtable_bytes))
 
     @property
     def _due_bytes(self) -> int:
-        """How large a memtable makes a checkpoint due. New keys often come in order, and share pages anyway."""
+        """The memtable size that triggers a checkpoint. It is lower for new keys, which often share pages anyway."""
         due_bytes = self._scaled_limit(self._memtable_bytes)
         mostly_new = 2 * (self.key_count - self._store.meta.key_count) > self.table.active_count
         return max(self._memtable_bytes, due_bytes // 2) if mostly_new else due_bytes
 
     @property
     def log_limit_bytes(self) -> int:
-        """How much log makes a checkpoint due: about as much as the log lets go of after one."""
+        """The log size that triggers a checkpoint, and roughly the amount of log compacted after one."""
         return self._scaled_limit(self._checkpoint_log_bytes)
 
     @property
     def over_limit(self) -> bool:
-        """Whether to refuse writes, because checkpoints fail or cannot keep up."""
+        """Whether to refuse writes because checkpoints are failing or falling behind."""
         return self.table.active_bytes > HARD_LIMIT * self._scaled_limit(self._memtable_bytes)
 
     @property
     def memory_is_full(self) -> bool:
-        """Whether nothing more may be applied, because checkpoints fail and memory is not without end.
+        """Whether to stop applying entries, to bound memory use while checkpoints fail.
 
-        A leader that is `over_limit` takes no writes. A follower whose checkpoints alone fail is given more and more.
+        A leader that is `over_limit` refuses writes, but a follower keeps receiving entries if only its own checkpoints
+        fail.
         """
         return self.table.active_bytes > HARD_LIMIT * self._scaled_limit(self._memtable_bytes) + IN_FLIGHT_MARGIN_BYTES
 
     @property
     def store_away(self) -> str:
-        """Why checkpoints do not reach the store's copy; empty while they do, or if there is none."""
+        """Why checkpoints are not reaching the mirror; empty if they are, or if there is no mirror."""
         if isinstance(self.checkpoint_error, StoreUnavailable):
             return str(self.checkpoint_error)
         overdue = self.over_limit or self._writing_ticks > SLOW_RETRIES * self._retry_ticks
@@ -313,20 +321,20 @@ class StateMachine:
 
     @property
     def writing(self) -> bool:
-        """Whether a checkpoint is on its way into the store."""
+        """Whether a checkpoint is being written or is waiting for a retry."""
         return self._frozen is not None
 
     @property
     def checkpoint_due(self) -> bool:
-        """Whether to write a checkpoint: because of the memtable's size, the log's length, its age, or a request."""
+        """Whether to start a checkpoint, because of memtable size, log size, age or an explicit request."""
         if self._fatal is not None:
-            return False            # what failed is not tried again
+            return False            # a fatal error is not retried
         if self._frozen is not None:
             return not self._writing and self._retry_in <= 0
         if self.table.is_flushing:
-            return False            # the cache still takes over the last one
+            return False            # the last checkpoint is still being copied into the cache
         if self.applied_index == self.durable_applied_index:
-            # An empty checkpoint compares the copy with the store: it may have been restored to an older state.
+            # An empty checkpoint compares the mirror with the store, in case it was restored to an older state.
             return self._mirror_due or (self._has_mirror and self._writing_ticks >= self._checkpoint_age_ticks)
         return (
             bool(self._waiters)
@@ -337,21 +345,21 @@ class StateMachine:
         )
 
     def checkpoint_soon(self, done: Callable[[BaseException | None], None]) -> None:
-        """Write a checkpoint soon. `done` is called once the store has everything that is applied by now.
+        """Request a checkpoint, and call `done` once the store has everything applied so far.
 
-        It gets None, or StoreFull if there is no room for the checkpoint.
+        `done` receives None on success, or StoreFull if there is no space for the checkpoint.
         """
         self._waiters.append((self.applied_index, done))
         self._notify_waiters(None)
 
     def _notify_waiters(self, full: StoreFull | None) -> None:
-        """Call back those whose checkpoint is durable; if the store is full, everybody who waits."""
+        """Call the waiters whose checkpoint is durable, or all waiters if the store is full."""
         while self._waiters and (full or self._waiters[0][0] <= self.durable_applied_index):
             index, done = self._waiters.popleft()
             done(full if index > self.durable_applied_index else None)
 
     def tick(self, passed: int = 1) -> None:
-        """So many ticks of time have passed."""
+        """Advance time by `passed` ticks. Raises the checkpoint's error if one failed fatally."""
         if self._fatal is not None:
             raise self._fatal
         self.scan_views.tick(passed)
@@ -364,7 +372,7 @@ class StateMachine:
         self._age = self._age + passed if self.applied_index != self.durable_applied_index else 0
 
     def start_checkpoint(self) -> None:
-        """Write what has been applied into the store. The caller has made sure that it is durable in the log."""
+        """Start writing the applied state to the store. The applied entries must be durable in the log."""
         if self._frozen is None:
             meta = StoreMeta(
                 self.applied_index,
@@ -382,9 +390,10 @@ class StateMachine:
         self._store.checkpoint(self._frozen.changes, self._frozen.meta, self._checkpoint_done)
 
     def _fullness(self) -> float:
-        """How much of its time a checkpoint has used, by the memtable; all of it once somebody waits for one.
+        """Return the fraction of the checkpoint's time budget used, by memtable growth; 1 if a caller is waiting.
 
-        A large store has until writes would wait: the longer one checkpoint takes, the more changes share the next.
+        A large store may use all the time until writes would block: the longer one checkpoint takes, the more changes
+        share the next.
         """
         budget_bytes = HARD_LIMIT * self._scaled_limit(self._memtable_bytes) - self._memtable_bytes
         return 1 if self._waiters else self.table.active_bytes / budget_bytes
@@ -400,26 +409,26 @@ class StateMachine:
             self.checkpoints += 1
             self._notify_waiters(None)
         elif isinstance(error, StoreFull):
-            self._retry_in = self._retry_ticks      # reads still use what was frozen; it is written again later
+            self._retry_in = self._retry_ticks      # reads keep using the frozen memtable until the retry
             self._notify_waiters(error)
             if isinstance(error, StorePinned) and self.over_limit:
-                self.scan_views.close()                   # listings can start again, but writes need this room
+                self.scan_views.close()                   # scans can restart, but writes need the space
                 self._retry_in = 0
         else:
-            self._fatal = error                     # the disk cannot be trusted: the next tick stops the node
+            self._fatal = error                     # the disk is unreliable; the next tick stops the node
 
-    # -- snapshots of other nodes ------------------------------------------------------------------------------------
+    # -- snapshot installation -----------------------------------------------------------------------------------------
 
     @property
     def checkpointing(self) -> bool:
-        """Whether a checkpoint is being written. Until it is done, no snapshot can be installed."""
+        """Whether a checkpoint is being written. No snapshot can be installed until it finishes."""
         return self._writing
 
     def install(self) -> None:
-        """Replace the state with the snapshot that the store has received: keys, sessions, members, applied index.
+        """Replace the state with the snapshot that the store has received: keys, sessions, members and applied index.
 
-        The former state is dropped, and its listings end. It is older than the snapshot, so nothing is lost. The caller
-        has made sure that the log restarts behind the snapshot, and waits while this machine is `checkpointing`.
+        The old state is dropped and its scans expire. It is older than the snapshot, so nothing is lost. The caller
+        must have restarted the log after the snapshot, and must wait until `checkpointing` is false.
         """
         if self._writing:
             raise AssertionError("cannot install a snapshot while a checkpoint is being written")

@@ -1,4 +1,4 @@
-"""What the state machine needs of its durable store: a sorted map, and its own progress in the same transaction."""
+"""The interface of the durable store: a sorted map that saves the applied index in the same transaction as the data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:  # a client-only installation imports this module to save back
 
 @dataclass(frozen=True, slots=True)
 class StoreMeta:
-    """How far the stored state goes. It is written in the same transaction as the data."""
+    """The position and summary of the stored state. It is written in the same transaction as the data."""
 
     applied_index: int = 0
     applied_term: int = 0
@@ -23,40 +23,40 @@ class StoreMeta:
 
 
 Items = Iterable[tuple[bytes, bytes | None]]
-"""Keys with their records; None for a key that is deleted."""
+"""(key, record) pairs. The record is None for a deleted key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Changes:
-    """What a checkpoint writes. Another thread asks for each part, and iterates over it, maybe more than once."""
+    """The data that a checkpoint writes. Another thread calls each function, possibly more than once."""
 
     data: Callable[[], Items]
-    """Keys and their records, in order."""
+    """Keys and their records, in key order."""
     system_records: Callable[[], Items] = tuple
-    """Clients' sessions, and idempotency keys; their keys have eight bytes."""
+    """Sessions, idempotency keys, leases, the cluster time, the auth document and delete revisions."""
     urgent: Callable[[], bool] = lambda: True
-    """Whether to write without rests for the sake of others. Another thread asks this now and then."""
+    """Whether to write without throttling. The writer thread polls this."""
 
 
 class StoreFull(Exception):
-    """There is no room for a checkpoint now. Nothing was changed; later it may work."""
+    """There is no space for a checkpoint. Nothing was changed, and a retry may succeed."""
 
 
 class StorePinned(StoreFull):
-    """There is no room for a checkpoint until the open views are closed."""
+    """There is no space for a checkpoint until the open views are closed."""
 
 
 class StoreUnavailable(StoreFull):
-    """The place where checkpoints have to go cannot be reached now, or refuses them."""
+    """The checkpoint mirror is unreachable or refuses the write."""
 
 
 class SnapshotRefused(ValueError):
-    """This node cannot use the snapshot that it received. It was removed, and nothing has changed."""
+    """The received snapshot is unusable on this node. It was deleted, and nothing has changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class SnapshotInfo:
-    """A snapshot: a copy of a store as of a checkpoint, byte for byte, for another node."""
+    """Metadata of a snapshot: a byte-for-byte copy of a store at a checkpoint, for another node."""
 
     applied_index: int
     applied_term: int
@@ -64,7 +64,7 @@ class SnapshotInfo:
     checksum: int
     """xxh3_64 of all bytes."""
     kind: str
-    """The kind of store that made it. Only a store of the same kind can receive it."""
+    """The type of store that created the snapshot. Only a store of the same type can receive it."""
 
 
 class Snapshot(Protocol):
@@ -74,60 +74,60 @@ class Snapshot(Protocol):
     def info(self) -> SnapshotInfo: ...
 
     def read(self, offset: int, nbytes: int) -> bytes:
-        """Bytes from `offset` on; fewer than asked for only at the end."""
+        """Read `nbytes` at `offset`. Returns fewer only at the end of the snapshot."""
 
     def close(self) -> None:
-        """Close it."""
+        """Close the snapshot."""
 
 
 class IncomingSnapshot(Protocol):
-    """A snapshot that is being received. A broken connection or a restart loses nothing."""
+    """A snapshot being received. Progress survives a broken connection or a restart."""
 
     @property
     def offset(self) -> int:
-        """How many bytes are here: the offset to go on from."""
+        """The number of bytes received, which is the offset to resume from."""
 
     def write(self, data: bytes | memoryview) -> None:
-        """Write the bytes at `offset`. OSError if the disk is full or fails."""
+        """Write `data` at `offset`. Raises OSError if the disk is full or fails."""
 
     def finish(self, done: Callable[[BaseException | None], None]) -> None:
-        """Verify the complete snapshot, away from the loop, and make it ready for `Store.install`.
+        """Verify the complete snapshot off the event loop and prepare it for `Store.install`.
 
-        `done` is called on the loop: with None, with SnapshotRefused if it is not what was announced, with StoreFull if
-        there is no room now, and with any other error if the disk fails.
+        `done` is called on the event loop with None on success, SnapshotRefused if the snapshot does not match its
+        metadata, StoreFull if there is no space, or another error if the disk fails.
         """
 
     def close(self) -> None:
-        """Stop for now. The bytes that are here stay, and another `Store.receive` goes on from them."""
+        """Stop receiving but keep the data, so that a later `Store.receive` can resume."""
 
     def abort(self) -> None:
-        """Delete the bytes that are here."""
+        """Delete the data received so far."""
 
 
 class CheckpointMirror(Protocol):
-    """Another place that has each checkpoint before the store has it. The store's thread calls it."""
+    """An external copy that receives each checkpoint before the store commits it. Called from the store's thread."""
 
     def write(self, before: StoreMeta, whole: Changes, changes: Changes, meta: StoreMeta) -> None:
-        """Take what has changed between `before` and `meta`; `whole` is all that the store had before.
+        """Write the `changes` between `before` and `meta`. `whole` is the store's full content at `before`.
 
-        StoreUnavailable where that is not possible now: then the store takes nothing either.
+        Raises StoreUnavailable on failure, in which case the store does not commit the checkpoint either.
         """
 
     def interrupt(self) -> None:
-        """Have a `write` that waits for somebody else fail now. For any thread."""
+        """Make a blocked `write` fail immediately. Safe to call from any thread."""
 
     def close(self) -> None:
-        """Let go of it."""
+        """Release the mirror's resources."""
 
 
 class StoreView(Protocol):
-    """The store at one moment, for as long as the view is open."""
+    """A point-in-time view of the store."""
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """(key, record) of [start, end) in order, or backwards; an empty `end` is no bound."""
+        """Yield (key, record) for [start, end) in order or in reverse. An empty `end` means unbounded."""
 
     def close(self) -> None:
-        """Close the view: while it is open, it keeps old pages alive."""
+        """Close the view. An open view prevents old pages from being reused."""
 
 
 class Store(Protocol):
@@ -135,35 +135,35 @@ class Store(Protocol):
 
     @property
     def meta(self) -> StoreMeta:
-        """The progress that the last completed checkpoint has stored."""
+        """The metadata of the last completed checkpoint."""
 
     @property
     def bytes_on_disk(self) -> int:
-        """What the store takes on its disk."""
+        """The disk space that the store uses."""
 
     def get(self, key: bytes) -> bytes | None:
-        """A key's record as of the last completed checkpoint."""
+        """Return a key's record as of the last completed checkpoint, or None."""
 
     def peek(self, key: bytes) -> bytes | None:
-        """As `get`. WouldBlock where the disk would have to be asked."""
+        """Return the same as `get`, but raise WouldBlock instead of reading from disk."""
 
     def is_warm(self, span: Span) -> bool:
-        """Whether a view can read these records without the disk."""
+        """Return whether a view can read the span without disk I/O."""
 
     def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
-        """Have the disk asked for the records of these keys and spans, away from the loop.
+        """Load the records of these keys and spans into memory, off the event loop.
 
-        The loop then calls `done`. One fetch at a time.
+        `done` is then called on the event loop. Only one fetch may run at a time.
         """
 
     def system_records(self) -> Iterable[tuple[bytes, bytes]]:
-        """Every session, idempotency key and lease, as (key, record)."""
+        """Return all system records as (key, record). See `Changes.system_records`."""
 
     def leased(self) -> Iterable[tuple[bytes, int]]:
-        """Every key whose record names a lease, with that field of it."""
+        """Return (key, lease field) for every key with a lease or a deadline."""
 
     def view(self) -> StoreView:
-        """A view of the store as it is now."""
+        """Open a view of the store's current content."""
 
     def checkpoint(
         self,
@@ -171,29 +171,28 @@ class Store(Protocol):
         meta: StoreMeta,
         done: Callable[[BaseException | None], None],
     ) -> None:
-        """Write changes and `meta` in one durable transaction, away from the loop.
+        """Write `changes` and `meta` in one durable transaction, off the event loop.
 
-        `done` is called on the loop: with None, or with an error, and then nothing has changed. After StoreFull,
-        another try may succeed.
+        `done` is called on the event loop with None, or with an error, in which case nothing has changed. After
+        StoreFull, a retry may succeed.
         """
 
     def snapshot(self, done: Callable[[Any, BaseException | None], None]) -> None:
-        """Make a `Snapshot` of the newest checkpoint, away from the loop; the loop calls `done(snapshot, error)`.
+        """Create a `Snapshot` of the latest checkpoint off the event loop, then call `done(snapshot, error)` on it.
 
-        The newest snapshot is kept and given out again while there is no newer checkpoint. StoreFull if there is no
-        room for one. Several callers may ask at a time; each closes the snapshot that it gets.
+        The snapshot is reused until there is a newer checkpoint. The error is StoreFull if there is no space for it.
+        Concurrent calls are allowed; each caller must close the snapshot that it receives.
         """
 
     def receive(self, info: SnapshotInfo) -> IncomingSnapshot:
-        """Begin to receive a snapshot, or go on where the last try stopped. SnapshotRefused if it is of no use."""
+        """Start or resume receiving a snapshot. Raises SnapshotRefused if this store cannot use it."""
 
     def install(self) -> StoreMeta:
-        """Replace this store's content with the snapshot that was received and finished. Synchronous, and short.
+        """Replace the store's content with the received and verified snapshot. This is synchronous and fast.
 
-        Allowed only while no checkpoint is being written and no view is open. The caller has made sure that the log
-        restarts behind the snapshot. If a crash interrupts the installation, the next start completes it: that holds
-        from `finish` on.
+        No checkpoint may be in progress and no view may be open. The caller must have restarted the log after the
+        snapshot. Once `finish` has succeeded, an installation interrupted by a crash is completed at the next start.
         """
 
     def close(self) -> None:
-        """Close the files. A checkpoint under way is either completed or given up as a whole."""
+        """Close the files. A checkpoint in progress is either completed or discarded entirely."""

@@ -1,1 +1,1 @@
-"""What is made of the log: keys and their records, sessions, the state hash, and the check of a store's file."""
+"""The replicated state: the keyspace, leases, sessions, history and the state hash, plus LMDB page access."""

@@ -1,4 +1,4 @@
-# The state machine's compiled half: what entries of the log do to keys, sessions and leases. See apply.pyx.
+# The compiled part of the state machine: applies log entries to keys, sessions and leases. See apply.pyx.
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
@@ -19,30 +19,30 @@ from fastkv._core.state.state_hash cimport HashPoints
 
 
 cdef enum:
-    READAHEAD_ENTRIES = 1024             # entries whose records are fetched together
-    MAX_PAYLOAD_BYTES_PER_CALL = 1 << 20         # behind so many bytes of answers, applying makes a pause to hand them on
+    READAHEAD_ENTRIES = 1024              # entries whose cold records are fetched together
+    MAX_PAYLOAD_BYTES_PER_CALL = 1 << 20  # `apply` returns early after this much, so that results are delivered
 
 
 cdef class Table(Keyspace):
     cdef HashPoints points
     cdef Sessions sessions
     cdef IdempotencyKeys idempotency_keys
-    cdef readonly AuthState auth       # who may do what
-    cdef tuple system_state          # these three, the leases and the deletions: what a store keeps beside the keys
+    cdef readonly AuthState auth          # users, roles and tokens
+    cdef tuple system_state               # the three above, leases and deletions: everything stored besides keys
     cdef LeaseAccess lease_access
     cdef object store_leased
     cdef size_t cache_bytes
-    cdef TreePosition warm_position              # how far the cache has taken over what was flushed
-    cdef bint is_stored             # whether the store has what was frozen
-    cdef WriteBuffer txn_payload           # the answer of the transaction that was carried out last
-    cdef readonly uint64_t expired_count    # keys whose time was over, since this object was made
+    cdef TreePosition warm_position       # next key of the flushed memtable to copy into the cache
+    cdef bint is_stored                   # whether the frozen memtable is in the store
+    cdef WriteBuffer txn_payload          # payload of the last transaction
+    cdef readonly uint64_t expired_count  # keys expired since this object was created
 
     cdef int prefetch_entries(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1
     cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1
     cdef int apply_entry(
         self, uint8_t kind, const uint8_t* body, Py_ssize_t nbytes, uint64_t index, Result* result,
     ) except -1
-    # In these three, `user` is NULL unless the entry is an ENTRY_AS_USER.
+    # In the next three methods, `user` is NULL unless the entry is an ENTRY_AS_USER.
     cdef int dispatch_command(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1

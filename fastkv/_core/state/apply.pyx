@@ -1,14 +1,13 @@
-"""The apply loop: what a committed entry does to the state. No clock, no randomness, no Python object an operation.
+"""The apply loop. It uses no clock or randomness, and allocates no Python object per operation.
 
-A command changes one key (`keyspace.pyx`), a range, or what a transaction says (`transaction.pyx`); or it grants, keeps and
-ends leases (`leases.pyx`). The results that are handed on are laid out as `_core/state/result.pxd` says.
+A command changes one key (`keyspace.pyx`) or a range, executes a transaction (`transaction.pyx`), or grants, renews or
+revokes a lease (`leases.pyx`). `result.pxd` defines the encoding of results.
 
-A command of a session, or with an idempotency key, is applied once however often it is in the log: `sessions` and
-`idempotency` know the results of those that were.
+A command with a session or an idempotency key is applied once, even if it appears in the log several times.
+`sessions.pyx` and `idempotency.pyx` save the results.
 
-The *state hash* is the sum of a digest of every key with its record, of every session and every lease, modulo 2^64. A
-sum has no order, so it is kept up by subtracting what goes and adding what comes, and checkpoints, snapshots and
-replays do not change it.
+The *state hash* is the sum, modulo 2^64, of the digests of all keys with their records and of all system records. A sum
+is independent of order, so it can be updated incrementally, and checkpoints, snapshots and replays do not change it.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -40,20 +39,21 @@ from fastkv._core.state.state_hash import load_system_state
 from fastkv._core.state.read_view import TableView
 
 cdef Py_ssize_t NO_LIMIT = <Py_ssize_t>1 << 62
-cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits hold at the door; what is committed is applied
+cdef size_t NO_VALUE_LIMIT = 1 << 32      # limits are enforced on admission; committed entries are always applied
 
 
 class CorruptEntry(AssertionError):
-    """A committed entry that cannot be read. The node has to stop."""
+    """A committed entry cannot be decoded. The node must stop."""
 
 
 cdef class Table(Keyspace):
-    """The whole state, over a store: `store_get(key)` finds what no memtable holds (a record, or None).
+    """The complete replicated state, layered over a store.
 
-    `revision`, `key_count`, `state_hash` and `system_records` are those of the store at the start: the cluster's count of
-    changes, live keys, the sum of the state's digests, which is equal on all nodes that have applied as much, and the
-    (key, record) pairs of sessions, idempotency keys and leases. `store_view()` opens a view of the store, and
-    `store_leased()` has the keys with a lease, as (key, lease field).
+    `store_get(key)` returns the record of a key that is in no memtable, or None. `store_view()` opens a view of the
+    store, and `store_leased()` returns (key, lease field) for every expiring key.
+
+    `revision`, `key_count`, `state_hash` and `system_records` are the store's initial values. System records are the
+    (key, record) pairs that `load_system_state` reads: sessions, idempotency keys, leases and so on.
     """
 
     def __init__(
@@ -74,9 +74,9 @@ cdef class Table(Keyspace):
         self.restart(revision, key_count, state_hash, system_records)
 
     def restart(self, uint64_t revision, uint64_t key_count, uint64_t state_hash, system_records):
-        """Begin anew with what the store has now. Views have to be closed before.
+        """Reset the table to the store's current state. All views must be closed.
 
-        ValueError where `system_records` are none.
+        Raises ValueError if `system_records` is invalid.
         """
         if self.views:
             raise AssertionError(f"cannot restart the table: {len(self.views)} views are open")
@@ -90,16 +90,16 @@ cdef class Table(Keyspace):
         self.system_state = load_system_state(system_records)
         self.sessions, self.idempotency_keys, self.leases, self.auth, self.deletions = self.system_state
         self.lease_access = LeaseAccess(self.leases)
-        if self.leases.time_ms:         # without it, nothing has ever had a lease
+        if self.leases.time_ms:         # if the time was never set, no key can have a lease
             self.leases.load_keys(self.store_leased())
         self.data_hash = 0
         self.data_hash = state_hash - self.hash_now()
         self.points = HashPoints()
 
-    # -- reads other than of one key as it is ------------------------------------------------------------------------
+    # -- historical and transactional reads ----------------------------------------------------------------------------
 
     def get_as_of(self, bytes key not None, uint64_t revision):
-        """(status, record) of a key as it was at a revision; the record is empty where the status is not OK."""
+        """Return (status, record) for a key at `revision`. The record is empty unless the status is OK."""
         if revision > self.revision:
             return Status.FUTURE_REVISION, b""
         if revision < self.history.compacted:
@@ -110,7 +110,7 @@ cdef class Table(Keyspace):
         return (Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record)
 
     def read_txn(self, bytes steps not None, bint blocking=True):
-        """(status, answer) of a transaction that changes nothing. Who is not `blocking` may get WouldBlock."""
+        """Execute a read-only transaction and return (status, payload). May raise WouldBlock unless `blocking`."""
         cdef Result result = Result(0, NULL, 0, Status.OK, 0)
         self.blocking, blocking = blocking, self.blocking
         try:
@@ -126,13 +126,15 @@ cdef class Table(Keyspace):
         self, EntryBatch batch not None, Py_ssize_t start, Py_ssize_t stop, uint64_t first_index,
         WriteBuffer results=None, bint blocking=True,
     ):
-        """Apply entries `start` to `stop - 1` of a committed batch; append a result for each where asked to.
+        """Apply entries `start` to `stop - 1` of a committed batch, appending their results to `results` if given.
 
-        `first_index` is the log index of entry `start`. Answers the place behind the last entry that was applied:
-        `stop`, or an earlier one where the answers are many bytes. Raises CorruptEntry where an entry cannot be read.
+        `first_index` is the log index of entry `start`. Returns the position after the last entry applied. That is less
+        than `stop` if the payloads exceed MAX_PAYLOAD_BYTES_PER_CALL.
 
-        Who is not `blocking` gets an earlier one, too, where the next entry needs a record that is on the disk. Then
-        `fetch_queue` has its key, and those of the entries behind it that will have to wait as well.
+        Unless `blocking`, it also stops at an entry that needs a record from disk. `fetch_queue` then contains that key
+        and the cold keys of the following entries.
+
+        Raises CorruptEntry if an entry cannot be decoded.
         """
         cdef Result result
         cdef const uint8_t* at
@@ -159,7 +161,7 @@ cdef class Table(Keyspace):
                     if payload_bytes >= MAX_PAYLOAD_BYTES_PER_CALL:
                         return i + 1
         except WouldBlock as blocked:
-            self.fetch_queue.append(blocked.args[0])       # it may be of a transaction
+            self.fetch_queue.append(blocked.args[0])       # readahead skips transactions, so queue this explicitly
             self.queue_cold_keys(batch, i, min(stop, i + READAHEAD_ENTRIES))
             return i
         finally:
@@ -167,7 +169,7 @@ cdef class Table(Keyspace):
         return stop
 
     cdef int queue_cold_keys(self, EntryBatch batch, Py_ssize_t start, Py_ssize_t stop) except -1:
-        """Note the keys of these entries whose records are on the disk. A transaction's come when it is its turn."""
+        """Queue the cold keys of these entries for fetching. Transactions queue theirs when they are applied."""
         cdef const uint8_t* at
         cdef const uint8_t* key
         cdef Py_ssize_t i, key_len = 0
@@ -236,12 +238,12 @@ cdef class Table(Keyspace):
         if status != Status.OK:
             raise CorruptEntry(f"committed entry {index}, of kind {kind} and {nbytes} bytes, is corrupt")
         result.revision = self.revision
-        return 0                    # a no-op, or what concerns consensus alone
+        return 0                    # a no-op, or an entry that matters only to Raft
 
     cdef int apply_once(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
-        """Apply a command of a session. If it has been applied before, its result is the first one."""
+        """Apply a session's command. For a duplicate, return the saved result instead."""
         cdef Session* session
         cdef SequenceState known
         if is_idempotency_key(command.client_id):
@@ -261,7 +263,7 @@ cdef class Table(Keyspace):
     cdef int apply_keyed(
         self, const Operation* operation, const Command* command, const User* user, uint64_t index, Result* result,
     ) except -1:
-        """Apply a command with an idempotency key, as `apply_once` does."""
+        """Apply a command with an idempotency key. For a duplicate, return the saved result instead."""
         cdef KeyLookup known = self.idempotency_keys.lookup(command, result)
         if known == KEY_IS_NEW:
             self.dispatch_command(operation, command, user, index, result)
@@ -296,7 +298,7 @@ cdef class Table(Keyspace):
         return usage.changed
 
     cdef int apply_lease(self, const uint8_t* request, uint64_t owner, uint64_t index, Result* result) except -1:
-        """Answers whether keys have ended with the lease."""
+        """Grant, renew or revoke a lease. Return whether any keys were deleted."""
         cdef Lease* lease
         cdef bint any_keys, blocking = self.blocking
         result.revision = self.revision
@@ -318,7 +320,7 @@ cdef class Table(Keyspace):
         any_keys = lease.count > 0
         if not blocking:
             self.require_in_memory(self.leases.keys_of(lease))
-        self.blocking = True             # what is done in part cannot be begun again
+        self.blocking = True             # a partial revoke cannot be rolled back and retried
         self.remove_lease(lease, Cause.DELETED)
         self.blocking = blocking
         result.revision = self.revision + any_keys
@@ -331,9 +333,9 @@ cdef class Table(Keyspace):
         return self.leases.remove(lease)
 
     cdef int apply_time(self, uint64_t time_ms, uint32_t limit) except -1:
-        """Set the cluster's time, and delete what is due by then.
+        """Advance the cluster time and delete the keys and leases that have expired.
 
-        If that is more than `limit` keys, the next entries delete the rest, so that other commands have their turn.
+        Stop after `limit` keys so that other commands are not starved. Later entries delete the rest.
         """
         cdef Expiry* expiry
         cdef ExpiringKey* entry
@@ -341,7 +343,7 @@ cdef class Table(Keyspace):
         cdef bint blocking = self.blocking
         if not blocking:
             self.require_in_memory(self.leases.keys_expiring_by(time_ms, limit))
-        self.blocking = True             # what is done in part cannot be begun again
+        self.blocking = True             # a partial expiry cannot be rolled back and retried
         self.leases.set_time(time_ms)
         expiry = self.leases.next_expiry()
         while expiry != NULL and expiry.deadline <= self.leases.time_ms and expired < limit:
@@ -373,28 +375,28 @@ cdef class Table(Keyspace):
         return self.hash_now()
 
     def hash_points(self):
-        """(index, state hash) after some of the entries applied here, oldest first: see `state_hash.HashPoints`."""
+        """Return recent (index, state hash) samples, oldest first. See `state_hash.HashPoints`."""
         return self.points.to_list()
 
-    # -- generations -------------------------------------------------------------------------------------------------
+    # -- memtables and views -------------------------------------------------------------------------------------------
 
     @property
     def active_bytes(self):
-        """Memory of the memtable that grows."""
+        """Memory used by the active memtable."""
         return self.active.nbytes
 
     @property
     def active_count(self):
-        """Keys changed since the last rotation."""
+        """The number of keys changed since the last rotation."""
         return self.active.count
 
     @property
     def is_flushing(self):
-        """Whether a checkpoint is under way, or the cache has not taken over all of the last one."""
+        """Whether a checkpoint is in progress or is still being copied into the cache."""
         return self.flushing is not None
 
     def rotate(self):
-        """Freeze the active memtable, to be written to the store; a new one takes its place."""
+        """Freeze and return the active memtable for a checkpoint, and start a new one."""
         if self.flushing is not None and not self.is_stored:
             raise AssertionError("a checkpoint is already in progress")
         self.warm_cache(NO_LIMIT)
@@ -403,23 +405,23 @@ cdef class Table(Keyspace):
         return self.flushing
 
     def take_system_changes(self):
-        """(key, record or None) of what is kept beside the keys, and has changed since the last time.
+        """Return the system records changed since the last call, as (key, record or None if deleted).
 
-        They go with the memtable that is frozen at the same moment.
+        They belong in the same checkpoint as the memtable that is frozen at the same time.
         """
         return [change for part in self.system_state for change in part.take_changes()]
 
     def system_records(self):
-        """(key, record) of all that is kept beside the keys."""
+        """Return all system records as (key, record)."""
         return [record for part in self.system_state for record in part.records()]
 
     @property
     def session_count(self):
-        """How many sessions are open."""
+        """The number of open sessions."""
         return self.sessions.count
 
     def flushed(self):
-        """Note that the store has what was frozen. That stays until the cache has it, too: see `warm_cache`."""
+        """Mark the frozen memtable as stored. It is kept until `warm_cache` has copied it into the cache."""
         if self.flushing is None or self.is_stored:
             raise AssertionError("no checkpoint is in progress")
         self.is_stored, self.warm_position = True, self.flushing.first()
@@ -427,7 +429,7 @@ cdef class Table(Keyspace):
             self.flushing = None
 
     def warm_cache(self, Py_ssize_t limit):
-        """Let the cache take over some keys of what was flushed, about so many: all at once would take long."""
+        """Copy about `limit` keys of the flushed memtable into the cache. Copying all in one call would be too slow."""
         if self.flushing is None or not self.is_stored:
             return
         self.cache.copy_from_memtable(&self.warm_position, limit)
@@ -435,15 +437,15 @@ cdef class Table(Keyspace):
             self.flushing = None
 
     def view(self, store_view):
-        """The state as it is now, for as long as the view is open. `store_view` is the store's, taken now."""
+        """Open a view of the current state. `store_view` must be a view of the store opened just now."""
         self.views.append(self.revision)
         self.newest_view = max(self.views)
         return TableView(self.active, self.flushing, store_view, self.revision, self.view_closed)
 
     def renew(self, view):
-        """Let an open view show the present state. What it showed before can still be asked for.
+        """Advance an open view to the current revision. Its earlier revisions stay readable.
 
-        It has to be of the memtable that is written now: no `rotate` since it was taken.
+        The view must be on the active memtable, with no `rotate` since it was opened.
         """
         self.views.remove(view.revision)
         self.views.append(self.revision)
@@ -451,6 +453,6 @@ cdef class Table(Keyspace):
         view.revision = self.revision
 
     def view_closed(self, uint64_t revision):
-        """Forget a view at `revision`. The view calls this when it is closed."""
+        """Unregister a view at `revision`. The view calls this when it is closed."""
         self.views.remove(revision)
         self.newest_view = max(self.views) if self.views else 0

@@ -1,7 +1,7 @@
-"""The memory of a memtable: chunks that are filled one after the other.
+"""The memtable's allocator, which fills one chunk after another.
 
-A table of many keys takes large chunks, which have large pages. When it goes, it leaves them to the next one: the
-kernel would have to clear new ones first, on the event loop.
+A memtable with many keys uses large chunks backed by huge pages. They are reused by the next memtable, because the
+kernel would have to zero new ones on the event loop.
 """
 
 cimport cython
@@ -13,12 +13,12 @@ from fastkv._core.state.huge_pages cimport advise_huge_pages
 cdef Py_ssize_t CHUNK_BYTES = 1 << 18
 cdef Py_ssize_t LARGE_CHUNK_BYTES = 32 << 20
 
-cdef list spare = []        # large chunks of the arena that went last
+cdef list spare = []        # large chunks of the most recently freed arena
 
 
 @cython.no_gc
 cdef class Arena:
-    """Memory that is given out piece by piece. A chunk is a bytes object that nobody else sees."""
+    """A bump allocator. Each chunk is a private bytes object."""
 
     def __cinit__(self):
         self.chunks = []
@@ -33,7 +33,7 @@ cdef class Arena:
         nbytes = (nbytes + 7) & ~7
         self.nbytes += nbytes
         if nbytes > self.free_bytes:
-            if nbytes > chunk_bytes // 4:      # it gets a chunk of its own, and leaves the open one open
+            if nbytes > chunk_bytes // 4:      # allocate a dedicated chunk and keep the current one open
                 chunk_bytes = nbytes
             if spare and chunk_bytes == LARGE_CHUNK_BYTES:
                 chunk = spare.pop()

@@ -1,7 +1,7 @@
-"""The document that says who may do what, as the log has it, and as it is stored.
+"""The replicated auth document (users, roles and tokens) and its stored form.
 
-Each change names the version that it was made of. So of two changes at once the second has no effect, whichever leaders
-proposed them, and whoever asked for it can tell by the document.
+Each change carries the version that it was based on. Of two concurrent changes, the second therefore has no effect,
+whichever leaders proposed them. The proposer detects this by comparing the document.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -14,7 +14,7 @@ KEY = b"A"
 
 
 cdef class AuthState:
-    """Nothing at first. Its record is `u64 version | document`."""
+    """The auth document, initially empty. Its record is `u64 version | document`."""
 
     def __cinit__(self):
         self.document = b""
@@ -34,16 +34,16 @@ cdef class AuthState:
         return 0
 
     def records(self):
-        """Its (key, record), in a list; none where there is no document."""
+        """Return a list with the (key, record) pair, or an empty list if there is no document."""
         return [(KEY, self.version.to_bytes(8, "little") + self.document)] if self.version else []
 
     def take_changes(self):
-        """The same, if it has changed since the last time."""
+        """Return `records()` if the document has changed since the last call, or else an empty list."""
         changed, self.changed = self.changed, False
         return self.records() if changed else []
 
     def load(self, pairs):
-        """Have what (key, record) pairs say. ValueError where they are none of it."""
+        """Load the document from (key, record) pairs. Raises ValueError if they are invalid."""
         for key, record in pairs:
             if key != KEY or len(record) < 8 or self.version:
                 raise ValueError(f"invalid auth record under key {key!r}")

@@ -1,4 +1,4 @@
-# What is done within one node of a memtable's tree. Header only; `memtable.pxd` is the design page.
+# Operations on a single node of the memtable's B+tree. Header only; see `memtable.pxd` for the design.
 
 from libc.stdint cimport uint8_t, uint16_t, uint64_t
 from libc.string cimport memcpy, memmove
@@ -12,7 +12,7 @@ cdef extern from *:
 
 
 cdef inline uint64_t prefix_of(const uint8_t* key, Py_ssize_t key_len, int shared) noexcept nogil:
-    """The 8 bytes after the shared ones, as a big-endian number: orders as the bytes do, up to ties."""
+    """Return the 8 bytes after the shared prefix as a big-endian integer, which sorts like the key except for ties."""
     cdef uint64_t padded = 0
     key += shared
     key_len -= shared
@@ -23,7 +23,7 @@ cdef inline uint64_t prefix_of(const uint8_t* key, Py_ssize_t key_len, int share
 
 
 cdef inline int shared_bytes(Slot* low, Slot* high) noexcept nogil:
-    """The number of bytes with which every key between these two begins."""
+    """Return the length of the prefix shared by all keys between `low` and `high`."""
     cdef int count = 0
     if low == NULL or high == NULL:
         return 0
@@ -46,7 +46,7 @@ cdef inline void set_bounds(Node* node, Slot* low, Slot* high) noexcept nogil:
 
 
 cdef inline int count_not_above(Node* node, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    """How many of the node's keys are less than or equal to `key`, which lies between the node's bounds."""
+    """Return the number of the node's keys that are <= `key`. The key must be within the node's bounds."""
     cdef int low = 0, high = node.count, middle
     cdef uint64_t prefix = prefix_of(key, key_len, node.shared)
     cdef Slot* slot
@@ -70,7 +70,7 @@ cdef inline int child_for(Node* node, Slot* slot) noexcept nogil:
 
 
 cdef inline void insert_into_leaf(Node* leaf, Slot* slot) noexcept nogil:
-    """Put a slot between the others of a leaf that has room."""
+    """Insert a slot in key order. The leaf must not be full."""
     cdef int at = count_not_above(leaf, slot_key(slot), slot.key_len)
     memmove(&leaf.slots[at + 1], &leaf.slots[at], (leaf.count - at) * sizeof(Slot*))
     memmove(&leaf.prefixes[at + 1], &leaf.prefixes[at], (leaf.count - at) * sizeof(uint64_t))

@@ -1,4 +1,4 @@
-# When keys were last deleted, as far as a table of a fixed size can tell. See delete_revisions.pyx.
+# A fixed-size table of upper bounds on the revision at which each key was last deleted. See delete_revisions.pyx.
 
 from libc.stdint cimport uint8_t, uint64_t
 
@@ -6,17 +6,17 @@ from fastkv._core.buffer cimport WriteBuffer
 
 
 cdef class DeleteRevisions:
-    cdef bytearray revisions            # a u64 for each group of keys; None until an entry has asked for one
-    cdef WriteBuffer pending              # a u16 for each key that the present entry has deleted: its group
-    cdef bint needs_commit                 # the present entry has deleted a key, or is the first to ask
-    cdef readonly uint64_t digest       # its part of the state hash
+    cdef bytearray revisions            # one u64 per key group; None until an entry first queries the table
+    cdef WriteBuffer pending            # the group (u16) of each key that the current entry deleted
+    cdef bint needs_commit              # the current entry deleted a key or made the first query
+    cdef readonly uint64_t digest       # contribution to the state hash
     cdef bint changed
 
-    # A revision behind which the key was not deleted. `revision` is that of the state.
+    # Return a revision after which the key was not deleted. `revision` is the current revision.
     cdef uint64_t last(self, const uint8_t* key, Py_ssize_t key_len, uint64_t revision) noexcept
-    # The present entry deletes a key. That counts once the entry is settled: until then it may be taken back.
+    # Record that the current entry deletes a key. This can be rolled back until `commit`.
     cdef int add_pending(self, const uint8_t* key, Py_ssize_t key_len) except -1
     cdef void rollback(self) noexcept
-    # The present entry is applied, and the state is at this revision.
+    # Finish the current entry, which leaves the state at `revision`.
     cdef int commit(self, uint64_t revision) except -1
     cdef int set_record(self, bytes record) except -1

@@ -1,11 +1,11 @@
-"""When keys were last deleted: the trace that a key leaves if it is made and deleted again.
+"""Tracks when keys were last deleted, to detect a key that was created and then deleted again.
 
-A key that is gone has no record, and each node keeps its history for as long as it likes. So neither can tell a
-transaction, on all nodes alike, whether a missing key was there a moment ago. This table can. Keys fall into groups by
-their digest, and each group has the revision at which one of its keys was last deleted. That may be too late for a
-key, and is never too early (docs/adr/0043).
+A deleted key has no record, and nodes keep different amounts of history. Neither can tell a transaction
+deterministically whether a missing key existed a moment ago, but this table can. Keys are hashed into groups, and each
+group stores the revision of its last deletion. For a given key, that revision may be too high but is never too low
+(docs/adr/0043).
 
-The table begins with the first entry that asks it. Until then it costs nothing.
+The table is created by the first entry that queries it, and costs nothing until then.
 """
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
@@ -33,7 +33,7 @@ cdef inline uint64_t digest_of(bytearray revisions, uint16_t group) noexcept:
 
 
 cdef class DeleteRevisions:
-    """Nothing at first. Its record has a u64 for each group."""
+    """The last delete revision of each key group, initially absent. Its record is one u64 per group."""
 
     def __cinit__(self):
         self.pending = WriteBuffer()
@@ -75,16 +75,16 @@ cdef class DeleteRevisions:
         return 0
 
     def records(self):
-        """Its (key, record), in a list; none before an entry has asked."""
+        """Return a list with the (key, record) pair, or an empty list if the table has not been created."""
         return [] if self.revisions is None else [(KEY, bytes(self.revisions))]
 
     def take_changes(self):
-        """The same, if it has changed since the last time."""
+        """Return `records()` if the table has changed since the last call, or else an empty list."""
         changed, self.changed = self.changed, False
         return self.records() if changed else []
 
     def load(self, pairs):
-        """Have what (key, record) pairs say. ValueError where they are none of it."""
+        """Load the table from (key, record) pairs. Raises ValueError if they are invalid."""
         for key, record in pairs:
             if key != KEY or len(record) != 8 * GROUPS or self.revisions is not None:
                 raise ValueError(f"invalid delete-revision record under key {key!r}")

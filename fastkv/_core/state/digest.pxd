@@ -1,14 +1,13 @@
-# The 64-bit digest that the state hash is a sum of. Header only, so that it is inlined into the apply loop.
+# The 64-bit digest that the state hash sums. Header only, so that it is inlined into the apply loop.
 #
-# Every replica has to come to the same number, for ever: nothing here is drawn by the process, and a change of it is a
-# change of the state's format. It is computed for every write, so it is made of the fastest good mixing there is on a
-# 64-bit machine: the product of two 64-bit numbers, its upper half folded into the lower (as in Wang Yi's wyhash). Four
-# chains of products go side by side, because one product has to wait for the one before it. It finds replicas that
-# differ by accident; it is no defence against somebody who chooses what differs.
+# Every replica must always compute the same value: there is no per-process seed, and any change here changes the state
+# format. The digest is computed for every write, so it uses the fastest good mixer on 64-bit CPUs: a 128-bit product
+# with its upper half folded into the lower (as in Wang Yi's wyhash). Four independent chains run in parallel, because
+# each product depends on the previous one. It detects accidental divergence and is no defence against an attacker.
 #
-# `tests/reference/digest.py` is the specification to read.
+# `tests/reference/digest.py` is the readable specification.
 #
-# It lives by overflow, which the debug build reports in Cython code, so it is written in C.
+# It relies on integer overflow, so it is written in C, out of reach of Cython's overflow checks.
 
 from libc.stdint cimport uint8_t, uint64_t
 
@@ -18,7 +17,7 @@ cdef extern from *:
     #include <stdint.h>
     #include <string.h>
 
-    /* The first five numbers of splitmix64 from 0: nothing is up anybody's sleeve. */
+    /* Nothing-up-my-sleeve constants: the first five outputs of splitmix64 with seed 0. */
     #define FASTKV_S0 0xE220A8397B1DCDAFULL
     #define FASTKV_S1 0x6E789E6AA1B965F4ULL
     #define FASTKV_S2 0x06C45D188009454FULL
@@ -42,7 +41,7 @@ cdef extern from *:
         return value;
     }
 
-    /* Sixteen bytes into a chain. */
+    /* Mix 16 bytes into a chain. */
     static inline uint64_t fastkv_chain(uint64_t chain, const uint8_t *at) {
         return fastkv_fold(fastkv_load64(at) ^ FASTKV_S0, fastkv_load64(at + 8) ^ chain);
     }
@@ -59,7 +58,7 @@ cdef extern from *:
                 d = fastkv_chain(d, at + 48);
             }
             i = nbytes % 64;
-            at += i;                        /* the rest backwards from the end; its last piece may overlap a block */
+            at += i;                        /* mix the tail backwards from the end; it may overlap the last block */
             if (i > 0)
                 a = fastkv_chain(a, at - 16);
             if (i > 16)
@@ -94,14 +93,12 @@ cdef extern from *:
         return fastkv_fold(chain ^ FASTKV_S3, FASTKV_S4);
     }
     """
-    # Of some bytes.
     uint64_t digest_bytes "fastkv_digest"(const uint8_t* at, size_t nbytes, uint64_t seed) noexcept nogil
-    # Of four numbers.
     uint64_t digest_numbers "fastkv_digest_numbers"(
         uint64_t a, uint64_t b, uint64_t c, uint64_t d, uint64_t seed) noexcept nogil
 
 
-# What a digest is of. The same numbers mean something else in another place, so each place has a seed of its own.
+# Seeds for domain separation: the same numbers must digest differently in different contexts.
 cdef enum:
     OF_KEY = 1
     OF_SESSION = 2
@@ -116,5 +113,5 @@ cdef enum:
 cdef inline uint64_t digest_record(
     const uint8_t* key, size_t key_bytes, const uint8_t* record, size_t record_bytes,
 ) noexcept nogil:
-    """Of a key and its record: the record's, seeded by the key's."""
+    """Return the digest of a record, seeded with the digest of its key."""
     return digest_bytes(record, record_bytes, digest_bytes(key, key_bytes, OF_KEY))

@@ -1,4 +1,4 @@
-"""The changes of the last minutes, kept by every node for itself, within a budget of bytes and time."""
+"""The history of recent changes. Each node keeps its own, limited by size and age."""
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -12,7 +12,7 @@ cdef Py_ssize_t BLOCK_BYTES = 1 << 20
 
 
 cdef class History:
-    """Every change behind the revision `compacted`, in order."""
+    """Every change after revision `compacted`, in order."""
 
     def __cinit__(self):
         self.blocks = NULL
@@ -108,7 +108,7 @@ cdef class History:
             free(block.data)
 
     def trim(self, Py_ssize_t limit_bytes, uint64_t before):
-        """Forget the oldest changes: those beyond so many bytes, and those written before that time (by `now`)."""
+        """Discard the oldest blocks while the size exceeds `limit_bytes` or they were last written before `before`."""
         while self.count and (self.nbytes > limit_bytes or self.blocks[0].last_write < before):
             self.drop_first()
 
@@ -162,9 +162,9 @@ cdef class History:
         return True
 
     def record_at(self, bytes key not None, uint64_t revision):
-        """(True, the record that a key had at `revision`, or None); (False, None) where it has not changed since.
+        """Return (True, record or None) for a key at `revision`, or (False, None) if it has not changed since.
 
-        The caller has made sure that `revision` is not below `compacted`.
+        `revision` must not be below `compacted`.
         """
         cdef HistoryPosition position = self.seek_after(revision)
         cdef const uint8_t* wanted = <const uint8_t*>PyBytes_AS_STRING(key)
@@ -176,7 +176,7 @@ cdef class History:
         return False, None
 
     def may_have_changed(self, dict since not None):
-        """Whether one of these keys has changed behind its revision, or the changes since are not all kept."""
+        """Return whether any key changed after its revision in `since`, or the history is too short to tell."""
         cdef uint64_t oldest = min(since.values())
         cdef HistoryPosition position
         cdef Event event
@@ -190,7 +190,7 @@ cdef class History:
         return False
 
     def range_at(self, bytes start not None, bytes end not None, uint64_t revision):
-        """What the keys of [start, end) that have changed since `revision` were then: a memtable of their records."""
+        """Return a memtable with the records at `revision` of the keys in [start, end) that have changed since."""
         cdef HistoryPosition position = self.seek_after(revision)
         cdef Memtable found = Memtable()
         cdef Event event

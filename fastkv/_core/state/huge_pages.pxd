@@ -1,8 +1,7 @@
-# Large pages of the processor, for memory that is looked into at random. Header only.
+# Transparent huge pages for randomly accessed memory. Header only.
 #
-# The processor remembers where some thousand pages lie. For any other it looks into the kernel's tables, and in a
-# virtual machine into the host's as well: that takes longer than the access itself. With pages of 4 KiB it remembers
-# some megabytes, with large ones gigabytes.
+# The TLB holds a few thousand pages. A miss walks the kernel's page tables, and in a virtual machine also the host's,
+# which takes longer than the access itself. The TLB covers megabytes with 4 KiB pages and gigabytes with huge pages.
 
 cdef extern from "<sys/mman.h>" nogil:
     int madvise(void* at, size_t nbytes, int advice)
@@ -13,7 +12,7 @@ cdef enum:
 
 
 cdef inline void advise_huge_pages(void* at, size_t nbytes) noexcept nogil:
-    """Ask for as many as lie within this memory, before it is written. The kernel may refuse."""
+    """Request huge pages for the aligned part of this memory. Call it before writing. The kernel may refuse."""
     cdef size_t within = HUGE_PAGE_BYTES - 1
     cdef size_t begin = (<size_t>at + within) & ~within, end = (<size_t>at + nbytes) & ~within
     if begin < end:

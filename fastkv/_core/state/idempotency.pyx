@@ -1,13 +1,14 @@
-"""Idempotency keys: exactly once for clients that keep no session, such as whoever speaks HTTP.
+"""Idempotency keys: exactly-once writes for clients without a session, such as HTTP clients.
 
-A key is 127 bits that a client makes up for one command and repeats when it tries again (over HTTP, a hash of the text
-in the header `Idempotency-Key`). It stands in a command where a session's id and sequence stand otherwise, with the
-topmost bit of the id set. The newest MAX_IDEMPOTENCY_KEYS keys are remembered, in the order of the log, each with the result of
-its command and a fingerprint of it: a key that comes again with another command is a mistake, and answered as one. Like
-sessions, all this is part of the replicated state.
+A key is 127 bits that a client chooses for one command and repeats on retries (over HTTP, a hash of the
+`Idempotency-Key` header). It takes the place of the command's session ID and sequence number, with the top bit of the
+ID set. The newest MAX_IDEMPOTENCY_KEYS keys are kept in log order, each with its command's result and fingerprint.
+Reusing a key for a different command is an error. Like sessions, the keys are part of the replicated state.
 
-What a checkpoint keeps of a key, under the index of its entry, with the topmost bit set, as a big-endian u64:
-`u64 high | u64 low | u64 fingerprint | u16 status | u8 reply flags | u8 0 | u32 payload length | u64 revision | payload`.
+A checkpoint stores each key under its log index, as a big-endian u64 with the top bit set:
+
+    u64 high | u64 low | u64 fingerprint | u16 status | u8 reply flags | u8 0 | u32 payload length |
+    u64 revision | payload
 """
 
 import os
@@ -27,7 +28,7 @@ cdef enum:
     FIRST_CAPACITY = 64
 
 cdef uint64_t TOP_BIT = <uint64_t>1 << 63
-# Drawn by each process, so that nobody can choose keys that fall into one bucket.
+# Random per process, so that clients cannot choose keys that collide in one bucket.
 cdef uint64_t[2] SECRET = [int.from_bytes(os.urandom(8), "little"), int.from_bytes(os.urandom(8), "little")]
 
 
@@ -38,14 +39,14 @@ cdef inline uint64_t digest_of(const IdempotencyEntry* key) noexcept nogil:
 
 
 cdef inline uint64_t fingerprint_of(const Command* command) noexcept nogil:
-    """A fingerprint of a command, without its idempotency key."""
+    """Return a digest of a command, excluding its idempotency key."""
     cdef uint64_t form = command.kind | <uint64_t>command.flags << 8 | <uint64_t>command.key_len << 16
     cdef uint64_t seed = digest_numbers(form, command.compare, command.lease, 0, OF_COMMAND)
     return digest_bytes(command.value, command.value_len, digest_bytes(command.key, command.key_len, seed))
 
 
 cdef class IdempotencyKeys:
-    """The idempotency keys that the cluster remembers."""
+    """The cluster's recent idempotency keys."""
 
     def __cinit__(self):
         self.ring = NULL
@@ -67,7 +68,7 @@ cdef class IdempotencyKeys:
     def __len__(self):
         return self.count
 
-    # -- what a command does -----------------------------------------------------------------------------------------
+    # -- commands ------------------------------------------------------------------------------------------------------
 
     cdef KeyLookup lookup(self, const Command* command, Result* result) noexcept nogil:
         cdef IdempotencyEntry* known = self.find(command.client_id, command.sequence)
@@ -88,7 +89,7 @@ cdef class IdempotencyKeys:
         key.saved = False
         return self.insert(&key)
 
-    # -- the ring and its buckets ------------------------------------------------------------------------------------
+    # -- ring buffer and hash table ------------------------------------------------------------------------------------
 
     cdef size_t bucket_of(self, uint64_t high, uint64_t low) noexcept nogil:
         return digest_numbers(high ^ SECRET[0], low ^ SECRET[1], 0, 0, 0) & (self.capacity - 1)
@@ -107,7 +108,7 @@ cdef class IdempotencyKeys:
         return NULL
 
     cdef int insert(self, const IdempotencyEntry* key) except -1:
-        """Take a key as the newest."""
+        """Insert a key as the newest."""
         cdef uint64_t position
         cdef size_t bucket
         if self.count == MAX_IDEMPOTENCY_KEYS:
@@ -139,7 +140,7 @@ cdef class IdempotencyKeys:
         return 0
 
     cdef int grow(self) except -1:
-        """Double the places and the buckets. Keys keep their numbers, so each has its place in the new ring."""
+        """Double the ring and the hash table. Keys keep their numbers, which give their positions in the new ring."""
         cdef uint64_t capacity = self.capacity * 2 if self.capacity else FIRST_CAPACITY
         cdef uint64_t number
         cdef size_t bucket
@@ -179,7 +180,7 @@ cdef class IdempotencyKeys:
         return out.take()
 
     def records(self):
-        """Every key as (key of its record, record), oldest first."""
+        """Return all keys as (store key, record), oldest first."""
         cdef uint64_t number
         cdef list found = []
         cdef IdempotencyEntry* key
@@ -189,7 +190,7 @@ cdef class IdempotencyKeys:
         return found
 
     def take_changes(self):
-        """What has changed since the last time: (key, record), or (key, None) of one that is gone."""
+        """Return the changes since the last call as (store key, record), with None for an evicted key."""
         cdef uint64_t number
         cdef Py_ssize_t i
         cdef list found = []
@@ -205,7 +206,7 @@ cdef class IdempotencyKeys:
         return found
 
     def load(self, records):
-        """Take keys from (key, record) pairs, in any order. ValueError for bytes that are none."""
+        """Load keys from (store key, record) pairs in any order. Raises ValueError for an invalid record."""
         cdef IdempotencyEntry key
         cdef const uint8_t* at
         cdef Result result

@@ -1,12 +1,14 @@
-"""Keys and their records: where one is found, and what a command does to it. No clock, no randomness.
+"""The keyspace: key lookup and single-key mutation. It uses no clock or randomness.
 
-A key is looked for in `active`, then in `flushing` (frozen while a checkpoint writes it), then in the cache, then in
-the store. A checkpoint is `rotate`, `flushed`, `warm_cache` …: what was frozen stays until the cache has taken it over. So
-the cache has a former record only of keys that are found before.
+A lookup tries `active`, then `flushing` (frozen while a checkpoint writes it), then the cache, then the store. A
+checkpoint calls `rotate`, `flushed` and then `warm_cache` repeatedly, and the frozen memtable is kept until the cache
+has all of it. An outdated record in the cache is therefore always shadowed by a memtable.
 
-A record, as kept, stored and answered: `u64 mod revision | u64 create revision | u64 version | u64 lease | value`.
-What becomes of a key is decided by the command's operation, see `_core/operations.pyx`, and carried out here. Whoever
-calls counts the revision: so a transaction changes many keys at one.
+A record has the same layout in memory, on disk and in responses:
+`u64 mod revision | u64 create revision | u64 version | u64 lease | value`.
+
+The command's operation decides the mutation (see `_core/operations.pyx`), and this module applies it. The caller
+advances the revision, so a transaction can change many keys at one revision.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -30,24 +32,24 @@ from fastkv._core.state.read_view import TableView
 
 
 class EmptyView:
-    """The view of a store that has nothing."""
+    """A view of an empty store."""
 
     def range(self, start, end, reverse):
-        """Nothing."""
+        """Return an empty iterator."""
         return iter(())
 
     def close(self):
-        """There is nothing to close."""
+        """Do nothing."""
 
 
 cdef class Keyspace:
     """Keys and their records.
 
-    `store_get(key)` finds what no memtable holds (a record, or None), and `store_view()` opens a view of the store, for
-    ranges.
+    `store_get(key)` returns the record of a key that is in no memtable, or None. `store_view()` opens a view of the
+    store for range reads.
     """
 
-    # -- one key -----------------------------------------------------------------------------------------------------
+    # -- lookups -------------------------------------------------------------------------------------------------------
 
     cdef Record* find_frozen(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
         return NULL if self.flushing is None else self.flushing.find(key, key_len)
@@ -114,7 +116,7 @@ cdef class Keyspace:
         return 0
 
     def take_fetch_queue(self):
-        """The keys and spans whose records somebody waits for, to be fetched."""
+        """Return and clear the keys and spans that need to be fetched."""
         taken, self.fetch_queue = self.fetch_queue, []
         return taken
 
@@ -137,7 +139,7 @@ cdef class Keyspace:
         return not found.deleted
 
     def get(self, const uint8_t[::1] key not None):
-        """A key's record, or None."""
+        """Return a key's record, or None."""
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         if not key.shape[0] or not self.lookup(&key[0], key.shape[0], &record, &nbytes):
@@ -160,7 +162,7 @@ cdef class Keyspace:
             out.digest = found.digest
         return 0
 
-    # -- a command ---------------------------------------------------------------------------------------------------
+    # -- single-key commands -------------------------------------------------------------------------------------------
 
     cdef int apply_command(self, const Operation* operation, const Command* command, Result* result) except -1:
         cdef KeyState old
@@ -186,7 +188,7 @@ cdef class Keyspace:
         result.status = change.status
         if change.mutation == Mutation.KEEP or change.status != Status.OK:
             return 0
-        if change.payload_len:           # it may be the value that is overwritten next
+        if change.payload_len:           # copy it: it may point into the record that is overwritten below
             self.payload.clear()
             self.payload.put(change.payload, change.payload_len)
             result.payload = self.payload.data
@@ -203,7 +205,7 @@ cdef class Keyspace:
     cdef int resolve_lease(
         self, const Operation* operation, const Command* command, uint64_t old_lease, uint64_t* lease,
     ) noexcept nogil:
-        """Find the lease field of a new record. Answers a Status."""
+        """Compute the lease field of a new record. Return a Status."""
         cdef Lease* wanted
         lease[0] = 0
         if old_lease and operation.access & KeyAccess.KEEPS_LEASE:
@@ -239,7 +241,7 @@ cdef class Keyspace:
         if old.slot == NULL:
             old.slot = self.active.add_slot(key, key_len)
         self.write_tombstone(old.slot, self.revision + 1)
-        if old_lease:                        # last: the key may be the one that the leases keep
+        if old_lease:                        # do this last: `key` may point into the entry that `detach` frees
             self.leases.detach(key, key_len)
         return 0
 
@@ -264,7 +266,7 @@ cdef class Keyspace:
             old_lease = load_u64(old.record + 24)
         else:
             self.key_count += 1
-        # All that is to be known of the record before: it may be overwritten in place.
+        # Copy the old record into the history first, because it may be overwritten in place.
         history_copy = self.history.add(
             Cause.CHANGED, self.revision + 1, command.key, command.key_len, old.record, old.nbytes, nbytes)
         if old.slot == NULL:
@@ -275,7 +277,7 @@ cdef class Keyspace:
         store_u64(data + 8, created)
         store_u64(data + 16, version)
         store_u64(data + 24, lease)
-        if change.value_len:        # it may be what is there already, in this very place
+        if change.value_len:        # for an append in place, source and destination overlap
             memmove(data + RECORD_HEADER_BYTES, change.value, change.value_len)
         if change.more_len:
             memcpy(data + RECORD_HEADER_BYTES + change.value_len, change.more, change.more_len)
@@ -289,7 +291,7 @@ cdef class Keyspace:
                 self.leases.attach(command.key, command.key_len, lease)
         return 0
 
-    # -- many keys ---------------------------------------------------------------------------------------------------
+    # -- ranges and rollback -------------------------------------------------------------------------------------------
 
     cdef tuple scan_now(
         self, bytes start, bytes end, Py_ssize_t limit, Py_ssize_t limit_bytes, bint reverse, bint keys_only,
@@ -337,7 +339,7 @@ cdef class Keyspace:
     cdef int restore(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes,
     ) except -1:
-        """Give a key back the record that it had; none where there are no bytes of it."""
+        """Restore a key's previous record, or delete the key if `nbytes` is 0."""
         cdef KeyState now
         cdef Record* again
         self.load_key_state(key, key_len, &now)
@@ -347,7 +349,7 @@ cdef class Keyspace:
             if load_u64(now.record + 24):
                 self.leases.detach(key, key_len)
         if not nbytes:
-            return self.write_tombstone(now.slot, self.revision)    # whoever looks now sees it, and not the store
+            return self.write_tombstone(now.slot, self.revision)    # visible at the current revision; hides the store
         again = self.active.put(now.slot, nbytes, False, self.newest_view)
         memcpy(record_bytes(again), record, nbytes)
         again.digest = digest_record(key, key_len, record, nbytes)
@@ -359,4 +361,4 @@ cdef class Keyspace:
 
 
 def ignore_revision(revision):
-    """Do nothing: a view that is closed before anything changes needs no protection."""
+    """Do nothing. A view that is closed before the next write does not need to be registered."""

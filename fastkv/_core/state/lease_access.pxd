@@ -1,4 +1,4 @@
-# Which user may use which lease. See lease_access.pyx.
+# Permission checks for leases. See lease_access.pyx.
 
 from libc.stdint cimport uint8_t, uint64_t
 
@@ -9,12 +9,12 @@ from fastkv._core.state.leases cimport Lease, Leases
 
 cdef class LeaseAccess:
     cdef Leases leases
-    # The last successful check of all keys of a lease: which lease, at how many attachments, for which ranges.
+    # Cache of the last successful check of all keys of a lease: its ID, its attachment count and the user's ranges.
     cdef uint64_t checked_lease
     cdef uint64_t checked_attachments
     cdef bytes checked_ranges
 
-    # Return whether the user may use every lease that a valid command names, in both branches of a transaction.
+    # Return whether the user may use every lease in a valid command, including both branches of a transaction.
     cdef bint allows(self, const User* user, const Operation* operation, const Command* command) except -1
     cdef bint allows_steps(self, const User* user, const uint8_t* at, size_t nbytes) except -1
     cdef bint controls(self, const User* user, Lease* lease) except -1

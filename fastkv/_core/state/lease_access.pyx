@@ -1,10 +1,11 @@
-"""Which user may keep a lease alive, revoke it, or attach a key to it.
+"""Permission checks for renewing a lease, revoking it, or attaching a key to it.
 
-The owner may, and so may a user who may write every key. Another user may if the lease has keys and the user may write
-all of them. A lease without an owner was granted without authentication or before protocol version 6. Any user may use
-such a lease while it is empty, and one writable key is enough to keep it alive, because users may be sharing it.
+The lease's owner is allowed, as is a user who may write every key. Another user is allowed if the lease has keys and
+the user may write all of them. A lease without an owner was granted without authentication or before protocol version
+6. Any user may use such a lease while it is empty, and one writable key is enough to keep it alive, because users may
+be sharing it.
 
-The decision depends only on the command, the user and the replicated state, so all nodes decide alike.
+The decision depends only on the command, the user and the replicated state, so it is the same on all nodes.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -82,10 +83,10 @@ cdef class LeaseAccess:
         return self.may_write_keys(user, lease) if lease.count else not lease.owner
 
     cdef bint may_write_keys(self, const User* user, Lease* lease) except -1:
-        """Check all keys of a lease, or only the newer ones after a check: attaching n keys must not cost n² steps."""
+        """Check the lease's keys, skipping those already checked, so that attaching n keys does not cost O(n²)."""
         cdef bytes ranges = PyBytes_FromStringAndSize(<const char*>user.ranges, user.ranges_bytes)
         cdef uint64_t unchecked = lease.attachments
-        cdef ExpiringKey* entry = lease.first       # the newest comes first
+        cdef ExpiringKey* entry = lease.first       # newest first
         if lease.lease_id == self.checked_lease and ranges == self.checked_ranges:
             unchecked -= self.checked_attachments
         while entry != NULL and unchecked:

@@ -1,10 +1,11 @@
-"""Leases and deadlines: which keys end, with what, and when.
+"""Leases and key deadlines.
 
-Nothing here ends by itself. An entry of the log carries the cluster's time, and whoever applies it deletes what is due
-by then: so all nodes agree, and no read brings back what another one has seen gone.
+Nothing expires by a local clock. A log entry carries the cluster time, and applying it deletes everything that has
+expired by then. All nodes therefore agree, and no read returns a key that another read has seen expired.
 
-What a checkpoint keeps: of a lease, under `L` and its id as a big-endian u64, `u64 ttl in ms | u64 deadline`, and
-`u64 owner` if it has one; and under `T` the cluster's time, a u64. Which keys a lease holds stands in their records.
+A checkpoint stores each lease under `L` followed by its ID as a big-endian u64. The record is `u64 ttl in ms | u64
+deadline`, followed by `u64 owner` if it has one. The cluster time is a u64 under `T`. The keys' own records say which
+lease they are attached to.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -41,7 +42,7 @@ cdef inline uint64_t digest_time(uint64_t time_ms) noexcept nogil:
 
 
 cdef bint precedes(const Expiry* a, const Expiry* b) noexcept nogil:
-    """Whether `a` ends before `b`. All nodes have to agree on that, also if the deadlines are equal."""
+    """Return whether `a` expires before `b`. Ties are broken deterministically, so that all nodes agree."""
     if a.deadline != b.deadline:
         return a.deadline < b.deadline
     if a.is_lease != b.is_lease:
@@ -54,7 +55,7 @@ cdef bint precedes(const Expiry* a, const Expiry* b) noexcept nogil:
 
 
 cdef void sift_up(Expiry** heap, uint32_t* positions, uint32_t hole, uint32_t position) noexcept nogil:
-    """Put a place of `heap` into a heap of such places, at the hole or above it."""
+    """Insert `position` into `positions`, a heap of positions in `heap`, at `hole` or above."""
     while hole > 1 and precedes(heap[position], heap[positions[hole // 2]]):
         positions[hole] = positions[hole // 2]
         hole //= 2
@@ -62,7 +63,7 @@ cdef void sift_up(Expiry** heap, uint32_t* positions, uint32_t hole, uint32_t po
 
 
 cdef class Leases:
-    """Leases, the keys that end with them or by themselves, and the cluster's time."""
+    """Leases, expiring keys and the cluster time."""
 
     def __cinit__(self):
         self.heap = NULL
@@ -96,7 +97,7 @@ cdef class Leases:
         free(self.leases)
 
     cdef void set_time(self, uint64_t time_ms) noexcept nogil:
-        """Set the cluster's time, unless it is later already."""
+        """Advance the cluster time. It never moves backwards."""
         if time_ms > self.time_ms:
             self.digest += digest_time(time_ms) - digest_time(self.time_ms)
             self.time_ms = time_ms
@@ -279,7 +280,7 @@ cdef class Leases:
         return self.heap[1] if self.heap_count else NULL
 
     cdef list keys_expiring_by(self, uint64_t time_ms, uint32_t limit):
-        """Walk the heap in order and leave it as it is: the places that may come next are in a small heap."""
+        """Traverse the heap in order without modifying it, keeping the candidate positions in a small second heap."""
         cdef uint32_t[MAX_EXPIRED_PER_ENTRY + 2] positions
         cdef uint32_t count = 0, position, at, first = 1, last = 1
         cdef list keys = []
@@ -298,7 +299,7 @@ cdef class Leases:
             else:
                 keys.append(PyBytes_FromStringAndSize(
                     <const char*>entry_key(<ExpiringKey*>expiry), (<ExpiringKey*>expiry).key_len))
-            at = 1                  # the hole sinks to the bottom, and the last one rises from there
+            at = 1                  # move the hole down to a leaf, then sift the last element up from there
             while 2 * at < count:
                 at = 2 * at + (
                     2 * at + 1 < count and precedes(self.heap[positions[2 * at + 1]], self.heap[positions[2 * at]]))
@@ -323,7 +324,6 @@ cdef class Leases:
         return 0
 
     cdef void heap_remove(self, Expiry* expiry) noexcept nogil:
-        """Take something out of the heap."""
         cdef uint32_t position = expiry.position
         cdef Expiry* last = self.heap[self.heap_count]
         self.heap_count -= 1
@@ -334,7 +334,7 @@ cdef class Leases:
             self.sift(position)
 
     cdef void sift(self, uint32_t position) noexcept nogil:
-        """Move what stands at a place up or down, to where it belongs."""
+        """Move the element at `position` up or down to restore the heap order."""
         cdef Expiry* expiry = self.heap[position]
         cdef uint32_t below, further
         while position > 1 and precedes(expiry, self.heap[position // 2]):
@@ -355,7 +355,7 @@ cdef class Leases:
         self.heap[position] = expiry
         expiry.position = position
 
-    # -- the Python face ---------------------------------------------------------------------------------------------
+    # -- Python interface ----------------------------------------------------------------------------------------------
 
     @property
     def earliest_ms(self):
@@ -363,7 +363,7 @@ cdef class Leases:
         return self.heap[1].deadline if self.heap_count else None
 
     def list_leases(self):
-        """Every lease as (id, ttl in ms, deadline, how many keys it holds), by id."""
+        """Return (ID, TTL in ms, deadline, key count) for every lease, sorted by ID."""
         cdef Lease* lease
         cdef size_t bucket
         cdef list found = []
@@ -375,24 +375,24 @@ cdef class Leases:
         return sorted(found)
 
     def describe_lease(self, uint64_t lease_id):
-        """(ttl in ms, deadline, its keys in order) of a lease, or None where there is none."""
+        """Return (TTL in ms, deadline, sorted keys) for a lease, or None if it does not exist."""
         cdef Lease* lease = self.find(lease_id)
         return None if lease == NULL else (lease.ttl_ms, lease.expiry.deadline, self.keys_of(lease))
 
     def owner_of(self, uint64_t lease_id):
-        """Return the id of the user who granted a lease; 0 if the lease has no owner or does not exist."""
+        """Return the ID of the user who granted a lease, or 0 if the lease has no owner or does not exist."""
         cdef Lease* lease = self.find(lease_id)
         return 0 if lease == NULL else lease.owner
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
     def records(self):
-        """Every lease, and the time, as (key, record)."""
+        """Return all leases and the cluster time as (key, record)."""
         found = [record_of(self.find(lease_id)) for lease_id, _, _, _ in self.list_leases()]
         return [*found, (b"T", self.time_ms.to_bytes(8, "little"))] if self.time_ms else found
 
     def take_changes(self):
-        """What has changed since the last time: (key, record), or (key, None) of a lease that is gone."""
+        """Return the changes since the last call as (key, record), with None for a removed lease."""
         cdef Lease* lease
         cdef Py_ssize_t i
         cdef size_t bucket
@@ -413,7 +413,7 @@ cdef class Leases:
         return found
 
     def load(self, records):
-        """Take leases and the time from (key, record) pairs, in any order. ValueError for bytes that are none."""
+        """Load leases and the time from (key, record) pairs in any order. Raises ValueError for an invalid record."""
         cdef Lease* lease
         for key, record in records:
             if key == b"T" and len(record) == 8:
@@ -428,7 +428,7 @@ cdef class Leases:
                 raise ValueError(f"invalid lease record: {len(record)} bytes under a {len(key)}-byte key")
 
     def load_keys(self, pairs):
-        """Take the keys that end, as (key, lease field of its record)."""
+        """Load the expiring keys from (key, lease field) pairs."""
         cdef bytes key
         cdef uint64_t lease
         for key, lease in pairs:

@@ -1,12 +1,12 @@
-"""Finding records in the B+tree of an LMDB 0.9 file, in the map that the `lmdb` package reads it through.
+"""B+tree search in an LMDB 0.9 file, directly on the memory map of the `lmdb` package.
 
-The package makes a Python object of each key and each record, and where a page of the map is not in memory, the thread
-stands still until the disk has it. Here a record is found where it stands, and the event loop can ask first whether it
-would have to wait: then a thread has the disk asked (`fetch`), and the page cache keeps what that brings.
+That package creates a Python object for every key and record, and blocks the thread when a page is not in memory. This
+module finds records in place, and lets the event loop check first whether a read would block. If so, another thread
+loads the pages into the page cache (`fetch`).
 
-`lmdb_verify.pyx` describes the pages, and has checked those that were there at the start. A page is still not trusted to
-lead to a place within the map: one that does not ends the node. Whoever uses this holds a read transaction open, so
-that LMDB writes over none of the pages that it reaches.
+`lmdb_verify.pyx` describes the page format, and has verified the pages that existed at startup. Page pointers are still
+bounds-checked: one that leads outside the map stops the node. The caller must hold a read transaction open, so that
+LMDB does not overwrite any reachable page.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -37,38 +37,38 @@ cdef enum:
     NODE_HEADER = 8
     BRANCH = 0x01
     LEAF = 0x02
-    BIG = 0x01                      # of a node: its value is on overflow pages
-    CORRUPT = -1                      # beside what a search answers
-    READ_BEYOND = 2                 # records behind a span that its reader looks at, to know whether there are more
-    MINCORE_PAGES = 512                   # kernel pages in one call of `mincore`
-    RESIDENCY_TTL_S = 8                   # for so long a page that was in memory is taken to be there still
+    BIG = 0x01                      # node flag: the value is on overflow pages
+    CORRUPT = -1                      # a search result in addition to those of `Search`
+    READ_BEYOND = 2                 # records that a scan reads past its span to detect more results
+    MINCORE_PAGES = 512                   # kernel pages per `mincore` call
+    RESIDENCY_TTL_S = 8                   # how long a resident page is assumed to stay resident
 
 cdef uint64_t NO_PAGE = <uint64_t>-1
-# A store keeps the page size of the machine that created it, so its pages may be larger or smaller than these.
+# A store keeps the page size of the machine that created it, so its pages may be larger or smaller than the kernel's.
 cdef size_t KERNEL_PAGE_BYTES = mmap.PAGESIZE
 
 
-# A walk over the pages of a Span.
+# The state of a traversal of a Span's pages.
 cdef struct Walk:
     const uint8_t* start
     Py_ssize_t start_len
     const uint8_t* end
     Py_ssize_t end_len
     bint reverse
-    Py_ssize_t left                 # records
+    Py_ssize_t left                 # records remaining
     Py_ssize_t left_bytes
-    uint8_t now                     # see `current_epoch`; 0 for who waits for the disk
+    uint8_t now                     # `current_epoch()`, or 0 for a blocking traversal
 
 
 cdef class LmdbSearch(StoreLookup):
-    """Finds the records of one tree, as of one transaction: see `set_tree`. Before that there are none."""
+    """Looks up records in one tree as of one transaction. It finds nothing until `set_tree` is called."""
 
     cdef const uint8_t* map
     cdef size_t page_bytes
     cdef uint64_t pages
     cdef uint64_t root
     cdef int depth
-    cdef uint8_t* seen              # of each page: when it was in memory, by `current_epoch`
+    cdef uint8_t* seen              # per page: the epoch in which it was last resident
     cdef uint64_t seen_pages
     cdef uint64_t corrupt_page
 
@@ -82,9 +82,9 @@ cdef class LmdbSearch(StoreLookup):
         free(self.seen)
 
     def set_tree(self, uintptr_t address, size_t page_bytes, uint64_t pages, uint64_t root, int depth):
-        """Look at the tree of `depth` levels below page `root` from now on, in a file of so many pages.
+        """Switch to the tree of `depth` levels at page `root`, in a file of `pages` pages.
 
-        The file is mapped at that address until `close`.
+        The file must stay mapped at `address` until `close`.
         """
         cdef uint8_t* seen
         if pages > self.seen_pages:
@@ -96,13 +96,13 @@ cdef class LmdbSearch(StoreLookup):
         self.map, self.page_bytes, self.pages, self.root, self.depth = <uint8_t*>address, page_bytes, pages, root, depth
 
     def close(self):
-        """Let go of the map. Nothing is found any more."""
+        """Stop using the map. Later lookups find nothing."""
         self.root = NO_PAGE
 
     def fetch(self, list wanted not None):
-        """Wait for the disk to give all that leads to these keys and spans, and their records. For a thread.
+        """Read the branch, leaf and overflow pages of these keys and spans. This blocks, so call it from a thread.
 
-        The tree may change meanwhile: what is wrong with it then is left to those who search.
+        The tree may change concurrently, so corruption is ignored here and left for lookups to report.
         """
         cdef list keys = [each for each in wanted if isinstance(each, bytes)]
         cdef Py_ssize_t i, count = len(keys)
@@ -125,7 +125,7 @@ cdef class LmdbSearch(StoreLookup):
             self.walk(span, 0)
 
     cdef void touch(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        """Have each page of a record read."""
+        """Load every page of a record into memory."""
         cdef const uint8_t* record = NULL
         cdef Py_ssize_t nbytes = 0
         cdef uint64_t page
@@ -136,7 +136,7 @@ cdef class LmdbSearch(StoreLookup):
     # -- spans -------------------------------------------------------------------------------------------------------
 
     def is_warm(self, span):
-        """Whether the records of a `Span` can be read without waiting for the disk."""
+        """Return whether a `Span` can be read without disk I/O."""
         return self.walk(span, current_epoch()) != ON_DISK
 
     cdef int walk(self, span, uint8_t now) except -2:
@@ -144,13 +144,13 @@ cdef class LmdbSearch(StoreLookup):
         cdef Walk walk = Walk(
             <const uint8_t*>PyBytes_AS_STRING(start), len(start), <const uint8_t*>PyBytes_AS_STRING(end), len(end),
             span.reverse, span.limit + READ_BEYOND, span.limit_bytes, now)
-        if now:         # the event loop keeps the interpreter's lock: it might have to wait to get it back
+        if now:         # on the event loop, keep the GIL: reacquiring it could block
             return self.visit(&walk, self.root, self.depth)
         with nogil:
             return self.visit(&walk, self.root, self.depth)
 
     cdef int visit(self, Walk* walk, uint64_t page, int levels) noexcept nogil:
-        """Walk what is below a page: FOUND if the span goes on behind that, NO_RECORD at its end; ON_DISK, WRONG."""
+        """Traverse a subtree. Return FOUND if the span continues, NO_RECORD at its end, ON_DISK or CORRUPT."""
         cdef bint is_branch = levels > 1, equal = False
         cdef const uint8_t* at
         cdef const uint8_t* node
@@ -179,7 +179,7 @@ cdef class LmdbSearch(StoreLookup):
         return FOUND
 
     cdef int visit_record(self, Walk* walk, const uint8_t* leaf, const uint8_t* node) noexcept nogil:
-        """Count one record, and answer as `visit`. The first one beyond the range is read, too."""
+        """Count one record and return a result like `visit`. The first record past the range is also read."""
         cdef Py_ssize_t nbytes = load_u16(node) | <Py_ssize_t>load_u16(node + 2) << 16
         cdef const uint8_t* value = node + NODE_HEADER + load_u16(node + 6)
         cdef bint below = order_of(node, walk.start, walk.start_len) < 0
@@ -200,7 +200,7 @@ cdef class LmdbSearch(StoreLookup):
         return NO_RECORD if below or above or walk.left <= 0 else FOUND
 
     cdef int check_pages(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
-        """Whether so many pages are in memory `now`: FOUND, ON_DISK or WRONG. With 0, it has them read."""
+        """Return FOUND if the pages are resident, or else ON_DISK or CORRUPT. If `now` is 0, read them instead."""
         cdef size_t offset = page * self.page_bytes
         if page >= self.pages or count > self.pages - page:
             return CORRUPT
@@ -226,9 +226,9 @@ cdef class LmdbSearch(StoreLookup):
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
         bint load_pages,
     ) noexcept nogil:
-        """As `find`; WRONG where the file is, and `corrupt_page` says where.
+        """Search like `find`, but on corruption set `corrupt_page` and return CORRUPT.
 
-        With `load_pages`, read all of each page on the path: a search alone may skip some of its kernel pages.
+        With `load_pages`, read each page on the path in full: a search alone may skip some of its kernel pages.
         """
         cdef uint64_t page = self.root
         cdef const uint8_t* at
@@ -274,7 +274,7 @@ cdef class LmdbSearch(StoreLookup):
         return CORRUPT
 
     cdef bint pages_resident(self, uint64_t page, uint64_t count, uint8_t now) noexcept nogil:
-        """Whether so many pages are in memory, so that to read them is not to wait."""
+        """Return whether `count` pages from `page` are in memory, so that reading them will not block."""
         cdef uint64_t chunk
         while count:
             chunk = min(count, <uint64_t>MINCORE_PAGES)
@@ -289,9 +289,9 @@ cdef class LmdbSearch(StoreLookup):
     cdef const uint8_t* search_page(
         self, const uint8_t* at, const uint8_t* key, Py_ssize_t key_len, bint is_branch, bint* equal,
     ) noexcept nogil:
-        """The last node whose key is not above this one, and whether it is equal; the first where there is none.
+        """Return the last node whose key is <= `key`, or the first node if there is none, and set `equal`.
 
-        The first key of a branch means nothing: it is below all. NULL where the page is damaged.
+        The first key of a branch page is ignored and sorts below all keys. Returns NULL if the page is corrupt.
         """
         cdef Py_ssize_t low = is_branch, high = (<Py_ssize_t>load_u16(at + 12) - PAGE_HEADER) // 2, middle
         cdef const uint8_t* node
@@ -315,7 +315,7 @@ cdef class LmdbSearch(StoreLookup):
         return self.node_at(at, max(low - 1, 0))
 
     cdef const uint8_t* node_at(self, const uint8_t* at, Py_ssize_t position) noexcept nogil:
-        """A node of a page; NULL where its key does not lie within the page."""
+        """Return a node of a page, or NULL if its key extends outside the page."""
         cdef size_t offset = load_u16(at + PAGE_HEADER + 2 * position)
         if offset + NODE_HEADER > self.page_bytes or offset + NODE_HEADER + load_u16(at + offset + 6) > self.page_bytes:
             return NULL
@@ -343,13 +343,16 @@ cdef inline uint64_t child_of(const uint8_t* node) noexcept nogil:
 
 
 cdef inline int order_of(const uint8_t* node, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    """Negative, 0 or positive: the node's key is below this one, equal to it, or above."""
+    """Compare the node's key with `key`, like memcmp."""
     cdef int order = memcmp(node + NODE_HEADER, key, min(<Py_ssize_t>load_u16(node + 6), key_len))
     return order if order else (load_u16(node + 6) > key_len) - (load_u16(node + 6) < key_len)
 
 
 cdef uint8_t current_epoch() noexcept nogil:
-    """The time in steps of RESIDENCY_TTL_S, and never 0. It comes again after half an hour; a page is then trusted once."""
+    """Return the time in units of RESIDENCY_TTL_S, never 0.
+
+    It wraps after about half an hour, so a page last seen exactly that long ago is wrongly assumed resident once.
+    """
     cdef timespec now
     clock_gettime(CLOCK_MONOTONIC_COARSE, &now)
     return <uint8_t>(now.tv_sec // RESIDENCY_TTL_S % 255 + 1)

@@ -1,15 +1,17 @@
-"""Walking the B+trees of an LMDB 0.9 file page by page, believing nothing: what LMDB itself would follow off the map.
+"""Page-by-page verification of the B+trees in an untrusted LMDB 0.9 file.
 
-LMDB has no checksums in this format, and takes its pages for what they say: a damaged pointer kills the process. So
-before LMDB may look at a file that comes from a disk, each page of its trees is read here (see `page_reader`), and
-checked for its number and kind, the place of its nodes, the order of its keys, the bounds that its parent gives, and
-that nothing else uses it. `storage.lmdb.pages` knows the rest of the file; `tests/reference/lmdb_pages.py` is the twin
-to read.
+This LMDB format has no checksums, and LMDB trusts its pages: a corrupt pointer crashes the process. Before LMDB opens a
+file from disk, this module therefore reads every page of its trees (see `page_reader`). It checks the page number and
+type, the node offsets, the key order, the bounds set by the parent, and that no page is used twice.
+`storage.lmdb.verify` checks the rest of the file. `tests/reference/lmdb_pages.py` is the reference implementation.
 
-A page: `u64 number | u16 0 | u16 flags | u16 lower | u16 upper | u16 offset of each node …`, the nodes at the end, from
-`upper` on. Overflow pages have `u32 pages` in the place of lower and upper, and the value behind these 16 bytes. A
-node: `u16 low | u16 high | u16 flags | u16 key bytes | key | value`; in a leaf low and high are the value's length, and
-where the flags say so the value is the number of an overflow page; in a branch, with the flags on top, a page number.
+A page is `u64 number | u16 0 | u16 flags | u16 lower | u16 upper | u16 offset of each node …`, with the nodes at the
+end, starting at `upper`. An overflow page has `u32 pages` instead of lower and upper, and the value follows this
+16-byte header.
+
+A node is `u16 low | u16 high | u16 flags | u16 key bytes | key | value`. In a leaf, low and high form the value's
+length, and with the BIG flag the value is the number of an overflow page. In a branch, low, high and flags form the
+child's page number.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -26,16 +28,16 @@ from fastkv._core.state.page_reader cimport END_OF_FILE, BRANCHES, LEAVES, VALUE
 cdef enum:
     PAGE_HEADER = 16
     NODE_HEADER = 8
-    LEVELS = 32                     # of a tree: LMDB's own limit
+    LEVELS = 32                     # LMDB's maximum tree depth
     MAX_REPORTED = 64
-    VALUE_LIMIT = 1 << 26           # far above any record, and any list of free pages
-    LEASE_AT = 24                   # in a record
-    LEASED_HEADER = 10              # of a key with a lease: `u64 lease field | u16 key bytes`
+    VALUE_LIMIT = 1 << 26           # far larger than any record or free-page list
+    LEASE_AT = 24                   # offset of the lease field in a record
+    LEASED_HEADER = 10              # header of a key in `leased`: `u64 lease field | u16 key bytes`
 
     BRANCH = 0x01
     LEAF = 0x02
     OVERFLOW = 0x04
-    BIG = 0x01                      # of a node: its value is on overflow pages
+    BIG = 0x01                      # node flag: the value is on overflow pages
 
 cdef enum Problem:
     BEYOND_END
@@ -77,10 +79,10 @@ cdef struct Key:
 
 
 cdef class PageWalk:
-    """The pages of one file. Each walk marks the pages that it uses; none may be used by two.
+    """Verifies the pages of one file. Each walk marks the pages that it visits, and no page may be visited twice.
 
-    `pages` is how many there are in the file; with `window_bytes` they are in the order of the walk. OSError is not
-    raised: a page that cannot be read is damage.
+    `pages` is the number of pages in the file. Pass `window_bytes` if they are stored in traversal order. An unreadable
+    page is reported as corruption, not raised as OSError.
     """
 
     cdef PageReader reader
@@ -93,7 +95,7 @@ cdef class PageWalk:
     cdef Corruption[MAX_REPORTED] kept
     cdef readonly uint64_t corruption_count
     cdef readonly uint64_t used_count
-    # Of the walk under way.
+    # State of the current walk.
     cdef int depth
     cdef bint numbers, content
     cdef object items
@@ -123,17 +125,17 @@ cdef class PageWalk:
         free(self.used)
         free(self.value)
 
-    # -- what is asked -----------------------------------------------------------------------------------------------
+    # -- Python interface ----------------------------------------------------------------------------------------------
 
     def walk(
         self, uint64_t root, int depth, *, bint numbers=False, bint content=False, list items=None,
         WriteBuffer leased=None,
     ):
-        """Walk a tree of `depth` levels: (branch pages, leaf pages, overflow pages, entries, sum of digests).
+        """Verify a tree of `depth` levels. Return (branch pages, leaf pages, overflow pages, entries, digest sum).
 
-        `numbers`: keys are 64-bit numbers of this machine. `content`: read every value, for its digest (see `digest`).
-        Into `items` goes (key, node's flags, value) of each entry, into `leased` each key whose record names a lease:
-        `each_leased` reads that.
+        With `numbers`, keys are native 64-bit integers. With `content`, every value is read and digested (see
+        `digest.pxd`). `items` collects (key, node flags, value) for each entry. `leased` collects the keys that have a
+        lease field, in the format that `each_leased` decodes.
         """
         cdef Key none = Key(NULL, 0)
         self.depth, self.numbers, self.content, self.items, self.leased = depth, numbers, content, items, leased
@@ -147,15 +149,15 @@ cdef class PageWalk:
         return self.branches, self.leaves, self.overflows, self.entries, self.digest
 
     def mark(self, uint64_t page):
-        """Note that something else uses a page. False if it was used already, or is not in the file."""
+        """Mark a page as used. Return False if it is already used or is outside the file."""
         return page < self.pages and self.mark_used(page, 1)
 
     def is_used(self, uint64_t page):
-        """Whether a walk or `mark` has found that page used."""
+        """Return whether a walk or `mark` has marked the page as used."""
         return page < self.pages and bool(self.used[page >> 3] & (1 << (page & 7)))
 
     def corruptions(self):
-        """(page, what is wrong) of each damage that was found, in the order of the trees; at most the first 64."""
+        """Return (page, message) for the first 64 corruptions found, in traversal order."""
         cdef Corruption corruption
         cdef int i
         cdef list found = []
@@ -164,7 +166,7 @@ cdef class PageWalk:
             found.append((corruption.page, PROBLEM_MESSAGES[corruption.problem].format(corruption.detail)))
         return found
 
-    # -- one page ----------------------------------------------------------------------------------------------------
+    # -- pages ---------------------------------------------------------------------------------------------------------
 
     cdef int report(self, uint64_t page, Problem problem, uint64_t detail) noexcept nogil:
         if self.corruption_count < MAX_REPORTED:
@@ -173,7 +175,7 @@ cdef class PageWalk:
         return 0
 
     cdef bint mark_used(self, uint64_t page, uint64_t count) noexcept nogil:
-        """Mark pages as used. False, and none is marked, where one is."""
+        """Mark pages as used. If any is already used, mark none and return False."""
         cdef uint64_t i
         for i in range(page, page + count):
             if self.used[i >> 3] & (1 << (i & 7)):
@@ -184,7 +186,7 @@ cdef class PageWalk:
         return True
 
     cdef bint read(self, Kind kind, uint64_t page, uint8_t* into, size_t nbytes) noexcept nogil:
-        """The first bytes of a page, and of those behind it. False, and noted, where they cannot be read."""
+        """Read `nbytes` starting at a page. On failure, report it and return False."""
         cdef int error = self.reader.read(kind, page, into, nbytes)
         if error == END_OF_FILE:
             self.report(page, BEYOND_END, 0)
@@ -202,7 +204,7 @@ cdef class PageWalk:
         return False
 
     cdef int visit(self, uint64_t page, int level, Key low, Key high) noexcept nogil:
-        """Walk what is below a page, whose keys are to be in [low, high). NULL is no bound."""
+        """Verify a subtree whose keys must be in [low, high). A NULL key means unbounded."""
         cdef bint is_leaf = level + 1 == self.depth
         cdef uint8_t* at
         if page >= self.pages:
@@ -249,7 +251,7 @@ cdef class PageWalk:
         return order if order else (a.nbytes > b.nbytes) - (a.nbytes < b.nbytes)
 
     cdef bint check_nodes(self, uint64_t page, const uint8_t* at, bint is_leaf, Key low, Key high) noexcept nogil:
-        """Whether every node lies in the page, they fill what they are said to, and the keys are in order."""
+        """Check that the nodes are inside the page, fill the declared space exactly, and are in key order."""
         cdef size_t lower = load_u16(at + 12)
         cdef size_t upper = load_u16(at + 14)
         cdef size_t offset, nbytes, i
@@ -278,8 +280,8 @@ cdef class PageWalk:
                 self.report(page, BAD_NODE, i)
                 return False
             if i == 0 and not is_leaf:
-                continue                    # the first key of a branch means nothing
-            # The first key of a page may be its lower bound; every other one is above the one before it.
+                continue                    # the first key of a branch page is ignored
+            # The first key may equal the lower bound. Every other key must be greater than its predecessor.
             bounded = before.at != NULL
             if bounded and (self.compare(key, before) < (0 if i == 0 or (i == 1 and not is_leaf) else 1)):
                 self.report(page, OUT_OF_BOUNDS if before.at == low.at else BAD_ORDER, i)
@@ -341,7 +343,7 @@ cdef class PageWalk:
         return 0
 
     cdef bint visit_overflow(self, uint64_t page, size_t nbytes, bint wanted) noexcept nogil:
-        """Check a value's overflow pages; into `value`, behind their header, where it is wanted."""
+        """Verify a value's overflow pages. If `wanted`, read them into `self.value`, including the page header."""
         cdef uint8_t[PAGE_HEADER] header
         cdef uint64_t count
         cdef size_t total_bytes = PAGE_HEADER + nbytes
@@ -374,7 +376,7 @@ cdef class PageWalk:
 
 
 def each_leased(bytes packed not None):
-    """Every (key, lease field) of what a walk has put into `leased`."""
+    """Yield (key, lease field) from the `leased` buffer of a walk."""
     cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(packed)
     cdef const uint8_t* end = at + PyBytes_GET_SIZE(packed)
     while at < end:

@@ -1,4 +1,4 @@
-"""The ordered memtable: an insert-only B+tree over an arena. `memtable.pxd` is the design page."""
+"""The ordered memtable: an insert-only B+tree in an arena. See `memtable.pxd` for the design."""
 
 import os
 
@@ -12,11 +12,11 @@ from fastkv._core.state.arena cimport Arena
 from fastkv._core.state.prefetch cimport prefetch, prefetch_all
 from fastkv._core.state.btree_node cimport child_for, count_not_above, insert_into_leaf, prefix_of, set_bounds
 
-cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than the caches of a processor hold
+cdef Py_ssize_t MANY_KEYS = 1 << 15     # more than fit in the CPU caches
 cdef Py_ssize_t LEAF_BYTES = sizeof(Node) - FANOUT * sizeof(Node*)        # `children` is the last member
 cdef uint64_t NO_REVISION_LIMIT = <uint64_t>-1
 cdef size_t FIRST_CELLS = 8
-# Drawn by each process.
+# Random per process.
 cdef uint64_t HASH_SEED = int.from_bytes(os.urandom(8), "little")
 cdef uint64_t HASH_FACTOR = int.from_bytes(os.urandom(8), "little") | 1 << 63 | 1
 
@@ -30,8 +30,8 @@ cdef extern from *:
     uint64_t folded_product "fastkv_folded_product"(uint64_t a, uint64_t b) noexcept nogil
 
 cdef enum:
-    RECORD_LINES = 4                # of the cache: as far as a small record reaches, with a slot before it
-    SEARCHED_LINES = 5              # of a node
+    RECORD_LINES = 4                # cache lines covered by a slot and a small record
+    SEARCHED_LINES = 5              # cache lines of a node that a search reads
     SLOTS_PER_LINE = 8
 
 
@@ -43,10 +43,10 @@ cdef int compare_keys(const uint8_t* a, Py_ssize_t a_len, const uint8_t* b, Py_s
 
 
 cdef uint32_t hash_key(const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-    """Spreads keys over the index, so that nobody outside can choose keys that fall on one place.
+    """Hash a key with a secret seed, so that clients cannot choose keys that collide.
 
-    Each step folds the upper half of a product with a secret factor into the lower half (as in Wang Yi's wyhash). A
-    product without its upper half would not do: it carries a change of the top bit nowhere, whatever the factor.
+    Each step multiplies by a secret factor and folds the upper half of the product into the lower (as in Wang Yi's
+    wyhash). A truncated product is not enough: a change in the top bit would not propagate, whatever the factor.
     """
     cdef uint64_t mixed = HASH_SEED ^ <uint64_t>key_len, rest = 0
     while key_len >= 8:
@@ -73,7 +73,7 @@ cdef void step_back(TreePosition* position) noexcept nogil:
 
 
 cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil:
-    """The newest record of a key that is not newer than `revision`, or NULL."""
+    """Return the key's newest record at or before `revision`, or NULL."""
     cdef Record* record = slot.newest
     while record != NULL and record_revision(record) > revision:
         record = record.older
@@ -81,7 +81,7 @@ cdef Record* visible(Slot* slot, uint64_t revision) noexcept nogil:
 
 
 cdef void insert_cell(Part* part, Cell cell) noexcept nogil:
-    """Fill the first free cell for a hash."""
+    """Store a cell in the first free position for its hash."""
     cdef size_t at = cell.hash & part.mask
     while part.cells[at].slot != NULL:
         at = (at + 1) & part.mask
@@ -89,14 +89,14 @@ cdef void insert_cell(Part* part, Cell cell) noexcept nogil:
 
 
 cdef inline Cell* next_candidate(Part* part, uint32_t hashed, size_t at) noexcept nogil:
-    """The first cell from `at` on that has this hash, or is free."""
+    """Return the first cell from `at` that has this hash or is free."""
     while part.cells[at & part.mask].slot != NULL and part.cells[at & part.mask].hash != hashed:
         at += 1
     return &part.cells[at & part.mask]
 
 
 cdef class Memtable(Arena):
-    """Keys in order, each with its newest record; see the design page."""
+    """Sorted keys with their newest records."""
 
     def __cinit__(self):
         self.count = 0
@@ -144,7 +144,7 @@ cdef class Memtable(Arena):
         prefetch_all(records, found, RECORD_LINES)
 
     cdef int index_slot(self, Slot* slot) except -1:
-        """Make a new slot findable."""
+        """Add a new slot to the hash index."""
         cdef Part* part = &self.parts[slot.hash >> PART_SHIFT]
         part.count += 1
         if part.count * 2 > part.mask:
@@ -180,7 +180,7 @@ cdef class Memtable(Arena):
         return slot
 
     cdef int insert_pending(self) except -1:
-        """Put the new slots into the tree. They go down level by level, and wait for each together."""
+        """Insert the pending slots into the tree. They descend level by level together, to overlap cache misses."""
         cdef Node* nodes[PREFETCH_BATCH]
         cdef Node* siblings[PREFETCH_BATCH]
         cdef int[PREFETCH_BATCH] positions
@@ -200,14 +200,14 @@ cdef class Memtable(Arena):
             for line in range(nodes[i].count // SLOTS_PER_LINE + 1):
                 prefetch(nodes[i].slots + line * SLOTS_PER_LINE)
         for i in range(count):
-            if nodes[i].count < FANOUT and nodes[i].next == siblings[i]:        # else it is split, or was since
+            if nodes[i].count < FANOUT and nodes[i].next == siblings[i]:  # not full, and not split since the descent
                 insert_into_leaf(nodes[i], self.unordered[i])
             else:
                 self.insert(self.unordered[i])
         return 0
 
     cdef int insert(self, Slot* slot) except -1:
-        """Put a new slot into the tree. Full nodes are split on the way down."""
+        """Insert a slot into the tree, splitting full nodes on the way down."""
         cdef Node* node
         cdef Node* grown
         cdef int at
@@ -230,11 +230,11 @@ cdef class Memtable(Arena):
         return 0
 
     cdef int split_child(self, Node* parent, int at) except -1:
-        """Move the upper half of a full child into a new sibling. The parent has room."""
+        """Move the upper half of a full child into a new sibling. The parent must not be full."""
         cdef Node* left = parent.children[at]
         cdef Node* right = self.new_node(left.leaf)
         cdef int half = FANOUT // 2
-        # Keys that arrive in order fill the right edge: leave the left node full there.
+        # Sequential keys arrive at the right edge, so leave the left node nearly full there.
         if left.leaf and left.next == NULL:
             half = FANOUT - 2
         right.count = <uint16_t>(FANOUT - half)
@@ -283,7 +283,7 @@ cdef class Memtable(Arena):
         slot.newest = record
         return record
 
-    # -- order -------------------------------------------------------------------------------------------------------
+    # -- ordered access ------------------------------------------------------------------------------------------------
 
     cdef TreePosition first(self) except *:
         self.insert_pending()
@@ -329,13 +329,13 @@ cdef class Memtable(Arena):
             position = TreePosition(node.next, 0)
         return position
 
-    # -- the Python face: checkpoints, tests ---------------------------------------------------------------------------
+    # -- Python interface, for checkpoints and tests -------------------------------------------------------------------
 
     def __len__(self):
         return self.count
 
     def write(self, const uint8_t[::1] key not None, record, uint64_t revision, uint64_t newest_view=0):
-        """Set a key's record (at least 32 bytes, beginning with `revision`), or None to delete it at `revision`."""
+        """Set a key's record (at least 32 bytes, starting with `revision`). None deletes the key at `revision`."""
         cdef const uint8_t[::1] content = bytes(RECORD_HEADER_BYTES) if record is None else record
         cdef Slot* slot
         cdef Record* made
@@ -350,7 +350,7 @@ cdef class Memtable(Arena):
         store_u64(record_bytes(made), revision)
 
     def read(self, const uint8_t[::1] key not None, uint64_t revision=NO_REVISION_LIMIT):
-        """(True, record or None where it is deleted) as of `revision`; (False, None) where the table has nothing."""
+        """Return (True, record or None if deleted) as of `revision`, or (False, None) if the table has no version."""
         cdef Slot* slot = self.find_slot(&key[0], key.shape[0]) if key.shape[0] else NULL
         cdef Record* record = NULL if slot == NULL else visible(slot, revision)
         if record == NULL:
@@ -358,7 +358,7 @@ cdef class Memtable(Arena):
         return True, record_object(record)
 
     def items(self):
-        """Every key in order, as (key, newest record or None where it is deleted). The table must not change."""
+        """Iterate in key order over (key, newest record or None if deleted). The table must not change meanwhile."""
         return MemtableItems(self)
 
 
@@ -369,7 +369,7 @@ cdef object record_object(Record* record):
 
 
 cdef class MemtableItems:
-    """Iterates over a frozen memtable, from any thread."""
+    """An iterator over a frozen memtable, usable from any thread."""
 
     cdef Memtable table
     cdef TreePosition position
@@ -390,7 +390,7 @@ cdef class MemtableItems:
         cdef Slot* slot
         if self.position.leaf == NULL:
             raise StopIteration
-        if not self.position.at and self.position.leaf.next != NULL:      # a first record lies behind its slot
+        if not self.position.at and self.position.leaf.next != NULL:      # a key's first record follows its slot
             prefetch_all(self.position.leaf.next.slots, self.position.leaf.next.count, RECORD_LINES)
         slot = self.position.leaf.slots[self.position.at]
         step_forward(&self.position)

@@ -1,10 +1,10 @@
-# Pages of a file, for walks over them: see page_reader.pyx.
+# Reads the pages of a file for tree verification. See page_reader.pyx.
 
 from libc.stdint cimport uint8_t, uint64_t
 
 cdef enum:
-    END_OF_FILE = -1                     # what was asked for lies behind the end of the file
-    ALIGNMENT = 4096                # of memory that is read into past the page cache
+    END_OF_FILE = -1                     # the requested bytes are past the end of the file
+    ALIGNMENT = 4096                     # buffer alignment for O_DIRECT
     KINDS = 3
 
 cdef enum Kind:
@@ -15,7 +15,7 @@ cdef enum Kind:
 cdef struct Window:
     uint8_t* at
     size_t capacity
-    uint64_t offset                 # in the file, of what is in it
+    uint64_t offset                 # file offset of the buffered bytes
     size_t nbytes
 
 

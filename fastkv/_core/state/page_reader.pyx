@@ -1,9 +1,8 @@
-"""Reading a file page by page with pread: a page that is not there, or cannot be read, is an answer and not a signal.
+"""Reads a file page by page with pread, so that a missing or unreadable page gives an error code instead of a signal.
 
-A file that was written in the order in which it is now read - a compacted copy of a store, whose leaves stand in the
-order of their keys, and values in that of their leaves - is read a window at a time, one for each kind of page. So it
-can be read past the page cache (O_DIRECT), where every read goes to the disk: nothing else loses its place in memory to
-a file that is looked at once.
+A compacted copy of a store has its leaves in key order and its values in leaf order, which is the order in which they
+are read. Such a file is read through buffered windows, one per page kind. That makes O_DIRECT practical, where every
+read goes to the disk, so a file that is read once does not evict anything from the page cache.
 """
 
 from libc.errno cimport EINTR, errno
@@ -17,7 +16,8 @@ cdef extern from "<unistd.h>" nogil:
 
 
 cdef class PageReader:
-    """The pages of one file. `window_bytes` is how much to read at a time: some pages, or 0 for what is asked."""
+    """Reads the pages of one file. `window_bytes` is the read size: a multiple of the page size, or 0 for unbuffered.
+    """
 
     def __cinit__(self):
         cdef int kind
@@ -32,7 +32,7 @@ cdef class PageReader:
             return
         if window_bytes % page_bytes:
             raise ValueError(f"window size {window_bytes} is not a multiple of the page size {page_bytes}")
-        # Of branches there is one for a hundred leaves: those behind it are of no use.
+        # There is about one branch page per hundred leaves, so reading ahead of a branch page is useless.
         self.open_window(BRANCHES, page_bytes)
         self.open_window(LEAVES, window_bytes)
         self.open_window(VALUES, window_bytes)
@@ -52,7 +52,7 @@ cdef class PageReader:
             free(self.windows[kind].at)
 
     cdef int read(self, Kind kind, uint64_t page, uint8_t* into, size_t nbytes) noexcept nogil:
-        """The first bytes of a page, and of those behind it. 0, an error number, or BEYOND where the file has ended."""
+        """Read `nbytes` starting at a page. Return 0, an errno value, or END_OF_FILE."""
         cdef uint64_t offset = page * self.page_bytes
         cdef size_t nread
         cdef Window* window = &self.windows[<int>kind]
@@ -77,7 +77,7 @@ cdef class PageReader:
     cdef int fetch(
         self, uint64_t offset, uint8_t* into, size_t capacity, size_t min_bytes, size_t* nread,
     ) noexcept nogil:
-        """Read up to `capacity` bytes, and `min_bytes` of them. How many stands in `nread`."""
+        """Read between `min_bytes` and `capacity` bytes, and store the count in `nread`."""
         cdef ssize_t got
         nread[0] = 0
         while nread[0] < min_bytes:

@@ -1,4 +1,4 @@
-# Asking for memory before it is needed. Header only.
+# CPU cache prefetching. Header only.
 
 cdef extern from *:
     """
@@ -14,10 +14,10 @@ cdef enum:
 
 
 cdef inline void prefetch_all(const void* pointers, int count, int lines) noexcept nogil:
-    """Ask for so many lines of the cache behind each pointer of an array.
+    """Prefetch `lines` cache lines at each pointer in an array.
 
-    The first lines of all come first: the processor has to look up their pages, and does that for several at a time
-    only if nothing comes in between.
+    The first lines of all pointers are requested first, because the CPU overlaps page table walks only if they are
+    issued back to back.
     """
     cdef int line, i
     for line in range(lines):

@@ -1,4 +1,4 @@
-"""One consistent state of a table, for listings that take their time while writes go on."""
+"""A consistent view of a table, for scans that run while writes continue."""
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -11,11 +11,11 @@ from fastkv._core.state.memtable cimport (
 
 
 cdef class TableView:
-    """One consistent state, whatever is applied, rotated or flushed meanwhile.
+    """A consistent state, unaffected by later writes, rotations and flushes.
 
-    It holds on to the memtables of its time, whose records newer than `revision` it does not see, and to the store's
-    view of its time. A memtable that was flushed since is still held; what the store got since is not in that view.
-    `on_close(revision)` is told when it lets go of them.
+    The view holds the memtables and the store view from when it was opened, and ignores records newer than `revision`.
+    A memtable that has since been flushed stays referenced, because the store view does not include its data.
+    `on_close(revision)` is called when the view is closed.
     """
 
     cdef Memtable newer
@@ -34,7 +34,7 @@ cdef class TableView:
         self.is_open = True
 
     def close(self):
-        """Let go. Closing twice is harmless."""
+        """Release the memtables and the store view. Closing twice is harmless."""
         if self.is_open:
             self.is_open = False
             self.newer = self.older = None
@@ -51,13 +51,13 @@ cdef class TableView:
         self, bytes start not None, bytes end not None, Py_ssize_t limit, Py_ssize_t limit_bytes,
         bint reverse=False, bint keys_only=False, revision=None,
     ):
-        """Keys of [start, end) in order, or backwards; an empty `end` is no bound.
+        """Read one page of [start, end), in order or in reverse. An empty `end` means unbounded.
 
-        With `revision`, one that this view had before it was renewed, they are as they were then.
+        `revision` selects a revision that this view had before it was renewed. The page ends after `limit` items, or
+        with the item that reaches `limit_bytes`.
 
-        Answers (items, count, last key, whether there are more). Items are encoded as in an answer to SCAN:
-        `u16 key length | u16 0 | u32 value length | record header | key | value`. A page ends after `limit` items, or
-        with the item that makes it `limit_bytes` long.
+        Returns (items, count, last key, whether there are more). Items are encoded as in a SCAN response:
+        `u16 key length | u16 0 | u32 value length | record header | key | value`.
         """
         cdef WriteBuffer out = WriteBuffer()
         cdef Merge merge = Merge(self, self.revision if revision is None else revision, start, end, reverse)
@@ -72,10 +72,10 @@ cdef class TableView:
         return out.take(), count, last, False
 
     def records(self, bytes start not None, bytes end not None, Py_ssize_t limit, Py_ssize_t limit_bytes):
-        """Every key of [start, end) in order, each followed by its record.
+        """Return the keys of [start, end) in order, each followed by its record.
 
-        None if there are more than `limit` keys, or several with more than `limit_bytes`. It is one flat list, because
-        Python's garbage collector would look at each of many pairs.
+        Returns None if there are more than `limit` keys, or several keys whose records exceed `limit_bytes`. The list
+        is flat because the garbage collector would have to track each of many tuples.
         """
         cdef Merge merge = Merge(self, self.revision, start, end, False)
         cdef Py_ssize_t nbytes = 0
@@ -89,12 +89,12 @@ cdef class TableView:
         return found
 
     def items(self):
-        """Every (key, record) in order."""
+        """Iterate over all (key, record) pairs in order."""
         return decode_items(self.scan(b"", b"", -1, 0)[0])
 
 
 def decode_items(bytes page not None):
-    """Every (key, record) of the items that `TableView.scan` answers."""
+    """Yield (key, record) from the items that `TableView.scan` returns."""
     cdef Py_ssize_t at = 0, key_len, value_len
     while at < len(page):
         key_len = int.from_bytes(page[at:at + 2], "little")
@@ -121,7 +121,7 @@ cdef int encode_item(WriteBuffer out, bytes key, bytes record, bint keys_only) e
 
 
 cdef class Merge:
-    """Walks the keys of a range that exist: `key` and `record` are those that `advance` has come to."""
+    """A merging iterator over the live keys of a range. `advance` sets `key` and `record`."""
 
     cdef Overlay newer
     cdef Overlay older
@@ -139,7 +139,7 @@ cdef class Merge:
         self.reverse = reverse
 
     cdef bint advance(self) except -1:
-        """Go on to the next key. Answers whether there is one."""
+        """Move to the next key. Return False at the end."""
         cdef object key, record
         while True:
             key = self.newer.key
@@ -159,13 +159,13 @@ cdef class Merge:
             if self.newer.key == key:
                 record = self.newer.record
                 self.newer.advance()
-            if record is not None:      # else it is deleted
+            if record is not None:      # skip tombstones
                 self.key, self.record = key, record
                 return True
 
 
 cdef class Overlay:
-    """Walks one memtable as of a revision. `key` is None at the end; `record` is None where the key is deleted."""
+    """An iterator over one memtable at a revision. `key` is None at the end, and `record` is None for a tombstone."""
 
     cdef Memtable table
     cdef uint64_t revision
@@ -203,7 +203,7 @@ cdef class Overlay:
         return 0
 
     cdef int load_visible(self) except -1:
-        """Go on to the first key from here that the revision sees, and take it."""
+        """Move to the first key from here that is visible at the revision, and load it."""
         cdef Slot* slot
         cdef Record* record
         self.key = self.record = None

@@ -1,13 +1,12 @@
-# Records of the store in the node's own memory, up to a budget: see record_cache.pyx.
+# A size-limited in-process cache of the store's records. See record_cache.pyx.
 #
 #   Shard ──► Cell ──► Entry
 #
-# Entries lie one behind the other in slabs. Once there are as many slabs as may be, the oldest is emptied and filled
-# anew. An entry is named by where it lies, in units of 16 bytes; 0 is none, as no entry lies at the very beginning.
+# Entries are packed consecutively into slabs. Once the slab limit is reached, the oldest slab is evicted and reused. An
+# entry's address is its offset in 16-byte units. Address 0 means none, because no entry starts at offset 0.
 #
-# The index is in shards, each a small hash table of its own. When one is full, it alone is made anew: to do that with
-# an index of millions of keys would hold up the event loop. Shards of one size lie together in a block, which can have
-# large pages.
+# The index is split into shards, each a small hash table that grows independently, because rehashing millions of keys
+# at once would block the event loop. Shards of the same size share one block, which can use huge pages.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
 
@@ -16,29 +15,29 @@ from fastkv._core.state.memtable cimport TreePosition
 
 cdef struct Entry:
     uint32_t hash
-    uint32_t nbytes             # of the record
-    uint16_t key_len            # the key follows the struct, and the record the key; 0 where the entry is given up
-    uint16_t units              # from this entry to the one behind it
+    uint32_t nbytes             # record length
+    uint16_t key_len            # the key follows the struct, then the record; 0 if the entry was removed
+    uint16_t units              # distance to the next entry
 
 
 cdef struct Cell:
     uint32_t hash
-    uint32_t address              # 0: the cell is free
+    uint32_t address              # 0 if the cell is free
 
 
 cdef struct Shard:
-    Cell* cells                 # open addressing; a power of two, and always a free one
+    Cell* cells                 # open addressing; the size is a power of two, and one cell is always free
     uint32_t mask
     uint32_t count
 
 
 cdef struct Block:
-    Cell* cells                 # room for all shards; NULL before the first has this size, and once all are larger
-    size_t shards               # how many have had it
+    Cell* cells                 # space for all shards; NULL until one reaches this size, and once all have outgrown it
+    size_t shards               # number of shards that have reached this size
 
 
 cdef enum:
-    SIZES = 32                  # of shards: the powers of two
+    SIZES = 32                  # number of shard sizes, one per power of two
 
 
 cdef class RecordCache:
@@ -48,19 +47,19 @@ cdef class RecordCache:
     cdef size_t slab_units      # a power of two
     cdef int slab_shift
     cdef size_t slab_count
-    cdef size_t max_slabs      # 0: nothing is kept
+    cdef size_t max_slabs       # 0 disables the cache
     cdef size_t open_slab
-    cdef size_t filled          # units of the open slab
+    cdef size_t filled          # units used in the open slab
     cdef readonly Py_ssize_t count
 
-    # The record of a key, good until the next `write`; or NULL.
+    # Return a key's record, valid until the next `write`, or NULL.
     cdef const uint8_t* find(self, const uint8_t* key, Py_ssize_t key_len, Py_ssize_t* nbytes) noexcept nogil
-    # What a key has now. What is too long to be kept is only forgotten.
+    # Cache a key's record. If the record is too large, only evict the old one.
     cdef int write(self, const uint8_t* key, Py_ssize_t key_len, const uint8_t* record, Py_ssize_t nbytes) except -1
     cdef void remove(self, const uint8_t* key, Py_ssize_t key_len) noexcept nogil
-    # `write`, or `remove`, what a frozen memtable has from a place on: about `limit` keys. Moves the place behind them.
+    # Write or remove about `limit` keys of a frozen memtable, starting at `position`, and advance `position`.
     cdef int copy_from_memtable(self, TreePosition* position, Py_ssize_t limit) except -1
-    # Approach the keys of these hashes: see the memtable's page.
+    # Prefetch keys by hash. See memtable.pxd.
     cdef void prefetch_keys(self, const uint32_t* hashes, int count) noexcept nogil
 
     cdef Entry* entry_at(self, uint32_t address) noexcept nogil

@@ -1,11 +1,10 @@
-"""A cache of the store's records in the node's own memory. `record_cache.pxd` is the design page.
+"""An in-process cache of the store's records. See `record_cache.pxd` for the design.
 
-The kernel's page cache has whole pages of the store, and gives them up when it likes. To find a record there takes a
-search through the levels of a tree, whose steps wait for memory one after the other; here it takes two, and those of
-several keys at a time.
+The kernel's page cache holds whole pages and may evict them at any time. Finding a record there takes a tree search
+with a dependent cache miss at each step. A lookup here takes two misses, which can overlap with those of other keys.
 
-What was written or read first is given up first. A record of more than `MAX_RECORD_BYTES` bytes has pages of its own in the
-store, where it is found as well.
+Eviction is first in, first out. Records larger than `MAX_RECORD_BYTES` are not cached: they have their own pages in the
+store, where they are found just as quickly.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -27,16 +26,16 @@ cdef extern from "<stdlib.h>" nogil:
 cdef enum:
     UNIT_BYTES = 16
     MAX_RECORD_BYTES = 2048
-    ENTRY_LINES = 4             # as far as a small record reaches
+    ENTRY_LINES = 4             # cache lines covered by a small record
     SHARD_BITS = 10
     FIRST_CELLS = 8
-    MIN_SLABS = 8                   # at least so many, so that not too much is given up at a time
+    MIN_SLABS = 8                   # limits the share of the cache that is evicted at a time
     SMALLEST_SLAB_BYTES = 1 << 12
 cdef size_t MAX_UNITS = <size_t>1 << 32
 
 
 cdef class RecordCache:
-    """Up to `limit_bytes` of keys with their records; none where that is less than 32 KiB. The index comes on top."""
+    """Caches up to `limit_bytes` of keys and records, not counting the index. Disabled below 32 KiB."""
 
     def __cinit__(self, size_t limit_bytes):
         cdef size_t slab_bytes = HUGE_PAGE_BYTES
@@ -74,7 +73,7 @@ cdef class RecordCache:
         return <Entry*>(self.slabs[address >> self.slab_shift] + (address & (self.slab_units - 1)) * UNIT_BYTES)
 
     cdef Cell* cell_of(self, uint32_t hashed, const uint8_t* key, Py_ssize_t key_len) noexcept nogil:
-        """The cell of a key; NULL where it has not."""
+        """Return a key's cell, or NULL."""
         cdef Shard* shard = &self.shards[hashed >> (32 - SHARD_BITS)]
         cdef Entry* entry
         cdef uint32_t at = hashed & shard.mask
@@ -102,7 +101,7 @@ cdef class RecordCache:
         return 0
 
     cdef void free_cell(self, Cell* cell) noexcept nogil:
-        """Empty a cell, and move those behind it that would not be found any more."""
+        """Free a cell, and shift back the following cells that would otherwise become unreachable."""
         cdef Shard* shard = &self.shards[cell.hash >> (32 - SHARD_BITS)]
         cdef uint32_t hole = <uint32_t>(cell - shard.cells), at = hole
         shard.count -= 1
@@ -136,7 +135,7 @@ cdef class RecordCache:
                     at = (at + 1) & shard.mask
                 shard.cells[at] = before[i]
         if block.shards == 1 << SHARD_BITS:
-            block -= 1              # all have outgrown that one
+            block -= 1              # all shards have outgrown the previous size
             free(block.cells)
             block.cells = NULL
         return 0
@@ -214,7 +213,7 @@ cdef class RecordCache:
                 slots[count] = position.leaf.slots[position.at]
                 count += 1
                 step_forward(position)
-            prefetch_all(slots, count, ENTRY_LINES)     # a first record lies behind its slot
+            prefetch_all(slots, count, ENTRY_LINES)     # a key's first record follows its slot
             for i in range(count):
                 hashes[i] = slots[i].hash
             self.prefetch_keys(hashes, count)
@@ -230,7 +229,7 @@ cdef class RecordCache:
     # -- slabs -------------------------------------------------------------------------------------------------------
 
     cdef int reserve(self, size_t units) except -1:
-        """Have room for a new entry in the open slab."""
+        """Ensure that the open slab has space for `units`, opening or evicting a slab if necessary."""
         cdef size_t slab_bytes = self.slab_units * UNIT_BYTES
         cdef void* made = NULL
         if self.slab_count and self.filled + units <= self.slab_units:
@@ -251,12 +250,12 @@ cdef class RecordCache:
         return 0
 
     cdef void end_slab(self) noexcept nogil:
-        """Say where the entries of the open slab end."""
+        """Write the end marker after the last entry of the open slab."""
         if self.filled < self.slab_units:
             self.entry_at(<uint32_t>(self.open_slab << self.slab_shift | self.filled)).units = 0
 
     cdef void evict_slab(self, size_t slab) noexcept nogil:
-        """Give up all entries of a slab."""
+        """Evict all entries of a slab."""
         cdef size_t at = 1
         cdef Entry* entry
         while at < self.slab_units:
@@ -267,21 +266,21 @@ cdef class RecordCache:
                 self.free_cell(self.cell_of(entry.hash, <const uint8_t*>(entry + 1), entry.key_len))
             at += entry.units
 
-    # -- the Python face: tests ----------------------------------------------------------------------------------------
+    # -- Python interface, for tests -----------------------------------------------------------------------------------
 
     @property
     def nbytes(self):
-        """Memory that is taken for entries."""
+        """Memory allocated for slabs."""
         return self.slab_count * self.slab_units * UNIT_BYTES
 
     def get(self, bytes key not None):
-        """A key's record, or None."""
+        """Return a key's record, or None."""
         cdef Py_ssize_t nbytes = 0
         cdef const uint8_t* record = self.find(<const uint8_t*>PyBytes_AS_STRING(key), PyBytes_GET_SIZE(key), &nbytes)
         return None if record == NULL else PyBytes_FromStringAndSize(<const char*>record, nbytes)
 
     def set(self, bytes key not None, bytes record):
-        """Keep a key's record, or forget it."""
+        """Cache a key's record, or remove it if `record` is None."""
         cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(key)
         if record is None:
             self.remove(at, PyBytes_GET_SIZE(key))

@@ -1,7 +1,7 @@
-# What a command is answered, as it is handed on, and as it is remembered for one that comes again.
+# The result of a command: its encoding, and the copy that is saved to answer retries.
 #
-# Most answers are a status and a revision. Some operations tell more, such as the value that was there before. The
-# longest of those are not remembered: whoever asks again is told that it was done, at which revision, and no more.
+# Most results are only a status and a revision. Some have a payload, such as the previous value. Large payloads are not
+# saved: a retry gets only the status and the revision, with the RESULT_DROPPED flag.
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
@@ -18,7 +18,7 @@ cdef enum:
 
 cdef struct Result:
     uint64_t revision
-    const uint8_t* payload           # good until the next command is applied
+    const uint8_t* payload           # valid until the next command is applied
     uint32_t payload_len
     uint16_t status
     uint8_t flags
@@ -26,14 +26,15 @@ cdef struct Result:
 
 cdef struct SavedResult:
     uint64_t revision
-    uint8_t* payload                 # its own copy, or NULL
+    uint8_t* payload                 # an owned copy, or NULL
     uint16_t payload_len
     uint16_t status
     uint8_t flags
     uint8_t present
 
 
-# `u16 status | u8 reply flags | u8 0 | u32 payload length | u64 revision | payload`, RESULT_BYTES and the answer.
+# Encode a result: `u16 status | u8 reply flags | u8 0 | u32 payload length | u64 revision | payload`.
+# The part before the payload is RESULT_BYTES long.
 cdef inline void write_result(const Result* result, uint8_t* at) noexcept nogil:
     store_u16(at, result.status)
     at[2] = result.flags
@@ -67,6 +68,6 @@ cdef inline void free_result(SavedResult* known) noexcept nogil:
     known.present = False
 
 
-# A digest of something with this result: as without an answer, where it has none.
+# Mix a result's payload into `digest`. An empty payload leaves it unchanged.
 cdef inline uint64_t digest_payload(uint64_t digest, const SavedResult* known) noexcept nogil:
     return digest_bytes(known.payload, known.payload_len, digest) if known.payload_len else digest

@@ -1,4 +1,4 @@
-# Which of a client's writes have been applied already, and with what result. See sessions.pyx.
+# Client sessions: which writes have been applied, and their results. See sessions.pyx.
 
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -6,45 +6,45 @@ from fastkv._core.buffer cimport WriteBuffer
 from fastkv._core.state.result cimport SavedResult, Result
 
 
-# `results` is a ring: that of a sequence is at `sequence % capacity`. None is remembered outside lowest to highest.
+# `results` is a ring buffer indexed by `sequence % capacity`. Only sequences from `lowest` to `highest` are saved.
 cdef struct Session:
-    uint64_t session_id             # drawn by the node that was asked for it, so that nobody guesses it
-    uint64_t last_used              # index of the newest entry that names it
+    uint64_t session_id             # chosen at random by the receiving node, so that it cannot be guessed
+    uint64_t last_used              # log index of the session's latest entry
     uint64_t lowest
-    uint64_t highest                # 0: none yet
-    uint64_t digest                 # of the above; each result has one of its own
+    uint64_t highest                # 0 before the first command
+    uint64_t digest                 # digest of the fields above; each result has its own
     SavedResult* results
     uint64_t capacity               # a power of two, at most SESSION_WINDOW
-    bint changed                    # since the last checkpoint
-    bint saved                      # some checkpoint has it
-    Session* chained                # the next one in its bucket
+    bint changed                    # changed since the last checkpoint
+    bint saved                      # written by a checkpoint
+    Session* chained                # next session in the hash bucket
     Session* less_recent
     Session* more_recent
 
 
 cdef enum SequenceState:
-    NEW = 0                         # not seen yet: apply it
-    SEEN = 1                        # the result has been filled in
-    TOO_OLD = 2                   # too old to know
+    NEW = 0                         # not seen yet; apply it
+    SEEN = 1                        # duplicate; the saved result has been filled in
+    TOO_OLD = 2                     # outside the window, so the outcome is unknown
 
 
 cdef class Sessions:
-    cdef Session** buckets          # by session id; a power of two of them
+    cdef Session** buckets          # hash table by session ID; the size is a power of two
     cdef size_t bucket_count
     cdef readonly Py_ssize_t count
     cdef Session* least_recent
     cdef Session* most_recent
-    cdef readonly uint64_t digest   # the sum over all sessions: their part of the state hash
-    cdef WriteBuffer dropped        # keys of sessions that a checkpoint has and that are gone since
+    cdef readonly uint64_t digest   # contribution to the state hash
+    cdef WriteBuffer dropped        # IDs of checkpointed sessions that have since been evicted
 
     cdef Session* find(self, uint64_t session_id) noexcept nogil
-    # Open the session that entry `index` asks for. The least recently used ones make room for it.
+    # Open a session for entry `index`, evicting the least recently used sessions to stay within `limit`.
     cdef int open(self, uint64_t session_id, uint64_t index, uint32_t limit) except -1
-    # What is known of a command of the session, by its sequence. Nothing changes yet: the command may have to wait.
+    # Look up a sequence number. This changes nothing, because the command may still have to wait for a fetch.
     cdef SequenceState lookup(self, Session* session, uint64_t sequence, Result* result) noexcept nogil
-    # Keep the result of a command that was NEW.
+    # Save the result of a NEW command.
     cdef int save(self, Session* session, uint64_t sequence, const Result* result) except -1
-    # Entry `index` is done, and was of this session.
+    # Mark the session as used by entry `index`, once that entry is applied.
     cdef void touch(self, Session* session, uint64_t index) noexcept nogil
     cdef void update_digest(self, Session* session) noexcept nogil
 

@@ -1,20 +1,21 @@
-"""Client sessions: a write that is tried again after a lost answer is applied exactly once (thesis, section 6.3).
+"""Client sessions: a write that is retried after a lost response is applied exactly once (Raft thesis, section 6.3).
 
-A session is opened by an entry of the log, which has its id: a random number, because whoever knows it can learn what
-the session's commands have answered. Before version 3 of the protocol, it was the entry's index.
+A log entry opens a session and carries its ID. The ID is random, because anyone who knows it can read the results of
+the session's commands. Before protocol version 3, it was the entry's index.
 
-The commands carry sequence numbers, in any order. Of each session the results of the newest SESSION_WINDOW sequences
-are remembered: a command that comes again gets its old result and changes nothing, and one that is too old to know is
-refused. All this is part of the replicated state: it is decided by the log alone, written by checkpoints, carried by
-snapshots, and counted in the state hash.
+Commands carry sequence numbers and may arrive in any order. Each session saves the results of its newest SESSION_WINDOW
+sequences. A duplicate gets its saved result and changes nothing, and a command older than the window is refused.
+Sessions are part of the replicated state: they depend only on the log, and are included in checkpoints, snapshots and
+the state hash.
 
-When too many sessions are open, the one that was used longest ago goes. "Ago" is counted in entries of the log, as no
-two nodes have the same clock.
+When too many sessions are open, the least recently used one is evicted. Recency is measured by log index, because the
+nodes' clocks differ.
 
-What a checkpoint keeps of a session, under its id as a big-endian u64:
-`u64 last touch | u64 highest sequence | results`, and of each result, oldest first,
-`u16 how far its sequence is below the highest | u16 status | u8 reply flags | u8 0 | u16 answer length | u64 revision |
-answer`.
+A checkpoint stores each session under its ID as a big-endian u64. The record is
+`u64 last used | u64 highest sequence | results`, with the results oldest first:
+
+    u16 distance below the highest sequence | u16 status | u8 reply flags | u8 0 | u16 payload length |
+    u64 revision | payload
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -38,7 +39,7 @@ cdef enum:
 
 
 cdef inline size_t bucket_of(uint64_t session_id, size_t bucket_count) noexcept nogil:
-    """The bucket of a session, by Knuth's multiplicative hashing: ids may have a regular distance."""
+    """Return a session's bucket. Knuth's multiplicative hash is used because IDs may be evenly spaced."""
     return (session_id * <uint64_t>0x9E3779B97F4A7C15U >> 32) & (bucket_count - 1)
 
 
@@ -57,7 +58,7 @@ cdef inline SavedResult* result_at(Session* session, uint64_t sequence) noexcept
 
 
 cdef class Sessions:
-    """The sessions that are open."""
+    """The open sessions."""
 
     def __cinit__(self):
         self.buckets = NULL
@@ -84,11 +85,11 @@ cdef class Sessions:
     def __len__(self):
         return self.count
 
-    # -- what an entry does ------------------------------------------------------------------------------------------
+    # -- entries -------------------------------------------------------------------------------------------------------
 
     cdef int open(self, uint64_t session_id, uint64_t index, uint32_t limit) except -1:
         cdef Session* same = self.find(session_id)
-        if same != NULL:                # once in 2^50 times or so
+        if same != NULL:                # an ID collision, about once in 2^50 times
             self.remove(same)
         while self.count and self.count >= <Py_ssize_t>limit:
             self.remove(self.least_recent)
@@ -134,7 +135,7 @@ cdef class Sessions:
         self.digest += session.digest
 
     cdef int move_window(self, Session* session, uint64_t first, uint64_t last) except -1:
-        """Have the ring reach from sequence `first` to `last`, at most SESSION_WINDOW; forget what is before."""
+        """Make the ring cover sequences `first` to `last` (at most SESSION_WINDOW), dropping older results."""
         cdef uint64_t capacity = FIRST_CAPACITY
         cdef uint64_t sequence
         cdef SavedResult* before
@@ -163,7 +164,7 @@ cdef class Sessions:
             self.digest -= digest_result(session, sequence, known)
             free_result(known)
 
-    # -- the table, and the order of use -----------------------------------------------------------------------------
+    # -- hash table and LRU list ---------------------------------------------------------------------------------------
 
     cdef Session* find(self, uint64_t session_id) noexcept nogil:
         cdef Session* session = self.buckets[bucket_of(session_id, self.bucket_count)]
@@ -172,7 +173,7 @@ cdef class Sessions:
         return session
 
     cdef Session* insert(self, uint64_t session_id, uint64_t last_used) except NULL:
-        """A new session, as the one used last."""
+        """Create a session as the most recently used."""
         cdef Session* session
         cdef Session** bucket
         if <size_t>self.count >= self.bucket_count:
@@ -182,7 +183,7 @@ cdef class Sessions:
             raise MemoryError("out of memory allocating a session")
         session.session_id = session_id
         session.last_used = last_used
-        session.lowest = 1              # lowest to highest: none yet
+        session.lowest = 1              # lowest > highest: the window is empty
         bucket = &self.buckets[bucket_of(session_id, self.bucket_count)]
         session.chained = bucket[0]
         bucket[0] = session
@@ -275,7 +276,7 @@ cdef class Sessions:
         return record
 
     def records(self):
-        """Every session as (key, record), the least recently used first."""
+        """Return all sessions as (key, record), least recently used first."""
         cdef Session* session = self.least_recent
         cdef list found = []
         while session != NULL:
@@ -284,14 +285,14 @@ cdef class Sessions:
         return found
 
     def take_changes(self):
-        """What has changed since the last time: (key, record), or (key, None) of a session that is gone."""
+        """Return the changes since the last call as (key, record), with None for an evicted session."""
         cdef Session* session = self.most_recent
         cdef list found = []
         cdef Py_ssize_t i
         for i in range(0, self.dropped.length, 8):
             found.append((load_u64(self.dropped.data + i).to_bytes(8, "big"), None))
         self.dropped.clear()
-        # Using a session moves it to this end: behind the first one that has not changed, none has.
+        # A used session moves to the front of the LRU list, so the scan can stop at the first unchanged one.
         while session != NULL and session.changed:
             found.append((session.session_id.to_bytes(8, "big"), self.encode(session)))
             session.changed = False
@@ -300,12 +301,12 @@ cdef class Sessions:
         return found
 
     def load(self, records):
-        """Take sessions from (key, record) pairs, in any order. ValueError for bytes that are none."""
+        """Load sessions from (key, record) pairs in any order. Raises ValueError for an invalid record."""
         for key, record in sorted(records, key=last_used_of):
             self.decode(key, record)
 
     def decode(self, bytes key not None, bytes record not None):
-        """Take one session that was used later than all that are here."""
+        """Load one session, which must be more recently used than all those already loaded."""
         cdef const uint8_t* at = <const uint8_t*>PyBytes_AS_STRING(record)
         cdef const uint8_t* end = at + PyBytes_GET_SIZE(record)
         cdef uint64_t highest, distance, above = SESSION_WINDOW
@@ -333,5 +334,5 @@ cdef class Sessions:
 
 
 def last_used_of(pair):
-    """The number by which sessions are put into the order of their use."""
+    """Return the `last used` index of a (key, record) pair, as a sort key."""
     return int.from_bytes(pair[1][:8], "little")

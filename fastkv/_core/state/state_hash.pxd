@@ -1,13 +1,13 @@
-# When the state hash is noted down. See state_hash.pyx.
+# Samples of the state hash. See state_hash.pyx.
 
 from libc.stdint cimport uint64_t
 
 
 cdef enum:
     LEVELS = 3
-    POINTS_PER_LEVEL = 8                    # of each level
+    POINTS_PER_LEVEL = 8
     FINEST_STEP = 1 << 6
-    STEP_BITS = 6               # each level's step is 2^6 of the one below
+    STEP_BITS = 6               # each level's step is 2^6 times that of the level below
 
 
 cdef struct HashPoint:
@@ -18,5 +18,5 @@ cdef struct HashPoint:
 cdef class HashPoints:
     cdef HashPoint[LEVELS][POINTS_PER_LEVEL] points
 
-    # The state's hash after entry `index`, a multiple of FINEST_STEP. Indexes go up by no more than that.
+    # Record the state hash after entry `index`. Call this for every multiple of FINEST_STEP.
     cdef int record(self, uint64_t index, uint64_t state_hash) noexcept nogil

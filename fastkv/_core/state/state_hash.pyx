@@ -1,7 +1,7 @@
-"""The state hash beside the apply loop: which of its values are remembered, and how it is found from a state alone.
+"""Sampling of the state hash, and computing it from a complete state.
 
-Nodes compare their hashes to notice that their states have parted. They are never at the same entry at the same time,
-so each remembers its hash at indexes that all of them remember.
+Nodes compare hashes to detect divergence. They are rarely at the same entry at the same time, so each keeps samples at
+indexes that all nodes agree on.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -19,10 +19,10 @@ from fastkv._core.state.sessions import Sessions
 FIRST_IDEMPOTENCY_KEY = bytes([0x80, 0, 0, 0, 0, 0, 0, 0])
 
 cdef class HashPoints:
-    """The hash after entries whose index is a multiple of 2^6, 2^12 or 2^18: the newest eight of each kind.
+    """The state hash at multiples of 2^6, 2^12 and 2^18 entries: the newest eight samples of each.
 
-    So a node that is up to half a million entries behind another still finds an index that both remember, and two that
-    are close find a recent one.
+    A node up to half a million entries behind another still shares a sample with it, and nodes that are close share a
+    recent one.
     """
 
     def __cinit__(self):
@@ -39,7 +39,7 @@ cdef class HashPoints:
         return 0
 
     def to_list(self):
-        """Every (index, hash) that is remembered, by index."""
+        """Return all (index, hash) samples, sorted by index."""
         cdef int level, i
         cdef dict found = {}
         for level in range(LEVELS):
@@ -50,9 +50,9 @@ cdef class HashPoints:
 
 
 def load_system_state(records):
-    """(Sessions, IdempotencyKeys, Leases, Rules, Deletions) from the store's (key, record) pairs of them, in any order.
+    """Load the store's system records, given as (key, record) pairs in any order.
 
-    ValueError where they are none.
+    Returns (Sessions, IdempotencyKeys, Leases, AuthState, DeleteRevisions). Raises ValueError for an invalid record.
     """
     sessions, idempotency_keys, leases = Sessions(), IdempotencyKeys(), Leases()
     auth, deletions = AuthState(), DeleteRevisions()
@@ -66,9 +66,9 @@ def load_system_state(records):
 
 
 def hash_of(items, system_records=()):
-    """The state hash of a whole state: every (key, record), and what is kept beside them, in any order.
+    """Compute the state hash from all (key, record) pairs and system records, in any order.
 
-    ValueError where `system_records` are none.
+    Raises ValueError if `system_records` is invalid.
     """
     cdef uint64_t total = 0
     cdef bytes key, record

@@ -1,4 +1,4 @@
-# Finds records of a store by their keys, compiled. See store_lookup.pyx.
+# The interface of a compiled key lookup in the store. See store_lookup.pyx.
 
 from libc.stdint cimport uint8_t
 
@@ -6,11 +6,11 @@ from libc.stdint cimport uint8_t
 cdef enum Search:
     NO_RECORD = 0
     FOUND = 1
-    ON_DISK = 2                     # there may be one: to know it, one has to wait for the disk
+    ON_DISK = 2                     # unknown without reading from disk
 
 
 cdef class StoreLookup:
-    # Looks for a record: a `Search`, and where it is FOUND the bytes, which are good until the next search.
+    # Look up a key and return a `Search` value. If it is FOUND, the record is valid until the next lookup.
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,
     ) except -1 nogil

@@ -1,4 +1,5 @@
-"""What a store can give the state machine instead of a Python function: a search that does not have to wait."""
+"""The interface of a compiled, optionally non-blocking lookup, which a store can provide instead of a Python function.
+"""
 
 from collections import namedtuple
 
@@ -6,15 +7,15 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes
 from libc.stdint cimport uint8_t
 
 Span = namedtuple("Span", "start end reverse limit limit_bytes")
-Span.__doc__ = """The first records of [start, end), or the last: so many, or so many bytes. An empty `end` is none."""
+Span.__doc__ = """Up to `limit` records or `limit_bytes` from one end of [start, end); an empty `end` is unbounded."""
 
 
 class WouldBlock(Exception):
-    """The record of this key, or one of this `Span`, is on the disk alone. Whoever cannot wait has it fetched."""
+    """The key or `Span` in `args[0]` is only on disk. A caller that must not block fetches it and retries."""
 
 
 cdef class StoreLookup:
-    """Finds records by their keys. Subclasses implement `find`; called from Python, it answers a record or None."""
+    """Looks up records by key. Subclasses implement `find`. Calling it from Python returns a record or None."""
 
     cdef int find(
         self, const uint8_t* key, Py_ssize_t key_len, const uint8_t** record, Py_ssize_t* nbytes, bint wait,

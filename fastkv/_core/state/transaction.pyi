@@ -1,1 +1,1 @@
-"""Transactions over keys, for `apply`: nothing here is for Python."""
+"""Transaction execution for `apply`. This module has no Python interface."""

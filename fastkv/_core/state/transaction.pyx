@@ -1,10 +1,10 @@
-"""Transactions over keys: comparisons are judged, then steps done in order, each of which sees those before.
+"""Transaction execution: evaluate the comparisons, then run the steps in order. Each step sees the earlier ones.
 
-The answer is `u8 whether all comparisons succeeded | 7 × u8 0 | results`: one result for each step that was done, laid out
-as `_core/state/result.pxd` says. That of a GET has the key's record as its answer, that of a SCAN a page as over the
-wire, and that of a transaction within has such an answer again.
+The payload is `u8 whether all comparisons succeeded | 7 × u8 0 | results`, with one result per executed step, encoded
+as in `result.pxd`. The payload of a GET step is the key's record, that of a SCAN step is a page in wire format, and
+that of a nested transaction has this same format.
 
-If a step cannot be done, everything before it is taken back: the history of changes knows what there was.
+If a step fails, the earlier steps are rolled back using the history.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -44,7 +44,7 @@ cdef int apply_txn(Keyspace keys, const uint8_t* at, size_t nbytes, WriteBuffer 
     out.clear()
     try:
         status = run_steps(keys, &cursor, out, &usage)
-    except WouldBlock:                   # it is begun again once its records are in memory
+    except WouldBlock:                   # retried from the start once its records are in memory
         if usage.changed:
             keys.rollback()
         queue_txn_reads(keys, at, nbytes)
@@ -60,7 +60,7 @@ cdef int apply_txn(Keyspace keys, const uint8_t* at, size_t nbytes, WriteBuffer 
 
 
 cdef int queue_txn_reads(Keyspace keys, const uint8_t* at, size_t nbytes) except -1:
-    """Have all keys and ranges that a transaction names fetched together, whichever branch is done."""
+    """Queue all cold keys and ranges in both branches of a transaction, so that they are fetched together."""
     cdef Cursor cursor
     cdef TxnHeader txn_header
     cdef Compare compare
@@ -104,7 +104,7 @@ cdef int queue_txn_reads(Keyspace keys, const uint8_t* at, size_t nbytes) except
 
 
 cdef int run_steps(Keyspace keys, Cursor* cursor, WriteBuffer out, TxnUsage* usage) except -1:
-    """Carry out a transaction from its outline on. Answers a Status: any but OK ends the outermost one."""
+    """Execute a transaction, starting at its header. Return a Status; any but OK aborts the outermost transaction."""
     cdef TxnHeader txn_header
     cdef Compare compare
     cdef Step step
@@ -171,7 +171,7 @@ cdef int run_step(Keyspace keys, const Step* step, WriteBuffer out, TxnUsage* us
 
 
 cdef inline void write_head(const Result* result, uint8_t* at) noexcept nogil:
-    """Write the head of a result whose answer stands behind it already."""
+    """Write the header of a result whose payload is already in place after it."""
     cdef Result head = result[0]
     head.payload_len = 0
     write_result(&head, at)
@@ -179,7 +179,7 @@ cdef inline void write_head(const Result* result, uint8_t* at) noexcept nogil:
 
 
 cdef int run_scan(Keyspace keys, const Step* step, WriteBuffer out) except -1:
-    """Read a page from the beginning of a range. There is no cursor to go on with."""
+    """Read the first page of a range. No cursor is returned."""
     cdef Result result = Result(keys.revision, NULL, 0, Status.OK, 0)
     cdef ScanStep scan
     cdef Py_ssize_t begin = out.length
@@ -203,7 +203,8 @@ cdef int run_scan(Keyspace keys, const Step* step, WriteBuffer out) except -1:
 
 
 cdef bint holds(const Compare* compare, const uint8_t* record, Py_ssize_t nbytes) noexcept nogil:
-    """Whether a comparison holds for one key. A missing key (`record` is NULL) has no value, and its numbers are 0."""
+    """Evaluate a comparison for one key. A missing key (`record` is NULL) has no value, and its numeric fields are 0.
+    """
     cdef Py_ssize_t value_len = nbytes - RECORD_HEADER_BYTES
     cdef int order
     if compare.what != CompareTarget.VALUE_OF:
@@ -221,7 +222,7 @@ cdef inline bint holds_for(const Compare* compare, uint64_t number) noexcept nog
 
 
 cdef inline bint is_related(const Compare* compare, int order) noexcept nogil:
-    """Whether the relation holds for something that is less than the operand (`order` below 0), equal, or greater."""
+    """Return whether the relation holds, given the sign of a three-way comparison with the operand."""
     if compare.relation == Relation.EQUAL:
         return order == 0
     if compare.relation == Relation.NOT_EQUAL:
@@ -230,7 +231,7 @@ cdef inline bint is_related(const Compare* compare, int order) noexcept nogil:
 
 
 cdef int evaluate_compare(Keyspace keys, const Compare* compare, bint* succeeded) except -1:
-    """Judge a comparison of a key, or of every key of a range. A range without keys is judged like a missing key."""
+    """Evaluate a comparison for a key, or for every key in a range. An empty range is treated as a missing key."""
     cdef const uint8_t* record = NULL
     cdef const uint8_t* at
     cdef Py_ssize_t nbytes = 0
@@ -261,7 +262,7 @@ cdef int evaluate_compare(Keyspace keys, const Compare* compare, bint* succeeded
 
 
 cdef bytes record_of(const uint8_t* item):
-    """An item of a page has its key between the record's header and the value."""
+    """Rebuild a record from a scan item, which has its key between the record header and the value."""
     cdef const uint8_t* header = item + ITEM_HEADER_BYTES
     cdef const uint8_t* value = header + RECORD_HEADER_BYTES + load_u16(item)
     return as_bytes(header, RECORD_HEADER_BYTES) + as_bytes(value, load_u32(item + 4))

@@ -1,4 +1,4 @@
-# Who wants to hear of which changes. See watch_index.pyx.
+# Matches changes to watchers. See watch_index.pyx.
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
@@ -8,11 +8,11 @@ from fastkv._core.state.history cimport Event
 
 cdef class WatchGroup:
     cdef readonly bytes start
-    cdef readonly object end            # None: of `start` alone; empty: no bound
+    cdef readonly object end            # None for the single key `start`; empty means unbounded
     cdef readonly bint with_prev
-    cdef readonly int causes            # bits: 1 << Cause
+    cdef readonly int causes            # bit mask of 1 << Cause
     cdef WriteBuffer out
-    cdef public object watches          # whoever shares this interest, as the caller likes to keep them
+    cdef public object watches          # the group's watchers; opaque to this module
 
     cdef int add_event(self, const Event* event, list touched) except -1
     cdef bint matches(self, const Event* event)
@@ -23,12 +23,12 @@ cdef enum:
 
 
 cdef class WatchIndex:
-    cdef dict keys                      # key: [Interest]
-    cdef dict prefixes                  # prefix: [Interest]
-    cdef dict lengths                   # of prefixes: how many interests have one of that length
-    cdef bytes each_length              # the keys of `lengths`, as a uint16_t each
-    cdef uint32_t slots[SLOTS]          # how many keys and prefixes of interests have a digest that ends so
-    cdef list ranges                    # those that are neither
+    cdef dict keys                      # key -> [WatchGroup]
+    cdef dict prefixes                  # prefix -> [WatchGroup]
+    cdef dict lengths                   # prefix length -> number of groups
+    cdef bytes each_length              # the keys of `lengths`, packed as uint16_t
+    cdef uint32_t slots[SLOTS]          # counting filter: watched keys and prefixes per digest % SLOTS
+    cdef list ranges                    # groups that watch neither a key nor a prefix
     cdef readonly Py_ssize_t count
 
     cdef list group_list(self, WatchGroup group)

@@ -1,8 +1,8 @@
-"""Finds those whom a change concerns, among thousands, at a cost that hardly depends on their number.
+"""Matches changes to watchers, at a cost that is nearly independent of the number of watchers.
 
-Each change is looked up by its key, and by its beginning once for each length that some watched prefix has. Most
-changes concern nobody: a table of digests tells that without an object being made. Whoever wants the same changes
-shares an `WatchGroup`, and its events are written down once.
+Each change is looked up by its key, and by its prefix once for each distinct length of watched prefix. Most changes
+match nothing, and a counting filter detects that without allocating an object. Watchers with the same filter share a
+`WatchGroup`, whose events are encoded once.
 """
 
 from array import array
@@ -20,7 +20,7 @@ from fastkv._core.log.command import prefix_end
 
 
 cdef class WatchGroup:
-    """The changes of a key, or of the keys of a range, that somebody wants to hear of."""
+    """The watchers of one key or range that have the same options, and their pending events."""
 
     def __init__(self, bytes start not None, end, *, bint with_prev=False, int causes=-1):
         self.start, self.end, self.with_prev, self.causes = start, end, with_prev, causes
@@ -35,9 +35,9 @@ cdef class WatchGroup:
         return 0
 
     def catch_up(self, History history not None, uint64_t after, Py_ssize_t limit_bytes):
-        """Collect what has changed behind a revision. Answers the revision up to which that is all.
+        """Collect the matching events after revision `after`, and return the last revision covered.
 
-        It is the newest one, or an earlier one where more than `limit_bytes` of changes would be looked through.
+        That is the newest revision, or an earlier one if `limit_bytes` of history have been scanned.
         """
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
@@ -59,12 +59,12 @@ cdef class WatchGroup:
         return in_range(event, self.start, self.end)
 
     def take(self):
-        """The events since the last time, encoded."""
+        """Return and clear the pending encoded events."""
         return self.out.take()
 
 
 cdef class WatchIndex:
-    """All interests of a node's watchers."""
+    """All watch groups of a node."""
 
     def __cinit__(self):
         self.keys, self.prefixes, self.lengths, self.ranges = {}, {}, {}, []
@@ -73,7 +73,7 @@ cdef class WatchIndex:
         self.count = 0
 
     cdef list group_list(self, WatchGroup group):
-        """The list in which an interest is kept."""
+        """Return the list that a group belongs in."""
         if group.end is None:
             return self.keys.setdefault(group.start, [])
         if group.end == prefix_end(group.start):
@@ -81,7 +81,7 @@ cdef class WatchIndex:
         return self.ranges
 
     def add(self, WatchGroup group not None):
-        """Add an interest, to collect changes for."""
+        """Add a group to the index."""
         cdef list group_list = self.group_list(group)
         group_list.append(group)
         self.count += 1
@@ -89,7 +89,7 @@ cdef class WatchIndex:
             self.update_filter(group, 1)
 
     def remove(self, WatchGroup group not None):
-        """Remove an interest that was added."""
+        """Remove a group from the index."""
         cdef list group_list = self.group_list(group)
         group_list.remove(group)
         self.count -= 1
@@ -100,7 +100,7 @@ cdef class WatchIndex:
             del (self.keys if group.end is None else self.prefixes)[group.start]
 
     cdef int update_filter(self, WatchGroup group, int delta) except -1:
-        """Count the key or prefix of an interest that comes (1) or goes (-1)."""
+        """Update the filter for a group that is added (`delta` is 1) or removed (-1)."""
         cdef Py_ssize_t length = len(group.start)
         self.slots[digest_bytes(<const uint8_t*>PyBytes_AS_STRING(group.start), length, OF_KEY) % SLOTS] += delta
         if group.end is not None:
@@ -111,7 +111,7 @@ cdef class WatchIndex:
         return 0
 
     cdef bint may_match(self, const Event* event):
-        """Whether somebody may be interested in a change. False is certain."""
+        """Return whether any group may match an event. There are no false negatives."""
         cdef const uint16_t* length = <const uint16_t*>PyBytes_AS_STRING(self.each_length)
         cdef const uint16_t* end = length + PyBytes_GET_SIZE(self.each_length) // sizeof(uint16_t)
         if self.ranges or self.filter_contains(event.key, event.key_len):
@@ -123,11 +123,11 @@ cdef class WatchIndex:
         return False
 
     cdef bint filter_contains(self, const uint8_t* start, Py_ssize_t nbytes) noexcept nogil:
-        """Whether some key or prefix may be this one."""
+        """Return whether these bytes may be a watched key or prefix."""
         return self.slots[digest_bytes(start, nbytes, OF_KEY) % SLOTS] != 0
 
     def collect(self, History history not None, uint64_t after):
-        """Write every change behind a revision down for those whom it concerns. Answers who has got some."""
+        """Append every event after revision `after` to the matching groups, and return the groups that got any."""
         cdef HistoryPosition position = history.seek_after(after)
         cdef Event event
         cdef WatchGroup group

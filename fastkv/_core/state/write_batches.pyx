@@ -1,10 +1,10 @@
-"""What a checkpoint writes, cut into bursts: the part of `storage.lmdb.bursts` that runs for each key."""
+"""Splits a checkpoint into batches: the per-key part of `storage.lmdb.write_batches`."""
 
 
 def take_batch(items, Py_ssize_t limit, Py_ssize_t limit_bytes):
-    """The next of an iterator's (key, record or None), as (the pairs with a record, the keys without one).
+    """Take the next batch from an iterator of (key, record or None). Return (pairs to write, keys to delete).
 
-    It ends after `limit` of them, or with the record that makes it `limit_bytes` long. At the end both lists are empty.
+    A batch ends after `limit` items, or with the record that reaches `limit_bytes`. Both lists are empty at the end.
     """
     cdef list written = [], deleted = []
     cdef tuple item
