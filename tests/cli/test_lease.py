@@ -52,4 +52,4 @@ def test_a_lease_is_kept_alive_until_it_has_ended(one_node: str, real_fastkv: Fa
     assert run("get", "kept:a", "--endpoints", one_node).stdout == "v"
     asked(one_node, "lease", "revoke", kept)
     assert keeper.finish() == 1
-    assert "has ended" in keeper.text
+    assert "lease not found" in keeper.text.lower()
