@@ -1,7 +1,7 @@
-# One durable node: what `fastkv serve` is without any configuration, written out to start from.
+# A single durable node. These are the defaults of `fastkv serve`; copy this file as a starting point.
 cluster:
   name: "fastkv"
-  data_dir: "./data"              # the node's own directory is ./data/node-1
+  data_dir: "./data"              # the node stores its data in ./data/node-1
   nodes:
     node-1: {raft: "127.0.0.1:9001", http: "127.0.0.1:8081"}
 raft:

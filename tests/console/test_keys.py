@@ -134,7 +134,7 @@ def test_searching_and_walking(node: Node, page: Page) -> None:
     assert page.texts("#list .key") == [f"walk/{number:03}" for number in range(250)]
     page.fill("#prefix", "walk/24")
     listed(page, "walk/24", "10 keys")
-    search(page, "nothing", "No key")
+    search(page, "nothing", "No keys")
     # What is shown follows the store: the value, a key that comes, and one that goes.
     search(page, "walk/24", "10 keys")
     choose(page, "walk/241")
@@ -204,7 +204,7 @@ def test_what_a_browser_cannot_ask_for_is_said(node: Node, page: Page) -> None:
     opened(page, node)
     search(page, "..", "1 key")
     choose(page, "..")
-    page.until_text("#value", "A browser cannot ask for the key ..")
+    page.until_text("#value", "A browser cannot request the key ..")
 
 
 def test_values_that_are_no_text(node: Node, page: Page) -> None:
@@ -227,7 +227,7 @@ def test_values_that_are_no_text(node: Node, page: Page) -> None:
     search(page, "large", "1 key")
     choose(page, "large")
     page.click("#value [data-role=Text]")
-    page.until_text("#value", "The first 64.0 KiB of it.")
+    page.until_text("#value", "Showing the first 64.0 KiB.")
     assert page.text("#value pre") == "ä" * 32_768
 
 
@@ -285,9 +285,9 @@ def test_nothing_is_overwritten_that_was_not_shown(cluster: Cluster, page: Page)
     page.until_text("#value pre", "mine")
     edit(page, "mine, later")
     revision = store(node, b"race/edited", b"theirs")
-    page.until_text("#value [data-role=note]", "Somebody else has changed it")
+    page.until_text("#value [data-role=note]", "Another client changed this key")
     page.click("#value button[type=submit]")
-    page.until_text("#value [data-role=note]", f"Nothing was changed: the key is at revision {revision} by now.")
+    page.until_text("#value [data-role=note]", f"Nothing was changed: the key is now at revision {revision}.")
     assert page.on("#edited", "e.value") == "mine, later", "what was typed is not lost"
     assert stored(node, b"race/edited") == b"theirs"
     page.press("Escape")
@@ -306,7 +306,7 @@ def test_nothing_is_overwritten_that_was_not_shown(cluster: Cluster, page: Page)
     page.fill("#new-name", "race/edited")
     page.fill("#edited", "new?")
     page.click("#value button[type=submit]")
-    page.until_text("#value [data-role=note]", "Nothing was changed: the key is at revision")
+    page.until_text("#value [data-role=note]", "Nothing was changed: the key is now at revision")
     assert stored(node, b"race/edited") == b"theirs"
 
 
@@ -330,14 +330,14 @@ def test_a_conflict_shows_the_other_value_and_can_go_on(cluster: Cluster, page: 
     page.until_text(OTHER, "theirs, later")
     assert page.on("#edited", "e.value") == "mine"
     assert stored(node, b"go/on") == b"theirs, later"
-    assert page.texts("#value .actions button") == ["Save mine over it", "Cancel"], "to save as before is of no use"
+    assert page.texts("#value .actions button") == ["Overwrite", "Cancel"], "to save as before is of no use"
     page.click(OVER)
     page.until_text("#value pre", "mine")
     assert stored(node, b"go/on") == b"mine"
     # Deleted meanwhile, it can be made anew.
     edit(page, "mine again")
     node.request("DELETE", "/kv/go%2Fon")
-    page.until_text(OVER, "Save mine as a new key")
+    page.until_text(OVER, "Recreate key")
     page.click(OVER)
     page.until_text("#value pre", "mine again")
     # To delete it, too, takes a look at what it holds by then.
@@ -394,7 +394,7 @@ def test_bytes_that_a_text_field_would_change_are_edited_as_base64(cluster: Clus
     assert page.on("#edited", "e.value") == "YQ0KYg=="
     page.fill("#edited", "no base64!")
     page.click("#value button[type=submit]")
-    page.until_text("#value [data-role=note]", "That is not base64.")
+    page.until_text("#value [data-role=note]", "The value is not valid base64.")
     page.fill("#edited", "AP8=")
     page.click("#value button[type=submit]")
     page.until_text("#value pre", "00 ff")
@@ -415,7 +415,7 @@ def test_a_write_whose_answer_is_lost_is_sent_again_and_done_once(cluster: Clust
     )
     edit(page, "after")
     page.click("#value button[type=submit]")
-    page.until_text("#value [data-role=note]", "It may or may not have been done")
+    page.until_text("#value [data-role=note]", "The write may or may not have been applied")
     done = node.request("GET", "/kv/lost%2Fanswer")[1]
     assert (done["value"], done["version"]) == ("after", 2)
     page.click("#value button[type=submit]")

@@ -82,7 +82,7 @@ def view(at: int, *members: tuple[str, int, list[int] | None]) -> dict[str, Any]
 
 def samples(page: Page, *views: dict[str, Any]) -> list[tuple[float | None, float | None]]:
     """Reads and writes a second, after each view."""
-    body = "const h = new m.History(); return a.map((v) => { h.take(v); return [h.latest.reads, h.latest.writes] })"
+    body = "const h = new m.History(); return a.map((v) => { h.update(v); return [h.latest.reads, h.latest.writes] })"
     return [tuple(pair) for pair in run(page, "history.js", body, views)]
 
 
@@ -110,7 +110,7 @@ def test_a_counter_that_begins_anew_is_no_negative_rate(modules: Page) -> None:
 
 
 def test_a_time_without_looks_is_a_gap(modules: Page) -> None:
-    body = "const h = new m.History(); a.forEach((v) => h.take(v)); return h.from(0).map((s) => [s.at, s.reads ?? 0])"
+    body = "const h = new m.History(); a.forEach((v) => h.update(v)); return h.from(0).map((s) => [s.at, s.reads ?? 0])"
     views = [view(at, ("a", at, [at // 1000, 0, 0])) for at in (1000, 2000, 30_000, 31_000)]
     assert run(modules, "history.js", body, views) == [[1000, 0], [2000, 1], [29_999, 0], [30_000, 0], [31_000, 1]]
     back = [view(at, ("a", at, [1, 0, 0])) for at in (5000, 6000, 2000)]
@@ -133,10 +133,10 @@ def test_changes_are_taken_in_order_and_once(modules: Page) -> None:
     body = """
       const l = new m.KeyList();
       l.shown = a.listed.map((item) => m.keyOf(item, 0));
-      a.changes.forEach((change) => l.change(change, 1000));
-      const see = () => l.shown.map((key) => [key.text, key.revision, key.gone, key.endsAt]);
+      a.changes.forEach((change) => l.apply(change, 1000));
+      const see = () => l.shown.map((key) => [key.text, key.revision, key.gone, key.expiresAt]);
       const marked = see();
-      l.settle(1000 + m.MARKED_MS);
+      l.prune(1000 + m.MARKED_MS);
       return [marked, see().map(([text]) => text)];
     """
     listed = [{"key": key, "revision": revision} for key, revision in [("a", 5), ("b", 9), ("d", 2), ("e", 3)]]
@@ -150,7 +150,7 @@ def test_changes_are_taken_in_order_and_once(modules: Page) -> None:
         {"kind": "put", "key": "e", "revision": 13},
         {"kind": "delete", "key": "nobody knows it", "revision": 14},
     ]
-    marked, settled = run(modules, "listed.js", body, {"listed": listed, "changes": changes})
+    marked, settled = run(modules, "key_list.js", body, {"listed": listed, "changes": changes})
     assert marked == [
         ["a", 5, "", None], ["b", 9, "", None], ["c", 6, "", 3500], ["d", 11, "expired", None], ["e", 13, "", None],
         [r"\xff", 10, "", None],

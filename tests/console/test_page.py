@@ -52,7 +52,7 @@ def test_the_members_are_those_of_the_cluster(cluster: Cluster, page: Page, thro
         leads = node_id == leader.node_id
         assert role.endswith("Leader" if leads else "Follower")
         assert shown_term == str(term)
-        assert round_trip == "leads" if leads else re.fullmatch(r"[\d.]+ m?s", round_trip)
+        assert round_trip == "leader" if leads else re.fullmatch(r"[\d.]+ m?s", round_trip)
         assert int(applied.replace(",", "")) > 0
     assert page.on("#members .here:not([hidden])", "e.parentElement.innerText").startswith(node.node_id)
     assert page.text("#tiles > div:first-child dd") == leader.node_id
@@ -150,24 +150,24 @@ def test_a_new_leader_and_a_member_that_is_gone(cluster: Cluster, page: Page) ->
     term = int(members(page)[old.node_id][1])
     old.kill()
     try:
-        page.until_text("#banners", f"Not heard from: {old.node_id}")
+        page.until_text("#banners", f"Unreachable: {old.node_id}")
         new = cluster.leader(among=[other for other in cluster if other is not old])
         page.until_text("#tiles > div:first-child dd", new.node_id)
-        page.until_text("#changes li:first-child", f"{new.node_id} leads in term ")
+        page.until_text("#changes li:first-child", f"{new.node_id} became leader in term ")
         told = page.text("#changes li:first-child")
         assert int(re.search(r"in term (\d+)", told)[1]) > term     # type: ignore[index]
         assert "without a known leader" in told
-        page.until_text("#changes li:first-child", "nobody was heard to lead")
+        page.until_text("#changes li:first-child", "elected after a timeout")
         page.until(
             "[...document.querySelectorAll('#timeline .led title')].some(e => e.textContent.startsWith("
             f"'{new.node_id} led in term'))"
         )
-        assert page.on("#timeline .nobody title", "e.textContent").startswith("no known leader for ")
-        assert members(page)[old.node_id][0] == "Not heard from"
+        assert page.on("#timeline .no-leader title", "e.textContent").startswith("no known leader for ")
+        assert members(page)[old.node_id][0] == "Unreachable"
     finally:
         old.start()
     page.until("document.querySelector('#banners').childElementCount === 0")
-    page.until("[...document.querySelectorAll('#members .chip')].every(e => e.innerText !== 'Not heard from')")
+    page.until("[...document.querySelectorAll('#members .chip')].every(e => e.innerText !== 'Unreachable')")
     cluster.leader()
 
 
@@ -176,8 +176,8 @@ def test_why_leadership_was_handed_over(cluster: Cluster, page: Page) -> None:
     look(page, cluster.followers()[1])
     status, answer = old.request("POST", "/cluster/leader", json.dumps({"to": new.node_id}).encode())
     assert status == 200, answer
-    page.until_text("#changes li:first-child", f"{new.node_id} leads in term ")
-    page.until_text("#changes li:first-child", "; handed over on request")
+    page.until_text("#changes li:first-child", f"{new.node_id} became leader in term ")
+    page.until_text("#changes li:first-child", "; transferred on request")
     assert b'fastkv_server_leaderships_total{reason="request"} 1.0' in new.request("GET", "/metrics")[1]
 
 
@@ -190,10 +190,10 @@ def test_without_a_leader_it_says_so_and_shows_what_the_node_has(cluster: Cluste
         assert page.js("document.title").startswith("(no leader)")
         page.fill("#prefix", "before")
         page.press("Enter")
-        page.until_text("#listing-note", "1 key, as this node has them: no leader")
+        page.until_text("#listing-note", "1 key, possibly stale: no leader")
         page.press("ArrowDown")
         page.until_text("#value", "kept")
-        assert "this node’s own copy" in page.text("#value")
+        assert "stale read: no leader" in page.text("#value")
     page.until("document.querySelector('#banners').childElementCount === 0")
     cluster.leader()
 
@@ -207,10 +207,10 @@ def test_a_node_that_is_lost_is_found_again(cluster: Cluster, page: Page) -> Non
     page.until_text("#listing-note", "1 key")
     node.kill()
     try:
-        page.until_text("#banners", f"{node.node_id} does not answer")
-        page.until_text("#listing-note", "1 key: the connection is lost")
+        page.until_text("#banners", f"{node.node_id} is not responding")
+        page.until_text("#listing-note", "1 key: connection lost")
         cluster.leader().put("found/meanwhile", "v")
-        page.until_text("#live", "Lost for")
+        page.until_text("#live", "Disconnected for")
         assert page.on("#banners", "e.getAttribute('aria-live')") == "assertive"
         assert len(members(page)) == 3, "what was known stays"
     finally:

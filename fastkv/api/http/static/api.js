@@ -1,109 +1,112 @@
-// What the page asks of the node that serves it. Every address is relative to the page, so a proxy may put it anywhere.
+// HTTP client for the node that serves the page. URLs are relative, so a proxy may mount the page at any path.
 
 import { percent, toBase64, textOf } from './bytes.js';
 
 const OVERVIEW_TIMEOUT_MS = 3000;
 const TIMEOUT_MS = 15000;
 
-/** An answer that says no. `code` is the node's, `status` HTTP's; both are empty where nobody has answered. */
-export class Refused extends Error {
-  constructor(message, status = 0, code = '', answer = {}) {
+/**
+ * A failed request. `code` is the node's error code and `status` the HTTP status; both are empty without a response.
+ */
+export class ApiError extends Error {
+  constructor(message, status = 0, code = '', body = {}) {
     super(message);
-    Object.assign(this, { status, code, answer });
+    Object.assign(this, { status, code, body });
   }
 
-  /** Whether the write may have been done all the same. */
+  /** Whether the outcome is unknown, so the write may have been applied. */
   get isUnknown() {
     return this.status === 0 || this.code === 'OUTCOME_UNKNOWN' || this.status === 500;
   }
 }
 
-async function ask(path, options = {}, timeoutMs = TIMEOUT_MS) {
+async function request(path, options = {}, timeoutMs = TIMEOUT_MS) {
   const signals = [AbortSignal.timeout(timeoutMs), ...(options.signal ? [options.signal] : [])];
   let response;
-  let answer;
+  let body;
   try {
-    const asked = { cache: 'no-store', credentials: 'same-origin', ...options, signal: AbortSignal.any(signals) };
-    response = await fetch(new URL(path, document.baseURI), asked);
-    answer = await response.json();
+    const init = { cache: 'no-store', credentials: 'same-origin', ...options, signal: AbortSignal.any(signals) };
+    response = await fetch(new URL(path, document.baseURI), init);
+    body = await response.json();
   } catch (error) {
     if (options.signal?.aborted) throw error;
-    throw new Refused('The node does not answer.');
+    throw new ApiError('The node is not responding.');
   }
-  if (!response.ok) throw new Refused(answer.error ?? response.statusText, response.status, answer.code, answer);
-  return { answer, etag: response.headers.get('etag') };
+  if (!response.ok) throw new ApiError(body.error ?? response.statusText, response.status, body.code, body);
+  return { body, etag: response.headers.get('etag') };
 }
 
-/** The cluster, as GET /cluster/overview says. */
-export const overview = async () => (await ask('cluster/overview', {}, OVERVIEW_TIMEOUT_MS)).answer;
+/** Fetch GET /cluster/overview. */
+export const overview = async () => (await request('cluster/overview', {}, OVERVIEW_TIMEOUT_MS)).body;
 
-/** Run a read; where there is no leader to confirm it, again as a stale one. `isStale` says which it was. */
-async function readable(read) {
+/** Run a linearizable read, and retry it as a stale read if there is no leader. `isStale` reports which one ran. */
+async function readWithFallback(read) {
   try {
     return { ...(await read('linearizable')), isStale: false };
   } catch (error) {
-    if (!(error instanceof Refused) || !['NO_LEADER', 'TIMEOUT'].includes(error.code)) throw error;
+    if (!(error instanceof ApiError) || !['NO_LEADER', 'TIMEOUT'].includes(error.code)) throw error;
     return { ...(await read('stale')), isStale: true };
   }
 }
 
-/** A page of keys from `start` to `end` (bytes, null for no bound). */
+/** Fetch a page of keys from `start` to `end` (bytes; null for no bound). */
 export function list({ prefix, start, end, limit, cursor, signal }) {
   const query = new URLSearchParams({ keys_only: 'true', limit: String(limit) });
   if (cursor) {
     query.set('cursor', cursor);
-    return ask(`kv?${query}`, { signal }).then((got) => ({ ...got, isStale: false }));
+    return request(`kv?${query}`, { signal }).then((page) => ({ ...page, isStale: false }));
   }
   const range = bounds({ prefix, start, end });
-  return readable((consistency) => ask(`kv?${query}&consistency=${consistency}${range}`, { signal }));
+  return readWithFallback((consistency) => request(`kv?${query}&consistency=${consistency}${range}`, { signal }));
 }
 
 const bounds = (range) => Object.entries(range).filter(([, value]) => value?.length)
   .map(([name, value]) => `&${name}=${percent(value)}`).join('');
 
 /**
- * Hear of the changes in a range of keys behind a revision, until the answer is closed. The browser goes on by itself
- * over lost connections; `ended` is called where it cannot, because the node refuses. `told(change, upTo)` also says up
- * to which revision everything was told.
+ * Watch a key range for changes after a revision, until the returned EventSource is closed. The browser reconnects
+ * automatically; `onClose` is called if the node rejects the watch. `onChange(change, upTo)` also receives the revision
+ * up to which all changes have been delivered.
  */
-export function watch({ prefix, end }, after, { told, ended, connected }) {
+export function watch({ prefix, end }, after, { onChange, onClose, onConnection }) {
   const path = `watch?keys_only=true&from=${after + 1}${bounds({ prefix, end })}`;
   const source = new EventSource(new URL(path, document.baseURI));
   // Not `open`, which also fires if the node is unavailable and ends the stream immediately.
-  source.addEventListener('progress', () => connected(true));
-  source.onmessage = (event) => told(JSON.parse(event.data), Number(event.lastEventId));
-  source.onerror = () => (source.readyState === EventSource.CLOSED ? ended() : connected(false));
+  source.addEventListener('progress', () => onConnection(true));
+  source.onmessage = (event) => onChange(JSON.parse(event.data), Number(event.lastEventId));
+  source.onerror = () => (source.readyState === EventSource.CLOSED ? onClose() : onConnection(false));
   return source;
 }
 
-/** A lease, and how long it lasts. */
-export const lease = async (id) => (await ask(`lease/${id}`)).answer;
+/** Fetch a lease and its remaining TTL. */
+export const lease = async (id) => (await request(`lease/${id}`)).body;
 
-/** One key: its value, revision and version, and the ETag to write it by. Refused with KEY_NOT_FOUND without one. */
+/** Fetch a key's value, revision, version and ETag. Throws an ApiError with KEY_NOT_FOUND for a missing key. */
 export function get(key, signal) {
-  return readable((consistency) => ask(`kv/${percent(key)}?consistency=${consistency}`, { signal }));
+  return readWithFallback((consistency) => request(`kv/${percent(key)}?consistency=${consistency}`, { signal }));
 }
 
 /**
- * Store a value where the key is still as `etag` says; null for a key that must not exist. Once, however often.
- * `ending` says when the key ends: see `endingOf`.
+ * Store a value if the key still matches `etag`; null requires that the key does not exist. Retries with the same
+ * `idempotencyKey` are applied once. `expiryQuery` holds the `ttl` or `lease` parameter.
  */
-export function put(key, value, etag, once, ending) {
+export function put(key, value, etag, idempotencyKey, expiryQuery) {
   const text = textOf(value);
   const body = JSON.stringify(text !== null ? { value: text } : { value_base64: toBase64(value) });
-  const headers = { 'Content-Type': 'application/json', ...condition(etag), 'Idempotency-Key': once };
-  const query = new URLSearchParams(ending);
-  return ask(`kv/${percent(key)}${query.size ? '?' : ''}${query}`, { method: 'PUT', headers, body });
+  const headers = { 'Content-Type': 'application/json', ...condition(etag), 'Idempotency-Key': idempotencyKey };
+  const query = new URLSearchParams(expiryQuery);
+  return request(`kv/${percent(key)}${query.size ? '?' : ''}${query}`, { method: 'PUT', headers, body });
 }
 
-/** Delete the key where it is still as `etag` says. */
-export function remove(key, etag, once) {
-  return ask(`kv/${percent(key)}`, { method: 'DELETE', headers: { ...condition(etag), 'Idempotency-Key': once } });
+/** Delete a key if it still matches `etag`. */
+export function remove(key, etag, idempotencyKey) {
+  const headers = { ...condition(etag), 'Idempotency-Key': idempotencyKey };
+  return request(`kv/${percent(key)}`, { method: 'DELETE', headers });
 }
 
 const condition = (etag) => (etag === null ? { 'If-None-Match': '*' } : { 'If-Match': etag });
 
-/** A name for one write, which no other has. */
-export function onceKey() {
+/** Generate a random idempotency key. */
+export function newIdempotencyKey() {
   return [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, '0')).join('');
 }

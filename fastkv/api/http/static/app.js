@@ -1,14 +1,14 @@
-// The page: asks the node every second, shows what it says, and goes on asking where it says nothing.
+// Entry point: polls the node every second and renders the result. Polling continues while the node is unreachable.
 
-import { Refused, overview } from './api.js';
+import { ApiError, overview } from './api.js';
 import { Chart } from './chart.js';
 import { showBanners, showLive, showMembers, showTiles } from './cluster.js';
-import { $, milliseconds, say, short } from './dom.js';
+import { $, formatMs, formatShort, setText } from './dom.js';
 import { History } from './history.js';
 import { KeyBrowser } from './keys.js';
 import { Timeline } from './timeline.js';
 
-const EVERY_MS = 1000;
+const POLL_MS = 1000;
 
 const history = new History();
 const timeline = new Timeline();
@@ -16,74 +16,74 @@ const keys = new KeyBrowser();
 const throughput = new Chart($('throughput'), 'Throughput', [
   { name: 'reads', label: 'Reads', tone: 'one', filled: true },
   { name: 'writes', label: 'Writes', tone: 'two', filled: true },
-  { name: 'failed', label: 'Failed', tone: 'three', isQuiet: true },
-], (value) => short(value));
+  { name: 'failed', label: 'Failed', tone: 'three', hideIfZero: true },
+], (value) => formatShort(value));
 const latency = new Chart($('latency'), 'Latency', [
   { name: 'read50', label: 'Read p50', tone: 'one', dashed: true },
   { name: 'read99', label: 'Read p99', tone: 'one' },
   { name: 'write50', label: 'Write p50', tone: 'two', dashed: true },
   { name: 'write99', label: 'Write p99', tone: 'two' },
-], (value, isTick) => (isTick ? `${+value.toPrecision(3)}` : milliseconds(value)));
+], (value, isTick) => (isTick ? `${+value.toPrecision(3)}` : formatMs(value)));
 
 let view = null;
-let answeredAt = null;
+let respondedAt = null;
 let lostAt = null;
 let isPaused = false;
 let timer = 0;
-let isAsking = false;
+let isPolling = false;
 
-async function turn() {
+async function poll() {
   clearTimeout(timer);
-  if (isPaused || isAsking) return;
-  isAsking = true;
+  if (isPaused || isPolling) return;
+  isPolling = true;
   try {
     view = await overview();
-    answeredAt = performance.now();
+    respondedAt = performance.now();
     lostAt = null;
-    history.take(view);
+    history.update(view);
     show();
   } catch (error) {
-    if (!(error instanceof Refused)) throw error;
+    if (!(error instanceof ApiError)) throw error;
     lostAt ??= performance.now();
   } finally {
-    isAsking = false;
+    isPolling = false;
     showState();
-    if (!isPaused) timer = setTimeout(turn, EVERY_MS);
+    if (!isPaused) timer = setTimeout(poll, POLL_MS);
   }
 }
 
 function show() {
   const { health } = view;
   document.title = `${health.leader ? '' : '(no leader) '}${view.cluster} · fastkv console`;
-  say($('where'), `${view.cluster}, served by ${health.node}`);
-  say($('about'), `fastkv ${view.version}. Everything here is what ${health.node} knows; the page asks no other node.`);
+  setText($('where'), `${view.cluster}, served by ${health.node}`);
+  setText($('about'), `fastkv ${view.version}. All data comes from ${health.node}; no other node is contacted.`);
   showTiles(view, history);
   showMembers(view, history);
   const samples = history.from(Chart.start(view.now_ms));
   throughput.show(samples, view.now_ms);
   latency.show(samples, view.now_ms);
   timeline.show(view);
-  keys.take(view);
+  keys.update(view);
 }
 
 function showState() {
   const isLost = lostAt !== null;
   document.body.classList.toggle('stale', isLost || isPaused);
-  const sinceMs = answeredAt === null ? null : performance.now() - answeredAt;
+  const sinceMs = respondedAt === null ? null : performance.now() - respondedAt;
   showLive(isPaused ? 'paused' : isLost ? 'lost' : view ? 'live' : 'waiting', sinceMs);
   if (view || isLost) showBanners(view, isLost ? performance.now() - lostAt + 1 : 0);
 }
 
 $('pause').addEventListener('click', () => {
   isPaused = !isPaused;
-  say($('pause'), isPaused ? 'Resume' : 'Pause');
+  setText($('pause'), isPaused ? 'Resume' : 'Pause');
   keys.pause(isPaused);
   showState();
-  if (!isPaused) turn();
+  if (!isPaused) poll();
 });
 document.addEventListener('visibilitychange', () => {
-  if (!document.hidden) turn();
+  if (!document.hidden) poll();
 });
 
-turn();
+poll();
 keys.search();

@@ -1,16 +1,16 @@
-// Keys and values are bytes. This is how they are written on the page, in JSON and in a path, without losing one.
+// Lossless conversions of keys and values (bytes) for display, JSON and URL paths.
 
 const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const utf8 = new TextEncoder();
 
-/** The bytes of a JSON answer's member: its text, or what `<name>_base64` says. */
+/** Return the bytes of a JSON field, from `name` or `<name>_base64`. */
 export function bytesOf(item, name) {
   const text = item[name];
   return text !== undefined ? utf8.encode(text) : fromBase64(item[`${name}_base64`] ?? '');
 }
 
 export function fromBase64(text) {
-  return Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0));
+  return Uint8Array.from(atob(text), (char) => char.charCodeAt(0));
 }
 
 export function toBase64(bytes) {
@@ -19,14 +19,14 @@ export function toBase64(bytes) {
   return btoa(text);
 }
 
-/** The order of keys: below 0 where `a` comes first. */
+/** Compare keys bytewise; the result is negative if `a` sorts first. */
 export function compare(a, b) {
   const common = Math.min(a.length, b.length);
   for (let at = 0; at < common; at += 1) if (a[at] !== b[at]) return a[at] - b[at];
   return a.length - b.length;
 }
 
-/** The text that the bytes are, or null where they are not UTF-8. */
+/** Decode UTF-8, or return null if the bytes are invalid. */
 export function textOf(bytes) {
   try {
     return strict.decode(bytes);
@@ -36,33 +36,33 @@ export function textOf(bytes) {
 }
 
 const ESCAPES = { '\\': '\\\\', '\n': '\\n', '\r': '\\r', '\t': '\\t' };
-// What cannot be seen, or would turn the order of what is around it: spelled out.
-const UNSEEN = /[\\\p{Cc}\p{Cf}\p{Co}\p{Cn}\p{Zl}\p{Zp}]/gu;
+// Characters that are escaped because they are invisible or would reorder the surrounding text.
+const INVISIBLE = /[\\\p{Cc}\p{Cf}\p{Co}\p{Cn}\p{Zl}\p{Zp}]/gu;
 
-const spelled = (text) => text.replace(UNSEEN, (c) => ESCAPES[c] ?? [...utf8.encode(c)].map(hexEscape).join(''));
+const escapeText = (text) => text.replace(INVISIBLE, (c) => ESCAPES[c] ?? [...utf8.encode(c)].map(hexEscape).join(''));
 const hexEscape = (byte) => `\\x${byte.toString(16).padStart(2, '0')}`;
 
-/** How a key is written: as text, with `\xNN` for what is no text. `parseKey` is the way back. */
+/** Format a key as text, with `\xNN` for unprintable bytes. `parseKey` is the inverse. */
 export function showKey(bytes) {
-  const whole = textOf(bytes);
-  if (whole !== null) return spelled(whole);
+  const text = textOf(bytes);
+  if (text !== null) return escapeText(text);
   let shown = '';
   for (let at = 0; at < bytes.length;) {
-    const length = letterAt(bytes, at);
-    shown += length ? spelled(strict.decode(bytes.subarray(at, at + length))) : hexEscape(bytes[at]);
+    const length = charLengthAt(bytes, at);
+    shown += length ? escapeText(strict.decode(bytes.subarray(at, at + length))) : hexEscape(bytes[at]);
     at += length || 1;
   }
   return shown;
 }
 
-/** How many bytes the UTF-8 letter at `at` takes; 0 where there is none. */
-function letterAt(bytes, at) {
+/** Return the length of the UTF-8 character at `at`, or 0 if it is invalid. */
+function charLengthAt(bytes, at) {
   const first = bytes[at];
   const length = first < 0x80 ? 1 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
   return textOf(bytes.subarray(at, at + length)) !== null && at + length <= bytes.length ? length : 0;
 }
 
-/** The bytes that a text with escapes stands for. A backslash that begins no escape stands for itself. */
+/** Parse a key with escapes. A backslash that starts no escape is literal. */
 export function parseKey(text) {
   const named = { n: 10, r: 13, t: 9, '\\': 92 };
   const bytes = [];
@@ -74,7 +74,7 @@ export function parseKey(text) {
   return Uint8Array.from(bytes);
 }
 
-/** Percent-encoded for a path or a query. Every slash too, so that nobody on the way takes `..` for a parent. */
+/** Percent-encode bytes for a path or query. Slashes are encoded too, so that no proxy resolves `..`. */
 export function percent(bytes) {
   let out = '';
   for (const byte of bytes) {
@@ -86,20 +86,20 @@ export function percent(bytes) {
   return out;
 }
 
-/** Whether a browser can name the key in a path: it drops the segments `.` and `..`, however they are written. */
+/** Return whether a browser can put the key in a path: it drops `.` and `..` segments, even if encoded. */
 export function isAddressable(bytes) {
   const text = textOf(bytes);
   return text !== '.' && text !== '..';
 }
 
-/** Sixteen bytes a line: offset, hexadecimal, and what is printable ASCII of them. */
+/** Format a hex dump with 16 bytes per line: offset, hexadecimal and printable ASCII. */
 export function hexDump(bytes) {
   const lines = [];
   for (let at = 0; at < bytes.length; at += 16) {
     const row = [...bytes.subarray(at, at + 16)];
     const hex = row.map((byte) => byte.toString(16).padStart(2, '0')).join(' ').padEnd(47);
-    const seen = row.map((byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : '·')).join('');
-    lines.push(`${at.toString(16).padStart(6, '0')}  ${hex}  ${seen}`);
+    const ascii = row.map((byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : '·')).join('');
+    lines.push(`${at.toString(16).padStart(6, '0')}  ${hex}  ${ascii}`);
   }
   return lines.join('\n');
 }

@@ -1,16 +1,16 @@
-// Making and changing elements. Whatever comes from the cluster becomes text, never markup.
+// DOM and formatting helpers. Data from the cluster is always inserted as text, never as markup.
 
 const SVG = 'http://www.w3.org/2000/svg';
 
 export const $ = (id) => document.getElementById(id);
 
-/** An element. `attributes` are set as such, those that are functions as listeners; children are nodes or texts. */
-export function make(name, attributes = {}, ...children) {
+/** Create an HTML element. Functions in `attributes` become event listeners; children are nodes or strings. */
+export function el(name, attributes = {}, ...children) {
   return fill(document.createElement(name), attributes, children);
 }
 
-/** The same for SVG. */
-export function draw(name, attributes = {}, ...children) {
+/** Create an SVG element, like `el`. */
+export function svgEl(name, attributes = {}, ...children) {
   return fill(document.createElementNS(SVG, name), attributes, children);
 }
 
@@ -25,12 +25,12 @@ function fill(element, attributes, children) {
   return element;
 }
 
-/** Set a text, where it is another: a screen reader reads aloud what is set. */
-export function say(element, text) {
+/** Set an element's text only if it differs, because a screen reader announces every update. */
+export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-/** Make the children of `parent` those of `items`, by key: those that stay keep their focus, place and listeners. */
+/** Sync the children of `parent` with `items` by key. Reused children keep their focus, position and listeners. */
 export function reconcile(parent, items, keyOf, create, update) {
   const present = new Map([...parent.children].map((child) => [child.dataset.key, child]));
   let at = parent.firstElementChild;
@@ -51,8 +51,8 @@ export function reconcile(parent, items, keyOf, create, update) {
 
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
 
-/** A number of bytes, for a person. */
-export function size(bytes) {
+/** Format a byte count in binary units. */
+export function formatBytes(bytes) {
   let unit = 0;
   while (bytes >= 1024 && unit < UNITS.length - 1) {
     bytes /= 1024;
@@ -61,22 +61,22 @@ export function size(bytes) {
   return `${bytes >= 100 || unit === 0 ? Math.round(bytes) : bytes.toPrecision(3)} ${UNITS[unit]}`;
 }
 
-const WHOLE = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
+const INTEGER = new Intl.NumberFormat('en', { maximumFractionDigits: 0 });
 const SHORT = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 });
 
-export const whole = (number) => WHOLE.format(number);
+export const formatInt = (number) => INTEGER.format(number);
 
-/** Three digits, with k and M. */
-export const short = (number) => (number >= 10_000 ? SHORT.format(number) : WHOLE.format(number));
+/** Format a number; from 10,000, with three significant digits and a suffix such as K or M. */
+export const formatShort = (number) => (number >= 10_000 ? SHORT.format(number) : INTEGER.format(number));
 
-/** Milliseconds, with three digits. */
-export function milliseconds(ms) {
+/** Format milliseconds with three digits. */
+export function formatMs(ms) {
   if (ms >= 1000) return `${(ms / 1000).toPrecision(3)} s`;
   return `${ms >= 100 ? Math.round(ms) : ms >= 10 ? ms.toFixed(1) : ms.toFixed(2)} ms`;
 }
 
-/** A duration in the two largest units that matter. */
-export function duration(ms) {
+/** Format a duration in at most two units. */
+export function formatDuration(ms) {
   const s = ms / 1000;
   if (s < 1) return `${Math.round(ms)} ms`;
   if (s < 60) return `${s < 10 ? s.toFixed(1) : Math.round(s)} s`;
@@ -88,15 +88,17 @@ export function duration(ms) {
 
 const CLOCK = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', second: '2-digit' });
 
-export const clock = (ms) => CLOCK.format(ms);
+export const formatTime = (ms) => CLOCK.format(ms);
 
 const DAY = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
 
-/** A time, with its day where that is not today. */
-export const moment = (ms) => (DAY.format(ms) === DAY.format(Date.now()) ? clock(ms) : `${clock(ms)}, ${DAY.format(ms)}`);
+/** Format a time, with the date unless it is today. */
+export function formatDateTime(ms) {
+  return DAY.format(ms) === DAY.format(Date.now()) ? formatTime(ms) : `${formatTime(ms)}, ${DAY.format(ms)}`;
+}
 
-/** How long something still lasts, in one unit. */
-export function left(ms) {
+/** Format a remaining time in a single unit. */
+export function formatRemaining(ms) {
   const s = Math.max(0, Math.ceil(ms / 1000));
   if (s < 100) return `${s} s`;
   if (s < 6000) return `${Math.round(s / 60)} min`;

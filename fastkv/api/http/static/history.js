@@ -1,4 +1,4 @@
-// What the page remembers: counters become rates, and buckets become percentiles, over the times of two looks.
+// Metric history: derives rates from counters, and percentiles from histogram buckets, between polls.
 
 const SAMPLES = 900;
 const RATE_MS = 2500;
@@ -6,7 +6,7 @@ const LATENCY_MS = 5000;
 const WINDOW_MS = 8000;
 const GAP_MS = 5000;
 
-/** One value that `q` of what was counted does not exceed, interpolated within its bucket; null where nothing was. */
+/** Return the `q` quantile of a histogram, interpolated within its bucket, or null if the histogram is empty. */
 export function quantile(bounds, counts, q) {
   const total = counts.reduce((sum, count) => sum + count, 0);
   if (!total) return null;
@@ -26,27 +26,29 @@ const sum = (counts) => counts.reduce((total, count) => total + count, 0);
 const minus = (later, earlier) => later.map((count, at) => count - earlier[at]);
 const plus = (one, other) => (one ? one.map((count, at) => count + other[at]) : other);
 
-/** The counters of one member, as of several moments. */
+/** Recent readings of one member's counters. */
 class Counters {
-  looks = [];
+  readings = [];
 
-  take(at, load) {
-    const last = this.looks.at(-1);
+  update(at, load) {
+    const last = this.readings.at(-1);
     if (last && at <= last.at) return;
     if (!load) {
-      this.looks = [];
+      this.readings = [];
       return;
     }
-    if (last && (sum(load.reads) < sum(last.load.reads) || sum(load.writes) < sum(last.load.writes))) this.looks = [];
-    this.looks.push({ at, load });
-    while (this.looks[0].at < at - WINDOW_MS) this.looks.shift();
+    if (last && (sum(load.reads) < sum(last.load.reads) || sum(load.writes) < sum(last.load.writes))) {
+      this.readings = [];
+    }
+    this.readings.push({ at, load });
+    while (this.readings[0].at < at - WINDOW_MS) this.readings.shift();
   }
 
-  /** What was counted in about the last `ms`; null where that is not known. */
+  /** Return the counter increases of roughly the last `ms`, or null if there are too few readings. */
   since(ms) {
-    const last = this.looks.at(-1);
+    const last = this.readings.at(-1);
     if (!last) return null;
-    const first = this.looks.findLast((look) => look.at <= last.at - ms) ?? this.looks[0];
+    const first = this.readings.findLast((reading) => reading.at <= last.at - ms) ?? this.readings[0];
     if (first === last) return null;
     return {
       seconds: (last.at - first.at) / 1000,
@@ -64,19 +66,19 @@ class Counters {
   }
 }
 
-/** The samples of the last quarter of an hour, one for each answer of the node. */
+/** The samples of the last 15 minutes, one per poll. */
 export class History {
   samples = [];
   #members = new Map();
 
-  take(view) {
+  update(view) {
     const sample = { at: view.now_ms, reads: null, writes: null, failed: null };
     let reads = null;
     let writes = null;
     for (const member of view.members) {
       if (!this.#members.has(member.id)) this.#members.set(member.id, new Counters());
       const counters = this.#members.get(member.id);
-      counters.take(member.counted_at_ms ?? view.now_ms, member.load);
+      counters.update(member.counted_at_ms ?? view.now_ms, member.load);
       const rates = counters.rates;
       for (const name of rates ? ['reads', 'writes', 'failed'] : []) sample[name] = (sample[name] ?? 0) + rates[name];
       const recent = counters.since(LATENCY_MS);
@@ -100,7 +102,7 @@ export class History {
     return this.#members.get(id)?.rates ?? null;
   }
 
-  /** The samples from a moment on. Where the page has not looked for a while, one of nothing stands between. */
+  /** Return the samples from `start`. An empty sample marks each gap in polling. */
   from(start) {
     const shown = [];
     for (const sample of this.samples) {

@@ -1,17 +1,17 @@
-// The value of one key: shown as text, hexadecimal or base64; edited and deleted where the node lets the page write.
+// The value pane: shows a value as text, hex or base64, and edits or deletes it if `console.writes` is enabled.
 //
-// Every write names the revision that was shown, so that nothing is overwritten that nobody has seen, and has a name of
-// its own, so that it can be sent again where its answer was lost. Where somebody else was faster, their value is shown
-// beside what was typed, and the write can go on over that one.
+// Every write is conditional on the revision that was shown, so it never overwrites a value that the user has not seen.
+// It also carries an idempotency key, so it can be retried if the response is lost. On a conflict, the pane shows the
+// other client's value and offers to overwrite it.
 
-import { Refused, get, onceKey, put, remove } from './api.js';
+import { ApiError, get, newIdempotencyKey, put, remove } from './api.js';
 import { bytesOf, fromBase64, hexDump, isAddressable, parseKey, showKey, textOf, toBase64 } from './bytes.js';
-import { $, make, moment, say, size, whole } from './dom.js';
+import { $, el, formatBytes, formatDateTime, formatInt, setText } from './dom.js';
 
 const SHOWN_BYTES = 65_536;
 const VIEWS = { Text: (bytes) => textOf(bytes), Hex: hexDump, Base64: toBase64 };
 
-/** Whether a text field gives back these bytes as they are: it knows no carriage return. */
+/** Return whether a textarea preserves these bytes. It does not preserve carriage returns. */
 const isPlain = (bytes) => textOf(bytes) !== null && !/[\r\0]/.test(textOf(bytes));
 
 export class ValuePane {
@@ -21,17 +21,17 @@ export class ValuePane {
   #view = 'Text';
   #writes = false;
   #form = null;
-  #goOn = null;
+  #conflictAction = null;
   #loading = null;
   #onWritten;
 
-  /** `onWritten(key)` is told of what this pane has written, `onWritten(null)` of what it has deleted. */
+  /** `onWritten` is called with the key after a put, and with null after a delete. */
   constructor(onWritten) {
     this.#onWritten = onWritten;
     this.#empty();
   }
 
-  /** Whether the page may write. */
+  /** Enable or disable editing. */
   allow(writes) {
     if (writes === this.#writes) return;
     this.#writes = writes;
@@ -45,52 +45,52 @@ export class ValuePane {
     await this.#load();
   }
 
-  /** Something in the store has changed: look again, unless it is this pane's own write. What is edited stays. */
+  /** Reload the value after a change, unless this pane's own write is in flight. Unsaved edits are kept. */
   async refresh() {
     if (this.#key && !this.#form?.dataset.busy) await this.#load(true);
   }
 
-  async #load(isAgain = false) {
+  async #load(isRefresh = false) {
     this.#loading?.abort();
     const loading = new AbortController();
     this.#loading = loading;
     const key = this.#key;
     try {
-      const { answer, etag, isStale } = await this.#read(key, loading.signal);
-      const isSame = isAgain && this.#shown?.etag === etag && this.#shown.isStale === isStale;
+      const { body, etag, isStale } = await this.#read(key, loading.signal);
+      const isSame = isRefresh && this.#shown?.etag === etag && this.#shown.isStale === isStale;
       if (isSame || key !== this.#key) return;
-      const { revision, version } = answer;
+      const { revision, version } = body;
       if (this.#form) {
-        if (etag !== this.#shown?.etag && !this.#offers) {
-          this.#note('bad', `Somebody else has changed it: revision ${revision}.`);
-          this.#offer({ answer, etag });
+        if (etag !== this.#shown?.etag && !this.#isConflictShown) {
+          this.#note('bad', `Another client changed this key at revision ${revision}.`);
+          this.#showConflict({ body, etag });
         }
         return;
       }
-      this.#shown = { bytes: bytesOf(answer, 'value'), etag, isStale, revision, version, ends: endOf(answer) };
+      this.#shown = { bytes: bytesOf(body, 'value'), etag, isStale, revision, version, expiry: expiryOf(body) };
       this.#show();
     } catch (error) {
       if (loading.signal.aborted || key !== this.#key) return;
       const isGone = error.code === 'KEY_NOT_FOUND';
-      if (!this.#form) this.#empty(isGone ? 'The key does not exist any more.' : error.message, 'bad');
-      else if (!this.#offers) {
-        this.#note('bad', isGone ? 'Deleted by somebody else.' : error.message);
-        if (isGone) this.#offer(null);
+      if (!this.#form) this.#empty(isGone ? 'The key no longer exists.' : error.message, 'bad');
+      else if (!this.#isConflictShown) {
+        this.#note('bad', isGone ? 'Another client deleted this key.' : error.message);
+        if (isGone) this.#showConflict(null);
       }
     }
   }
 
   async #read(key, signal) {
     if (isAddressable(key)) return get(key, signal);
-    throw new Refused(`A browser cannot ask for the key ${showKey(key)}: it takes it for a directory. Use the shell.`);
+    throw new ApiError(`A browser cannot request the key ${showKey(key)} because it is a relative path. Use the CLI.`);
   }
 
-  // -- showing -------------------------------------------------------------------------------------------------------
+  // -- rendering -----------------------------------------------------------------------------------------------------
 
-  #empty(text = 'Choose a key to see its value.', tone = '') {
+  #empty(text = 'Select a key to see its value.', tone = '') {
     this.#shown = null;
-    const name = this.#key && tone ? [make('h3', { class: 'key' }, showKey(this.#key))] : [];
-    this.#fill(...name, make('p', { class: `nothing ${tone}` }, text));
+    const name = this.#key && tone ? [el('h3', { class: 'key' }, showKey(this.#key))] : [];
+    this.#fill(...name, el('p', { class: `nothing ${tone}` }, text));
   }
 
   #fill(...children) {
@@ -100,20 +100,20 @@ export class ValuePane {
   }
 
   #show() {
-    const { bytes, revision, version, isStale, ends } = this.#shown;
+    const { bytes, revision, version, isStale, expiry } = this.#shown;
     const isText = textOf(bytes) !== null;
     const view = isText || this.#view !== 'Text' ? this.#view : 'Hex';
-    const facts = [`revision ${whole(revision)}`, `version ${whole(version)}`, size(bytes.length),
-      isText ? 'UTF-8' : 'binary', ...(ends.at ? [`ends at ${moment(ends.at)}`] : []),
-      ...(ends.lease ? [`ends with lease ${ends.lease}`] : []), ...(isStale ? ['this node’s own copy: no leader'] : [])];
-    const cut = beginning(bytes, view);
+    const facts = [`revision ${formatInt(revision)}`, `version ${formatInt(version)}`, formatBytes(bytes.length),
+      isText ? 'UTF-8' : 'binary', ...(expiry.at ? [`expires at ${formatDateTime(expiry.at)}`] : []),
+      ...(expiry.lease ? [`expires with lease ${expiry.lease}`] : []), ...(isStale ? ['stale read: no leader'] : [])];
+    const visible = truncate(bytes, view);
     this.#fill(
-      make('h3', { class: 'key' }, showKey(this.#key)),
-      make('p', { class: 'note' }, facts.join(' · ')),
-      make('div', { class: 'bar' }, this.#choice(view, isText), this.#writes ? this.#actions() : null),
-      make('pre', { tabindex: 0, 'aria-label': `The value as ${view}` }, VIEWS[view](cut)),
-      bytes.length ? null : make('p', { class: 'nothing' }, 'The value is empty.'),
-      bytes.length > cut.length && make('p', { class: 'note' }, `The first ${size(cut.length)} of it.`),
+      el('h3', { class: 'key' }, showKey(this.#key)),
+      el('p', { class: 'note' }, facts.join(' · ')),
+      el('div', { class: 'bar' }, this.#choice(view, isText), this.#writes ? this.#actions() : null),
+      el('pre', { tabindex: 0, 'aria-label': `The value as ${view}` }, VIEWS[view](visible)),
+      bytes.length ? null : el('p', { class: 'nothing' }, 'The value is empty.'),
+      bytes.length > visible.length && el('p', { class: 'note' }, `Showing the first ${formatBytes(visible.length)}.`),
     );
   }
 
@@ -122,35 +122,36 @@ export class ValuePane {
       this.#view = name;
       this.#show();
     };
-    return make('div', { class: 'choice', role: 'group', 'aria-label': 'Show as' },
-      ...Object.keys(VIEWS).map((name) => make('button', {
+    return el('div', { class: 'choice', role: 'group', 'aria-label': 'Show as' },
+      ...Object.keys(VIEWS).map((name) => el('button', {
         type: 'button', 'data-role': name, 'aria-pressed': String(name === chosen), click: () => choose(name),
         disabled: name === 'Text' && !isText,
       }, name)));
   }
 
   #actions() {
-    return make('div', { class: 'actions' },
-      make('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() }, 'Edit'),
-      make('button', { type: 'button', 'data-role': 'delete', class: 'danger', click: () => this.#ask() }, 'Delete'));
+    return el('div', { class: 'actions' },
+      el('button', { type: 'button', 'data-role': 'edit', click: () => this.#edit() }, 'Edit'),
+      el('button', { type: 'button', 'data-role': 'delete', class: 'danger', click: () => this.#confirmDelete() },
+        'Delete'));
   }
 
   #note(tone, text) {
     const note = this.#host.querySelector('[data-role="note"]');
     note.className = `notice ${tone}`;
-    say(note, text);
+    setText(note, text);
   }
 
   // -- writing -------------------------------------------------------------------------------------------------------
 
-  /** A form for a key that does not exist yet. */
+  /** Open the form for a new key. */
   create(prefix) {
     this.#key = this.#shown = null;
-    const name = make('input', { id: 'new-name', autocomplete: 'off', spellcheck: 'false', required: true });
+    const name = el('input', { id: 'new-name', autocomplete: 'off', spellcheck: 'false', required: true });
     name.value = showKey(prefix);
-    name.addEventListener('input', () => this.#withdraw());
-    const blank = { bytes: new Uint8Array(), etag: null, ends: {} };
-    this.#openForm('New key', [make('label', { for: 'new-name' }, 'Key'), name], blank, () => parseKey(name.value));
+    name.addEventListener('input', () => this.#clearConflict());
+    const blank = { bytes: new Uint8Array(), etag: null, expiry: {} };
+    this.#openForm('New key', [el('label', { for: 'new-name' }, 'Key'), name], blank, () => parseKey(name.value));
     name.focus();
   }
 
@@ -159,22 +160,22 @@ export class ValuePane {
     this.#host.querySelector('textarea').focus();
   }
 
-  #openForm(title, fields, { bytes, etag, ends }, keyOf) {
+  #openForm(title, fields, { bytes, etag, expiry }, keyOf) {
     const isText = isPlain(bytes);
-    const area = make('textarea', { id: 'edited', rows: 10, spellcheck: 'false' });
+    const area = el('textarea', { id: 'edited', rows: 10, spellcheck: 'false' });
     area.value = isText ? textOf(bytes) : toBase64(bytes);
     let sent;
-    let once;
-    let ending;
-    const save = async (over = etag, kept = ends) => {
-      const value = this.#entered(area.value, isText);
+    let idempotencyKey;
+    let expiryQuery;
+    const save = async (over = etag, kept = expiry) => {
+      const value = this.#parseInput(area.value, isText);
       const key = keyOf();
-      const asked = JSON.stringify([toBase64(key), area.value, over]);
-      if (asked !== sent) [sent, once, ending] = [asked, onceKey(), endingOf(kept)];
-      if (value && key.length) await this.#write(() => put(key, value, over, once, ending), key, key);
+      const attempt = JSON.stringify([toBase64(key), area.value, over]);
+      if (attempt !== sent) [sent, idempotencyKey, expiryQuery] = [attempt, newIdempotencyKey(), expiryParams(kept)];
+      if (value && key.length) await this.#write(() => put(key, value, over, idempotencyKey, expiryQuery), key, key);
     };
-    this.#goOn = { over: 'Save mine over it', anew: 'Save mine as a new key', isText, go: save };
-    this.#form = make('form', {
+    this.#conflictAction = { over: 'Overwrite', recreate: 'Recreate key', isText, run: save };
+    this.#form = el('form', {
       submit: (event) => {
         event.preventDefault();
         save();
@@ -184,21 +185,21 @@ export class ValuePane {
         if (event.key === 'Enter' && (event.ctrlKey || event.metaKey)) save();
       },
     },
-    make('h3', { class: 'key' }, title), ...fields,
-    make('label', { for: 'edited' }, isText ? 'Value, as text' : 'Value, as base64'), area,
+    el('h3', { class: 'key' }, title), ...fields,
+    el('label', { for: 'edited' }, isText ? 'Value, as text' : 'Value, as base64'), area,
     ...this.#outcome(''),
-    make('div', { class: 'actions' }, make('button', { type: 'submit', class: 'main', 'data-role': 'again' }, 'Save'),
-      overButton(), make('button', { type: 'button', click: () => this.#cancel() }, 'Cancel')));
+    el('div', { class: 'actions' }, el('button', { type: 'submit', class: 'main', 'data-role': 'again' }, 'Save'),
+      overwriteButton(), el('button', { type: 'button', click: () => this.#cancel() }, 'Cancel')));
     this.#host.replaceChildren(this.#form);
   }
 
-  /** The bytes that were entered, or null where they are none. */
-  #entered(text, isText) {
+  /** Return the entered bytes, or show an error and return null if the input is invalid. */
+  #parseInput(text, isText) {
     try {
       if (isText && text.isWellFormed?.() === false) throw new TypeError();
       return isText ? new TextEncoder().encode(text) : fromBase64(text);
     } catch {
-      this.#note('bad', isText ? 'That is no valid text.' : 'That is not base64.');
+      this.#note('bad', isText ? 'The value is not valid Unicode.' : 'The value is not valid base64.');
       return null;
     }
   }
@@ -210,69 +211,73 @@ export class ValuePane {
     this.#host.querySelector('[data-role="edit"]')?.focus();
   }
 
-  #ask() {
+  #confirmDelete() {
     const dialog = $('confirm');
     const { etag } = this.#shown;
-    const once = onceKey();
-    say($('confirm-text'), `Delete ${showKey(this.#key)}?`);
+    const idempotencyKey = newIdempotencyKey();
+    setText($('confirm-text'), `Delete ${showKey(this.#key)}?`);
     $('confirm-yes').onclick = () => {
       dialog.close();
-      this.#delete(etag, once);
+      this.#delete(etag, idempotencyKey);
     };
     $('confirm-no').onclick = () => dialog.close();
     dialog.showModal();
     $('confirm-no').focus();
   }
 
-  async #delete(etag, once) {
+  async #delete(etag, idempotencyKey) {
     const key = this.#key;
-    this.#goOn = { over: 'Delete it all the same', isText: true, go: (over) => this.#delete(over, onceKey()) };
-    this.#form = make('div', { class: 'form' }, make('h3', { class: 'key' }, showKey(key)), ...this.#outcome('Deleting'),
-      make('div', { class: 'actions' },
-        make('button', { type: 'button', 'data-role': 'again', click: () => this.#delete(etag, once) }, 'Try again'),
-        overButton(), make('button', { type: 'button', click: () => this.#cancel() }, 'Show the value')));
+    const run = (over) => this.#delete(over, newIdempotencyKey());
+    this.#conflictAction = { over: 'Delete anyway', isText: true, run };
+    this.#form = el('div', { class: 'form' }, el('h3', { class: 'key' }, showKey(key)), ...this.#outcome('Deleting'),
+      el('div', { class: 'actions' },
+        el('button', { type: 'button', 'data-role': 'again', click: () => this.#delete(etag, idempotencyKey) },
+          'Retry'),
+        overwriteButton(), el('button', { type: 'button', click: () => this.#cancel() }, 'Show the value')));
     this.#host.replaceChildren(this.#form);
-    await this.#write(() => remove(key, etag, once), key, null);
+    await this.#write(() => remove(key, etag, idempotencyKey), key, null);
   }
 
-  /** Where a form says what became of its write, and shows what somebody else has stored meanwhile. */
+  /** Create the elements for the result of a write and for a conflicting value. */
   #outcome(text) {
-    return [make('p', { class: 'notice', role: 'status', 'data-role': 'note' }, text),
-      make('div', { class: 'other', 'data-role': 'other' })];
+    return [el('p', { class: 'notice', role: 'status', 'data-role': 'note' }, text),
+      el('div', { class: 'other', 'data-role': 'other' })];
   }
 
-  /** Whether what somebody else has stored is shown. It stays until a write was refused: it may be about to be chosen. */
-  get #offers() {
+  /** Whether a conflict is shown. It is not updated until a write fails, because the user may be about to act on it. */
+  get #isConflictShown() {
     return !this.#form.querySelector('[data-role="over"]').hidden;
   }
 
-  /** Take back what was offered: the write is about another key. */
-  #withdraw() {
+  /** Hide the conflict, for example because the user has changed the key name. */
+  #clearConflict() {
     this.#form.querySelector('[data-role="again"]').hidden = false;
     this.#form.querySelector('[data-role="over"]').hidden = true;
     this.#form.querySelector('[data-role="other"]').replaceChildren();
   }
 
-  /** Show what the key holds by now, null for nothing, and let the write go on over that, and over nothing newer. */
-  #offer(other) {
-    this.#withdraw();
-    const { over, anew, isText, go } = this.#goOn;
+  /** Show the key's current state (null if deleted), and offer to overwrite exactly that revision. */
+  #showConflict(other) {
+    this.#clearConflict();
+    const { over, recreate, isText, run } = this.#conflictAction;
     const button = this.#form.querySelector('[data-role="over"]');
-    button.hidden = !(other ? over : anew);
-    button.onclick = () => go(other?.etag ?? null, endOf(other?.answer ?? {}));
-    say(button, (other ? over : anew) ?? '');
+    button.hidden = !(other ? over : recreate);
+    button.onclick = () => run(other?.etag ?? null, expiryOf(other?.body ?? {}));
+    setText(button, (other ? over : recreate) ?? '');
     if (!other) return;
-    const bytes = bytesOf(other.answer, 'value');
+    const bytes = bytesOf(other.body, 'value');
     const view = isText && textOf(bytes) !== null ? 'Text' : 'Base64';
-    const cut = beginning(bytes, view);
-    const what = `Revision ${whole(other.answer.revision)}, by somebody else${view === 'Text' ? '' : ', as base64'}`;
-    const part = cut.length < bytes.length ? `, the first ${size(cut.length)} of it` : '';
-    this.#form.querySelector('[data-role="other"]').append(make('p', { class: 'note' }, `${what}${part}:`),
-      make('pre', { tabindex: 0, 'aria-label': what }, VIEWS[view](cut)));
+    const visible = truncate(bytes, view);
+    const what = `Revision ${formatInt(other.body.revision)}, by another client${view === 'Text' ? '' : ', as base64'}`;
+    const part = visible.length < bytes.length ? `, first ${formatBytes(visible.length)}` : '';
+    this.#form.querySelector('[data-role="other"]').append(el('p', { class: 'note' }, `${what}${part}:`),
+      el('pre', { tabindex: 0, 'aria-label': what }, VIEWS[view](visible)));
   }
 
-  /** Somebody else was faster than a write: say so, and show with what. All at once, so that nothing moves twice. */
-  async #compare(key, text) {
+  /**
+   * Report a failed precondition together with the current value, in one update so that the layout shifts only once.
+   */
+  async #onConflict(key, text) {
     const form = this.#form;
     let other = null;
     let isKnown = true;
@@ -283,13 +288,13 @@ export class ValuePane {
     }
     if (this.#form !== form) return;
     this.#note('bad', text);
-    if (!isKnown) return;       // what was refused can be tried again
-    this.#offer(other);
+    if (!isKnown) return;       // the user can retry the write
+    this.#showConflict(other);
     form.querySelector('[data-role="again"]').hidden = true;
     (form.querySelector('pre') ?? form.querySelector('.actions button:last-child')).focus();
   }
 
-  /** Carry a write to `key` out; `written` is the key to show afterwards, null for none. */
+  /** Send a write to `key`. `written` is the key to show afterwards, or null for none. */
   async #write(send, key, written) {
     const form = this.#form;
     if (form.dataset.busy) return;
@@ -304,42 +309,42 @@ export class ValuePane {
       }
       this.#onWritten(written);
     } catch (error) {
-      if (!(error instanceof Refused)) throw error;
+      if (!(error instanceof ApiError)) throw error;
       if (this.#form !== form) return;
-      if (error.code === 'PRECONDITION_FAILED') await this.#compare(key, refusal(error));
-      else this.#note('bad', refusal(error));
+      if (error.code === 'PRECONDITION_FAILED') await this.#onConflict(key, describeFailure(error));
+      else this.#note('bad', describeFailure(error));
     } finally {
       delete form.dataset.busy;
     }
   }
 }
 
-/** What a refused write means. */
-function refusal(error) {
+/** Return the message for a failed write. */
+function describeFailure(error) {
   if (error.code === 'PRECONDITION_FAILED') {
-    const now = error.answer.revision;
-    return `Nothing was changed: ${now ? `the key is at revision ${now} by now` : 'the key does not exist any more'}.`;
+    const now = error.body.revision;
+    return `Nothing was changed: ${now ? `the key is now at revision ${now}` : 'the key no longer exists'}.`;
   }
-  if (error.isUnknown) return `${error.message} It may or may not have been done; trying again does it once.`;
+  if (error.isUnknown) return `${error.message} The write may or may not have been applied; it is safe to retry.`;
   return `Nothing was changed: ${error.message}`;
 }
 
-/** When a key ends: `at` a time of its own, or with a `lease`; never, where it has neither. */
-function endOf(answer) {
-  return { at: answer.ttl === undefined ? null : Date.now() + 1000 * answer.ttl, lease: answer.lease ?? null };
+/** Return a key's expiry: a time `at`, a `lease`, or neither if the key does not expire. */
+function expiryOf(body) {
+  return { at: body.ttl === undefined ? null : Date.now() + 1000 * body.ttl, lease: body.lease ?? null };
 }
 
-/** What a write says so that the key ends when it did before. Without it, the key would stay. */
-function endingOf({ at, lease }) {
+/** Return the query parameters that preserve a key's expiry. A put without them would clear it. */
+function expiryParams({ at, lease }) {
   if (lease) return { lease };
   return at ? { ttl: Math.max(1, Math.round(at - Date.now())) / 1000 } : {};
 }
 
-const overButton = () => make('button', { type: 'button', 'data-role': 'over', hidden: true });
+const overwriteButton = () => el('button', { type: 'button', 'data-role': 'over', hidden: true });
 
-/** As much of a value as a page shows; of a text without a letter that would be cut, which is at most three bytes. */
-function beginning(bytes, view) {
+/** Truncate a value for display. For text, drop up to three more bytes to avoid splitting a character. */
+function truncate(bytes, view) {
   const part = bytes.subarray(0, SHOWN_BYTES);
   if (view !== 'Text' || part.length === bytes.length) return part;
-  return [0, 1, 2, 3].map((less) => part.subarray(0, part.length - less)).find((cut) => textOf(cut) !== null);
+  return [0, 1, 2, 3].map((less) => part.subarray(0, part.length - less)).find((visible) => textOf(visible) !== null);
 }
