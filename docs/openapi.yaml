@@ -1,29 +1,29 @@
-# The HTTP face of a node, for tools: docs/http.md is the page for people. tests/e2e/test_openapi.py holds a running node
-# against this document, and tests/api/http/test_openapi.py its routes and codes against the code.
+# The OpenAPI description of the HTTP API; docs/http.md is the manual. tests/e2e/test_openapi.py checks a running
+# node against this document, and tests/api/http/test_openapi.py checks its routes and error codes against the source.
 openapi: 3.1.0
 info:
   title: fastkv
   summary: A replicated, strongly consistent key-value store.
   description: >-
-    Every node answers every request; a follower forwards writes to the leader. HEAD works wherever GET does. A parameter,
-    a member or a condition that is not known is refused, never ignored.
+    Every node accepts every request; a follower forwards writes to the leader. Every GET route also supports HEAD.
+    Unknown parameters, fields and conditions are rejected, never ignored.
   version: "1"
   license: {name: Apache License 2.0, identifier: Apache-2.0}
 servers:
   - url: http://localhost:8081
 tags:
-  - {name: keys, description: Values and listings}
-  - {name: cluster, description: Nodes, members and leaders}
-  - {name: node, description: Health, metrics and the log of one node}
+  - {name: keys, description: "Keys, leases, watches and transactions"}
+  - {name: cluster, description: "Nodes, members and leaders"}
+  - {name: node, description: "Health, metrics and the log of one node"}
 paths:
   /:
     get:
       tags: [node]
       operationId: root
-      summary: Service, version, node, endpoints
+      summary: Identify the service and list its endpoints
       responses:
         "200":
-          description: Which service, version and node this is, and its endpoints
+          description: The service name, version, node ID and endpoints
           content:
             application/json:
               schema:
@@ -48,23 +48,23 @@ paths:
         - $ref: "#/components/parameters/PastRevision"
         - name: after
           in: query
-          description: Wait until the key has changed behind this revision
+          description: Long poll until the key changes after this revision
           schema: {$ref: "#/components/schemas/Revision"}
         - name: wait
           in: query
-          description: With after, for how many seconds to wait; then the answer is what there is
+          description: Timeout of the long poll in seconds, after which the current value is returned. Requires after
           schema: {type: number, minimum: 0, maximum: 600, default: 30}
         - name: If-Match
           in: header
-          description: ETags, or *; 412 where none of them is the key's
+          description: ETags, or *; 412 if none matches
           schema: {$ref: "#/components/schemas/ETagCondition"}
         - name: If-None-Match
           in: header
-          description: ETags, or *; 304 where one of them is the key's
+          description: ETags, or *; 304 if one matches
           schema: {$ref: "#/components/schemas/ETagCondition"}
       responses:
         "200":
-          description: The value; its bytes where the client accepts application/octet-stream and not JSON
+          description: The value; raw bytes if the client accepts application/octet-stream and not JSON
           headers:
             ETag: {$ref: "#/components/headers/ETag"}
             X-Fastkv-Version: {$ref: "#/components/headers/Version"}
@@ -75,7 +75,7 @@ paths:
               schema: {$ref: "#/components/schemas/ReadItem"}
             application/octet-stream: {}
         "304":
-          description: The client's copy is the current one
+          description: Not modified
           headers:
             ETag: {$ref: "#/components/headers/ETag"}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -98,14 +98,14 @@ paths:
       requestBody: {$ref: "#/components/requestBodies/Value"}
       responses:
         "200":
-          description: The key had a value, which is replaced
+          description: The existing value was replaced
           headers:
             ETag: {$ref: "#/components/headers/ETag"}
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Stored"}
         "201":
-          description: The key is new
+          description: The key was created
           headers:
             ETag: {$ref: "#/components/headers/ETag"}
           content:
@@ -159,24 +159,24 @@ paths:
     post:
       tags: [keys]
       operationId: incr
-      summary: Add to a whole number that is stored as decimal text, or append to a value; one of incr and append
+      summary: Increment an integer stored as decimal text, or append to a value. Requires either incr or append
       parameters:
         - $ref: "#/components/parameters/IfRevision"
         - $ref: "#/components/parameters/IdempotencyKey"
         - name: incr
           in: query
-          description: How much to add; a key that is not there counts as 0
+          description: The amount to add; a missing key counts as 0
           schema: {type: integer, minimum: -9223372036854775808, maximum: 9223372036854775807}
         - name: append
           in: query
-          description: Append the body to the value; a key that is not there counts as empty
+          description: Append the body to the value; a missing key counts as empty
           schema: {type: boolean}
         - $ref: "#/components/parameters/Ttl"
         - $ref: "#/components/parameters/Lease"
       requestBody: {$ref: "#/components/requestBodies/Addition"}
       responses:
         "200":
-          description: The sum, which is stored, or how many bytes the value has then
+          description: The new value after incr, or the new length in bytes after append
           headers:
             ETag: {$ref: "#/components/headers/ETag"}
           content:
@@ -194,10 +194,10 @@ paths:
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "405":
-          description: The query says neither how much to add nor to append
+          description: The query does not have exactly one of incr and append
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "409":
-          description: Something else is stored, or the sum does not fit; nothing was changed
+          description: The value is not an integer, or the sum overflows; nothing was changed
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "412": {$ref: "#/components/responses/PreconditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -211,23 +211,23 @@ paths:
     get:
       tags: [keys]
       operationId: scan
-      summary: List keys, a page at a time or all as a stream of lines
+      summary: Scan keys, with pagination or as an NDJSON stream
       parameters:
-        - {name: prefix, in: query, description: Keys that begin with it, schema: {type: string}}
-        - {name: start, in: query, description: The first key, schema: {type: string}}
-        - {name: end, in: query, description: The key before which to stop, schema: {type: string}}
+        - {name: prefix, in: query, description: Only keys with this prefix, schema: {type: string}}
+        - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
+        - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
         - name: limit
           in: query
-          description: At most so many items on the page, or in the stream
+          description: The maximum number of items in the page or the stream
           schema: {type: integer, minimum: 1, maximum: 4294967295}
-        - {name: reverse, in: query, description: From the last key to the first, schema: {type: boolean}}
-        - {name: keys_only, in: query, description: Items without values, schema: {type: boolean}}
-        - {name: cursor, in: query, description: That of the page before, schema: {type: string}}
+        - {name: reverse, in: query, description: Descending key order, schema: {type: boolean}}
+        - {name: keys_only, in: query, description: Omit values, schema: {type: boolean}}
+        - {name: cursor, in: query, description: The cursor from the previous page, schema: {type: string}}
         - $ref: "#/components/parameters/Consistency"
         - $ref: "#/components/parameters/PastRevision"
       responses:
         "200":
-          description: A page of one consistent view; with Accept application/x-ndjson all items, one a line
+          description: One page of a consistent view; with Accept application/x-ndjson, all items, one per line
           content:
             application/json:
               schema:
@@ -241,20 +241,20 @@ paths:
             application/x-ndjson: {}
         "400": {$ref: "#/components/responses/BadRequest"}
         "410":
-          description: The view of the listing is gone, or the node does not keep the revision; "code" says which
+          description: The cursor has expired, or the revision has been compacted; see "code"
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "429": {$ref: "#/components/responses/Overloaded"}
         "503": {$ref: "#/components/responses/Unavailable"}
     delete:
       tags: [keys]
       operationId: delete_prefix
-      summary: Delete every key that begins with a prefix
+      summary: Delete all keys with a prefix
       parameters:
-        - {name: prefix, in: query, required: true, description: Not empty, schema: {type: string, minLength: 1}}
+        - {name: prefix, in: query, required: true, description: Must not be empty, schema: {type: string, minLength: 1}}
         - $ref: "#/components/parameters/IdempotencyKey"
       responses:
         "200":
-          description: They were deleted
+          description: The keys were deleted
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Deleted"}
@@ -265,7 +265,7 @@ paths:
         "429": {$ref: "#/components/responses/Overloaded"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504":
-          description: Some of them were deleted, and others may have been
+          description: The request failed partway; some keys were or may have been deleted
           content:
             application/json:
               schema:
@@ -277,10 +277,10 @@ paths:
     get:
       tags: [keys]
       operationId: leases
-      summary: All leases
+      summary: List leases
       responses:
         "200":
-          description: With the time that they have left
+          description: The leases and their remaining TTLs
           content:
             application/json:
               schema:
@@ -294,7 +294,7 @@ paths:
     post:
       tags: [keys]
       operationId: lease
-      summary: Grant a lease, with which keys end
+      summary: Grant a lease
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
@@ -309,7 +309,7 @@ paths:
                 ttl: {type: number, exclusiveMinimum: 0, maximum: 3162240000, description: Seconds}
       responses:
         "201":
-          description: It is granted
+          description: The lease was granted
           content: {application/json: {schema: {$ref: "#/components/schemas/LeaseTime"}}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
@@ -328,10 +328,10 @@ paths:
     get:
       tags: [keys]
       operationId: lease_show
-      summary: A lease and its keys
+      summary: Show a lease and its keys
       responses:
         "200":
-          description: What it has left, and which keys end with it
+          description: The remaining TTL and the attached keys
           content:
             application/json:
               schema:
@@ -348,12 +348,12 @@ paths:
     put:
       tags: [keys]
       operationId: lease_keep_alive
-      summary: Let a lease's time begin anew
+      summary: Keep a lease alive
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       responses:
         "200":
-          description: It has all its time again
+          description: The TTL was reset
           content: {application/json: {schema: {$ref: "#/components/schemas/LeaseTime"}}}
         "400": {$ref: "#/components/responses/BadRequest"}
         "403": {$ref: "#/components/responses/CrossOrigin"}
@@ -367,12 +367,12 @@ paths:
     delete:
       tags: [keys]
       operationId: lease_revoke
-      summary: End a lease, and delete its keys
+      summary: Revoke a lease and delete its keys
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       responses:
         "200":
-          description: It has ended, and its keys with it, at this revision
+          description: The lease was revoked and its keys were deleted at this revision
           content:
             application/json:
               schema:
@@ -395,28 +395,28 @@ paths:
     get:
       tags: [keys]
       operationId: watch
-      summary: Hear of changes as they happen
+      summary: Watch for changes
       parameters:
-        - {name: prefix, in: query, description: Of keys that begin with it, schema: {type: string}}
-        - {name: key, in: query, description: Of a single key; not with prefix, schema: {type: string, maxLength: 511}}
-        - {name: start, in: query, description: Of keys from this one on, schema: {type: string}}
-        - {name: end, in: query, description: Of keys before this one, schema: {type: string}}
+        - {name: prefix, in: query, description: Watch keys with this prefix, schema: {type: string}}
+        - {name: key, in: query, description: Watch a single key; excludes prefix, schema: {type: string, maxLength: 511}}
+        - {name: start, in: query, description: Start of the range (inclusive), schema: {type: string}}
+        - {name: end, in: query, description: End of the range (exclusive), schema: {type: string}}
         - name: from
           in: query
-          description: Begin with this revision's changes; without it, now
+          description: The first revision to report; by default, only new changes
           schema: {$ref: "#/components/schemas/Revision"}
         - {name: prev, in: query, description: Include the previous record in each change, schema: {type: boolean}}
         - {name: former, in: query, description: An alias of prev, schema: {type: boolean}}
-        - {name: keys_only, in: query, description: Tell no values, schema: {type: boolean}}
+        - {name: keys_only, in: query, description: Omit values, schema: {type: boolean}}
         - name: Last-Event-ID
           in: header
-          description: The id of the last event that was heard; the watch goes on behind it, whatever from says
+          description: The id of the last event received; the watch resumes after it. Overrides from
           schema: {$ref: "#/components/schemas/Revision"}
       responses:
         "200":
           description: >-
-            Server-sent events without an end; with Accept application/x-ndjson a JSON document a line. With Accept
-            text/event-stream, a 429 or 503 arrives as an event called end, so that an EventSource reconnects
+            An endless stream of server-sent events, or NDJSON with Accept application/x-ndjson. With Accept
+            text/event-stream, a 429 or 503 arrives as an event named "end", so that an EventSource reconnects
           content:
             text/event-stream: {}
             application/x-ndjson: {}
@@ -428,7 +428,7 @@ paths:
     post:
       tags: [keys]
       operationId: txn
-      summary: Do all of it at one revision, or nothing
+      summary: Execute a transaction atomically
       parameters:
         - $ref: "#/components/parameters/IdempotencyKey"
       requestBody:
@@ -438,7 +438,7 @@ paths:
             schema: {$ref: "#/components/schemas/Transaction"}
       responses:
         "200":
-          description: Whether all that was required was so, and what came of each step that was done
+          description: Whether all conditions held, and the result of each executed step
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Outcome"}
@@ -446,7 +446,7 @@ paths:
         "403": {$ref: "#/components/responses/CrossOrigin"}
         "404": {$ref: "#/components/responses/LeaseNotFound"}
         "409":
-          description: A step would add to what is no number, or the sum does not fit; nothing was changed
+          description: An incr step found a value that is not an integer, or overflowed; nothing was changed
           content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
         "410": {$ref: "#/components/responses/AnswerLost"}
         "413": {$ref: "#/components/responses/TooLarge"}
@@ -460,10 +460,10 @@ paths:
     get:
       tags: [cluster]
       operationId: cluster_status
-      summary: Every node, its role and its term
+      summary: Show the role and term of every node
       responses:
         "200":
-          description: As this node knows it
+          description: The cluster status as seen by this node
           content:
             application/json:
               schema:
@@ -473,18 +473,18 @@ paths:
                   cluster_size: {type: integer, minimum: 0}
                   is_leader: {type: boolean}
                   local_node_id: {$ref: "#/components/schemas/NodeId"}
-                  protocol_version: {type: integer, minimum: 1, description: What the cluster speaks}
+                  protocol_version: {type: integer, minimum: 1, description: The cluster's protocol version}
                   nodes: {$ref: "#/components/schemas/Nodes"}
-                  timestamp: {type: integer, description: Seconds since 1970}
+                  timestamp: {type: integer, description: Unix time in seconds}
         "400": {$ref: "#/components/responses/BadRequest"}
   /cluster/leader:
     get:
       tags: [cluster]
       operationId: cluster_leader
-      summary: The leader
+      summary: Show the leader
       responses:
         "200":
-          description: The node that leads
+          description: The current leader
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Node"}
@@ -493,9 +493,9 @@ paths:
     post:
       tags: [cluster]
       operationId: transfer
-      summary: Hand leadership over
+      summary: Transfer leadership
       requestBody:
-        description: To whom; without a body, or an empty text, to whoever can take it best
+        description: The target node; if the body is absent or "to" is empty, the best candidate
         content:
           application/json:
             schema:
@@ -505,7 +505,7 @@ paths:
                 to: {type: string}
       responses:
         "200":
-          description: Another node leads
+          description: Leadership was transferred
           content:
             application/json:
               schema:
@@ -524,10 +524,10 @@ paths:
     get:
       tags: [cluster]
       operationId: access
-      summary: Who may do what, without secrets
+      summary: List users, roles and tokens, without secrets
       responses:
         "200":
-          description: Users, roles and tokens, by their names
+          description: Users, roles and tokens by name
           content:
             application/json:
               schema:
@@ -556,14 +556,14 @@ paths:
                     set: {type: string, enum: [user]}
                     name: {$ref: "#/components/schemas/Name"}
                     roles: {type: array, items: {$ref: "#/components/schemas/Name"}}
-                    password: {type: string, description: Only its hash is kept}
+                    password: {type: string, description: Only a hash is stored}
                 - type: object
                   required: [set, name]
                   additionalProperties: false
                   properties:
                     set: {type: string, enum: [role]}
                     name: {$ref: "#/components/schemas/Name"}
-                    read: {type: array, items: {type: string}, description: "Keys, or with a star all that begin so"}
+                    read: {type: array, items: {type: string}, description: "Keys; a trailing * matches a prefix"}
                     write: {type: array, items: {type: string}}
                     rights: {type: array, items: {type: string, enum: [status, log, backup, members, users]}}
                 - type: object
@@ -573,8 +573,8 @@ paths:
                     set: {type: string, enum: [token]}
                     name: {$ref: "#/components/schemas/Name"}
                     user: {$ref: "#/components/schemas/Name"}
-                    sha256: {type: string, pattern: "^[0-9a-f]{64}$", description: Of the token's secret}
-                    ends_ms: {type: integer, minimum: 0, description: "Milliseconds since 1970; 0: never"}
+                    sha256: {type: string, pattern: "^[0-9a-f]{64}$", description: Hash of the token's secret}
+                    ends_ms: {type: integer, minimum: 0, description: "Expiry as Unix time in ms; 0: never"}
                     note: {type: string}
                 - type: object
                   required: [remove, name]
@@ -593,10 +593,10 @@ paths:
     get:
       tags: [cluster]
       operationId: cluster_nodes
-      summary: The nodes
+      summary: List nodes
       responses:
         "200":
-          description: The nodes of /cluster/status alone
+          description: Only the nodes of /cluster/status
           content:
             application/json:
               schema:
@@ -610,7 +610,7 @@ paths:
     get:
       tags: [cluster]
       operationId: members
-      summary: Who belongs to the cluster, and as what
+      summary: List members and their roles
       responses:
         "200": {$ref: "#/components/responses/Members"}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -618,7 +618,7 @@ paths:
     post:
       tags: [cluster]
       operationId: member_add
-      summary: Add a member, which begins as a learner
+      summary: Add a member, initially as a learner
       requestBody:
         required: true
         content:
@@ -631,8 +631,8 @@ paths:
                 id: {$ref: "#/components/schemas/NodeId"}
                 raft: {$ref: "#/components/schemas/HostPort"}
                 http: {$ref: "#/components/schemas/OptionalHostPort"}
-                vote: {type: boolean, default: true, description: Whether it is to vote once it has caught up}
-                replaces: {type: string, description: A voter that leaves when this one begins to vote}
+                vote: {type: boolean, default: true, description: Promote the member once it has caught up}
+                replaces: {type: string, description: A voter to remove when the new member is promoted}
       responses:
         "200": {$ref: "#/components/responses/Members"}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -646,13 +646,13 @@ paths:
     put:
       tags: [cluster]
       operationId: member_update
-      summary: A member has moved to another address
+      summary: Update a member's address
       requestBody:
         required: true
         content:
           application/json:
             schema:
-              description: One of the two, or both; empty stands for the address that it has
+              description: One or both addresses; an empty string keeps the current address
               anyOf:
                 - type: object
                   required: [raft]
@@ -690,7 +690,7 @@ paths:
     post:
       tags: [cluster]
       operationId: member_promote
-      summary: Let a learner vote
+      summary: Promote a learner to voter
       responses:
         "200": {$ref: "#/components/responses/Members"}
         "400": {$ref: "#/components/responses/BadRequest"}
@@ -702,10 +702,10 @@ paths:
     get:
       tags: [cluster]
       operationId: cluster_overview
-      summary: The whole cluster as this node knows it, for people
+      summary: Show a cluster overview, as seen by this node
       responses:
         "200":
-          description: What the console shows, with each member's latest report
+          description: The console's data, with each member's latest report
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Overview"}
@@ -714,10 +714,10 @@ paths:
     get:
       tags: [node]
       operationId: console
-      summary: A page for people
+      summary: Open the web console
       responses:
         "200":
-          description: The page; its files are below /console/
+          description: The HTML page; its static files are under /console/
           content:
             text/html:
               schema: {type: string}
@@ -729,7 +729,7 @@ paths:
     get:
       tags: [node]
       operationId: log
-      summary: Entries of this node's own log
+      summary: List entries of this node's log
       parameters:
         - name: first
           in: query
@@ -737,11 +737,11 @@ paths:
           schema: {type: integer, minimum: 0, maximum: 18446744073709551615}
         - name: limit
           in: query
-          description: At most so many entries
+          description: The maximum number of entries
           schema: {type: integer, minimum: 1, maximum: 1000, default: 20}
       responses:
         "200":
-          description: Entries, and how far the log goes
+          description: The entries and the log's indexes
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Log"}
@@ -750,10 +750,10 @@ paths:
     get:
       tags: [node]
       operationId: health
-      summary: Whether this node can serve, and how it is
+      summary: Show this node's health report
       responses:
         "200":
-          description: The node can serve
+          description: The node can serve requests
           content:
             application/json:
               schema: {$ref: "#/components/schemas/Health"}
@@ -763,10 +763,10 @@ paths:
     get:
       tags: [node]
       operationId: livez
-      summary: Whether the process works
+      summary: Liveness probe
       responses:
         "200":
-          description: It works
+          description: The process is alive
           content:
             application/json:
               schema:
@@ -779,10 +779,10 @@ paths:
     get:
       tags: [node]
       operationId: readyz
-      summary: Whether the node can serve requests
+      summary: Readiness probe
       responses:
         "200":
-          description: The node can serve
+          description: The node can serve requests
           content:
             application/json:
               schema:
@@ -797,10 +797,10 @@ paths:
     get:
       tags: [node]
       operationId: metrics
-      summary: Metrics in Prometheus' text format
+      summary: Export metrics in the Prometheus text format
       responses:
         "200":
-          description: docs/metrics.md says what each means
+          description: The metrics, which docs/metrics.md describes
           content:
             text/plain:
               schema: {type: string}
@@ -811,7 +811,7 @@ components:
       name: key
       in: path
       required: true
-      description: 1 to 511 bytes, any bytes, percent-encoded; "/" and ":" may stand as they are
+      description: 1 to 511 arbitrary bytes, percent-encoded; "/" and ":" need no encoding
       schema: {type: string, minLength: 1, maxLength: 511}
     MemberId:
       name: id
@@ -821,53 +821,53 @@ components:
     Consistency:
       name: consistency
       in: query
-      description: How fresh the answer has to be
+      description: The consistency level of the read
       schema: {enum: [linearizable, lease, stale], default: linearizable}
     PastRevision:
       name: revision
       in: query
-      description: The revision of the cluster to look back to; only with linearizable reads
+      description: Read at this past revision; requires linearizable consistency
       schema: {$ref: "#/components/schemas/Revision"}
     IfRevision:
       name: if_revision
       in: query
       description: >-
-        Only where the key's mod revision is this one; 0: where the key does not exist. If-Match: "N" and
-        If-None-Match: * say the same, and at most one of the three may be given.
+        Write only if the key's mod revision equals this value; 0 requires that the key does not exist. If-Match: "N"
+        and If-None-Match: * are equivalent. At most one of the three is allowed.
       schema: {type: integer, minimum: 0, maximum: 18446744073709551615}
     Prev:
       name: prev
       in: query
-      description: Have the answer tell what was there before
+      description: Return the previous value
       schema: {type: boolean, default: false}
     Ttl:
       name: ttl
       in: query
-      description: After how many seconds the key ends; at most one of ttl and lease may be given
+      description: Seconds until the key expires; cannot be combined with lease
       schema: {type: number, exclusiveMinimum: 0, maximum: 3162240000}
     Lease:
       name: lease
       in: query
-      description: The lease with which the key ends
+      description: The lease to attach the key to
       schema: {type: integer, minimum: 1, maximum: 9223372036854775807}
     IdempotencyKey:
       name: Idempotency-Key
       in: header
-      description: A text that no other write uses; with it a write may be sent again, and is done once
+      description: A unique string for this write; retries with the same string are applied once
       schema: {type: string, pattern: "^[!-~]{1,256}$"}
   requestBodies:
     Value:
       required: true
       description: >-
-        The content type alone decides: JSON with exactly one member, or, for any other type but a form, the raw body as
-        the value
+        The content type determines the format: JSON with exactly one field or, for any other type except a multipart
+        form, the raw value
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Given"}
         application/octet-stream:
           schema: {type: string, minLength: 1}
     Addition:
-      description: What to append, read as the body of a PUT is
+      description: The data to append, in the same format as the body of a PUT
       content:
         application/json:
           schema: {$ref: "#/components/schemas/Given"}
@@ -878,35 +878,35 @@ components:
       description: The key's mod revision in quotes
       schema: {type: string, pattern: '^"[0-9]+"$'}
     Version:
-      description: How often the key was written since it was created; with a raw value
+      description: The number of writes since the key was created; sent with a raw value
       schema: {type: integer}
     AppliedIndex:
-      description: "With consistency=stale: the last entry of the log that the node has applied"
+      description: "With consistency=stale: the index of the last log entry that the node has applied"
       schema: {type: integer}
     AgeMs:
-      description: "With consistency=stale: milliseconds since the node last heard from a leader"
+      description: "With consistency=stale: milliseconds since the node's last contact with a leader"
       schema: {type: integer}
     RetryAfter:
-      description: Seconds after which to try again
+      description: Seconds to wait before retrying
       schema: {type: integer}
   responses:
     BadRequest:
-      description: A bad key, parameter, condition or body
+      description: Invalid key, parameter, condition or body
       content: {application/json: {schema: {$ref: "#/components/schemas/BadRequest"}}}
     Denied:
-      description: Whoever asks may not do that, or a page of another site asks for it; nothing was done
+      description: Permission denied, or a cross-origin request; nothing was done
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     CrossOrigin:
-      description: A browser says that a page of another site asks for this; nothing was done
+      description: A cross-origin request from a browser was rejected; nothing was done
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     KeyNotFound:
-      description: There is no such key
+      description: Key not found
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     LeaseNotFound:
-      description: There is no such lease; nothing was changed
+      description: Lease not found; nothing was changed
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     PreconditionFailed:
-      description: The key is at another revision; nothing was changed
+      description: The key's revision does not match the condition; nothing was changed
       content:
         application/json:
           schema:
@@ -917,42 +917,42 @@ components:
                 properties:
                   revision: {$ref: "#/components/schemas/Revision"}
     AnswerLost:
-      description: The write was done before, and what was there then is not kept
+      description: The write was already applied, and its result is no longer available
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Compacted:
-      description: The node does not keep what was at that revision; "revision" is the oldest one that it keeps
+      description: The revision has been compacted; "revision" is the oldest available one
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     TooLarge:
-      description: The key, the value, the body, or what is asked for at once is over its limit
+      description: The key, the value, the body or the size of the operation exceeds its limit
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     UnsupportedMediaType:
-      description: A content coding or charset that is not supported
+      description: Unsupported content encoding, media type or charset
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     IdempotencyKeyReused:
-      description: That Idempotency-Key came with another write before; nothing was changed
+      description: The Idempotency-Key was already used for a different write; nothing was changed
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     ChangeRefused:
-      description: Not possible now, and nothing has changed; the text says why
+      description: The change was rejected and nothing was changed; the message gives the reason
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Overloaded:
-      description: More work than may wait; nothing was done
+      description: The node is overloaded or a limit was exceeded; nothing was done
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Unsupported:
-      description: Not every member of the cluster speaks the version of the protocol that this needs; nothing was done
+      description: Not all members support the protocol version that this request requires; nothing was done
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Unavailable:
-      description: No leader in time, no answer to a read in time, or a node that must not serve; nothing was done
+      description: There is no leader, a read timed out, or the node cannot serve requests; nothing was done
       headers: {Retry-After: {$ref: "#/components/headers/RetryAfter"}}
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     OutcomeUnknown:
-      description: The write may or may not have been done; read before trying again
+      description: The write may or may not have been applied; read the key before retrying
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     NoSpace:
-      description: The disk is full; nothing was written, reads go on
+      description: The disk is full; nothing was written, and reads still work
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     CheckFailed:
-      description: A check fails; "failed" names it
+      description: A health check failed; "failed" lists the failed checks
       content: {application/json: {schema: {$ref: "#/components/schemas/Error"}}}
     Members:
       description: The members of the cluster
@@ -975,7 +975,7 @@ components:
       type: object
       required: [error, code]
       properties:
-        error: {type: string, description: For a person; it may change}
+        error: {type: string, description: Human-readable message; may change}
         code: {type: string, pattern: "^[A-Z_]+$", description: Stable; docs/failures.md lists them}
     BadRequest:
       allOf:
@@ -1008,7 +1008,7 @@ components:
       description: host:port, or [address]:port
       pattern: "^([0-9]{0,63}[A-Za-z._-][A-Za-z0-9._-]{0,189}|\\[(([0-9a-fA-F]{1,4}:){7}[0-9a-fA-F]{1,4}|([0-9a-fA-F]{1,4}:){1,7}:|([0-9a-fA-F]{1,4}:){1,6}:[0-9a-fA-F]{1,4}|([0-9a-fA-F]{1,4}:){1,5}(:[0-9a-fA-F]{1,4}){1,2}|([0-9a-fA-F]{1,4}:){1,4}(:[0-9a-fA-F]{1,4}){1,3}|([0-9a-fA-F]{1,4}:){1,3}(:[0-9a-fA-F]{1,4}){1,4}|([0-9a-fA-F]{1,4}:){1,2}(:[0-9a-fA-F]{1,4}){1,5}|[0-9a-fA-F]{1,4}:(:[0-9a-fA-F]{1,4}){1,6}|:((:[0-9a-fA-F]{1,4}){1,7}|:))\\]):([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])$"
     OptionalHostPort:
-      description: As HostPort, or empty where it is not known
+      description: A HostPort, or empty if unknown
       anyOf:
         - $ref: "#/components/schemas/HostPort"
         - {type: string, maxLength: 0}
@@ -1017,7 +1017,7 @@ components:
       pattern: '^(\*|"[0-9]{1,20}"(, "[0-9]{1,20}")*)$'
     Key:
       type: object
-      description: key, or key_base64 where it is not UTF-8
+      description: key, or key_base64 if the key is not valid UTF-8
       oneOf:
         - {required: [key]}
         - {required: [key_base64]}
@@ -1026,7 +1026,7 @@ components:
         key_base64: {$ref: "#/components/schemas/Base64"}
     Value:
       type: object
-      description: value, or value_base64 where it is not UTF-8
+      description: value, or value_base64 if the value is not valid UTF-8
       oneOf:
         - {required: [value]}
         - {required: [value_base64]}
@@ -1039,8 +1039,8 @@ components:
       properties:
         revision: {$ref: "#/components/schemas/Revision"}
         version: {type: integer, minimum: 1}
-        ttl: {type: number, minimum: 0, description: The seconds after which the key ends}
-        lease: {type: integer, minimum: 1, description: The lease with which it ends}
+        ttl: {type: number, minimum: 0, description: Seconds until the key expires}
+        lease: {type: integer, minimum: 1, description: The lease that the key is attached to}
     ReadItem:
       allOf:
         - $ref: "#/components/schemas/Key"
@@ -1055,7 +1055,7 @@ components:
         - $ref: "#/components/schemas/Key"
         - $ref: "#/components/schemas/Numbers"
         - type: object
-          description: value, or value_base64, unless keys_only was asked for
+          description: value or value_base64, unless keys_only is set
           properties:
             value: {type: string}
             value_base64: {$ref: "#/components/schemas/Base64"}
@@ -1064,25 +1064,25 @@ components:
       required: [lease, ttl]
       properties:
         lease: {type: integer, minimum: 1}
-        ttl: {type: number, minimum: 0, description: The seconds after which it ends}
+        ttl: {type: number, minimum: 0, description: Seconds until the lease expires}
     Lease:
       allOf:
         - $ref: "#/components/schemas/LeaseTime"
         - type: object
           required: [granted_ttl, key_count]
           properties:
-            granted_ttl: {type: number, description: How long it lasts from each time it is kept alive}
+            granted_ttl: {type: number, description: The TTL in seconds that each keep-alive restores}
             key_count: {type: integer, minimum: 0}
     Transaction:
       type: object
-      description: What is required, what is done if all of it is so, and what if not
+      description: Conditions, the steps to execute if all of them hold, and the steps to execute otherwise
       additionalProperties: false
       properties:
         if: {type: array, items: {$ref: "#/components/schemas/Requirement"}}
         then: {type: array, items: {$ref: "#/components/schemas/Step"}}
         else: {type: array, items: {$ref: "#/components/schemas/Step"}}
     Requirement:
-      description: Of a key, or of each key with a prefix, one of exists, value, revision, create_revision, version, lease
+      description: Compares one of exists, value, revision, create_revision, version and lease, for a key or a prefix
       allOf:
         - $ref: "#/components/schemas/KeyOrPrefix"
         - type: object
@@ -1097,7 +1097,7 @@ components:
             op: {enum: ["=", "!=", "<", ">"], default: "="}
     Step:
       type: object
-      description: One of these; where only a key is needed, it may stand in the place of the object
+      description: Exactly one operation. If it needs only a key, a string may replace the object
       minProperties: 1
       maxProperties: 1
       additionalProperties: false
@@ -1110,7 +1110,7 @@ components:
             - $ref: "#/components/schemas/Ending"
             - type: object
               properties:
-                prev: {type: boolean, description: Have the result tell what was there before}
+                prev: {type: boolean, description: Return the previous value}
         delete:
           allOf:
             - $ref: "#/components/schemas/KeyOrPrefix"
@@ -1153,7 +1153,7 @@ components:
         prefix_base64: {$ref: "#/components/schemas/Base64"}
     Ending:
       type: object
-      description: When the key ends; at most one of the two
+      description: The key's expiry; at most one of ttl and lease
       properties:
         ttl:
           oneOf:
@@ -1173,7 +1173,7 @@ components:
       properties:
         deleted: {type: integer, minimum: 0}
         revision: {$ref: "#/components/schemas/Revision"}
-        in_parts: {const: true, description: There were too many to delete them at one revision}
+        in_parts: {const: true, description: There were too many keys to delete atomically}
     Stored:
       allOf:
         - $ref: "#/components/schemas/Key"
@@ -1185,7 +1185,7 @@ components:
             revision: {$ref: "#/components/schemas/Revision"}
             prev: {$ref: "#/components/schemas/Former"}
     Former:
-      description: What was there before; null for a new key
+      description: The previous record; null for a new key
       oneOf:
         - type: "null"
         - allOf:
@@ -1201,8 +1201,8 @@ components:
         is_leader: {type: boolean}
         state: {enum: [Leader, Follower, Candidate, Learner, Unknown]}
         term: {type: integer, minimum: 0}
-        release: {type: [string, "null"], description: Null from a node not heard from, or of a release before 0.2}
-        protocol_version: {type: [integer, "null"], minimum: 1, description: The newest that the node speaks}
+        release: {type: [string, "null"], description: Null if the node is unreachable or older than 0.2}
+        protocol_version: {type: [integer, "null"], minimum: 1, description: The newest version that the node supports}
     Nodes:
       type: object
       additionalProperties: {$ref: "#/components/schemas/Node"}
@@ -1245,7 +1245,7 @@ components:
         keys: {type: integer, minimum: 0}
         log_bytes: {type: integer, minimum: 0}
         engine: {enum: [lmdb, postgres]}
-        certificate_days_left: {type: number, description: "With TLS: until the first of its certificates ends."}
+        certificate_days_left: {type: number, description: "With TLS: days until the earliest certificate expiry"}
         problems: {type: array, items: {type: string}}
         snapshot:
           type: [object, "null"]
@@ -1293,7 +1293,7 @@ components:
         connections: {type: object, additionalProperties: {type: integer}}
     Moment:
       type: integer
-      description: Milliseconds since 1970, by the clock of the node that answers
+      description: Unix time in milliseconds, on the responding node's clock
     Log:
       type: object
       required: [node, term, first_index, last_index, durable_index, commit_index, applied_index, entries]

@@ -267,8 +267,8 @@ class StorageSettings:
     )
     checkpoint_wal_bytes: int = integer(
         256 * MIB, "bytes", 1 * MIB, 64 * GIB,
-        "A checkpoint starts when a restart would replay this much log, or the memtable's size limit if that is "
-        "larger.",
+        "A checkpoint starts when a restart would replay this much log. For a store with several million keys, the "
+        "threshold is at least that of the memtable.",
     )
     lmdb_map_bytes: int = integer(
         64 * GIB, "bytes", 16 * MIB, 16_384 * GIB,
