@@ -1,1 +1,1 @@
-"""The ways to speak with a node from outside: HTTP, and the binary protocol on the raw-TCP port."""
+"""The client-facing protocols: the binary protocol, HTTP and the Redis protocol (RESP)."""

@@ -1,1 +1,1 @@
-"""A node on a real machine: the event loop, sockets, threads, HTTP and metrics. `runtime.run` runs it."""
+"""The server process: event loop, sockets, threads and metrics around a node. The entry point is `runtime.run`."""

@@ -1,7 +1,7 @@
 """Builds a node from its configuration and its data directory.
 
-It opens log, store and state machine, and connects them to consensus and the node. Sockets and the event loop come from
-`runtime`.
+It opens the log, the store and the state machine, and connects them to Raft and the node. `runtime` provides the
+sockets and the event loop.
 """
 
 from __future__ import annotations
@@ -35,39 +35,40 @@ from fastkv.storage.write_back import Throttle
 log = logging.getLogger(__name__)
 
 TICKS_PER_HEARTBEAT = 5
-"""A tick is a fifth of a heartbeat: fine enough to spread election timeouts."""
+"""Five ticks per heartbeat are fine-grained enough to randomize election timeouts."""
 IDLE_MS = 500
-"""A node that has nothing to do looks after itself so often."""
+"""The interval at which an idle node runs its maintenance."""
 MEMTABLE_SHARE, CACHE_SHARE = 20, 8
-"""A part so large of the memory may go to each memtable, and to the cache."""
+"""Each memtable may use 1/20 of the memory, and the cache 1/8."""
 
 MAX_DISK_LAG_MS = 750
-"""How long a leader's disk may lack entries that the others have, or two election timeouts if those are longer. Then
-the node hands leadership over. So with a disk that does not answer at all it leads for less than a second, the handover
-included."""
+"""How long a leader's disk may lag behind its followers before it transfers leadership.
+
+Two election timeouts apply instead if they are longer. By default, a leader whose disk hangs is replaced in less than a
+second, including the transfer.
+"""
 
 WATCH_PROGRESS_MS = 5000
-"""How often watchers for whom there is nothing are told so."""
+"""The interval of progress notifications to idle watchers."""
 
 CLOCK_DRIFT = 0.1
-"""By which fraction the speeds of two nodes' clocks may differ with leader leases still safe; real ones: 0.0001."""
+"""The relative clock drift between nodes up to which leader leases are safe. Real clocks drift by about 0.0001."""
 
 
 def tick_s(config: NodeConfig) -> float:
-    """How long a tick is, in seconds."""
+    """Return the length of a tick in seconds."""
     return config.raft.heartbeat_timeout_ms / 1000 / TICKS_PER_HEARTBEAT
 
 
 boot_time_ns = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
-"""The clock of leader leases: nanoseconds since the machine was started, suspended or not.
+"""The clock for leader leases: nanoseconds since boot, including time spent suspended.
 
-`time.monotonic` stands still while a machine is suspended, so a leader that wakes up would believe in a lease that has
-run out.
+`time.monotonic` stops while a machine is suspended, so a resumed leader would trust a lease that has expired.
 """
 
 
 class NodeBuilder:
-    """One node's parts. `post_to_loop(callback, *arguments)` brings a call onto the loop from another thread."""
+    """Opens a node's components. `post_to_loop(callback, *arguments)` runs a thread's callback on the event loop."""
 
     def __init__(
         self,
@@ -83,7 +84,8 @@ class NodeBuilder:
         storage, limits = config.storage, config.limits
         pending = pending_install(directory.store_path, storage.verify_bytes)
         if pending is not None:
-            # A crash has interrupted the installation of a snapshot. The log restarts behind it first, then the store.
+            # A crash interrupted a snapshot installation. First restart the log after the snapshot, then replace the
+            # store.
             log.info("completing the interrupted installation of a snapshot at index %d", pending[0])
             self._open_log(pending[0], lambda: storage.checkpoint_wal_bytes, restart_at=pending).close()
         copy = postgres.create_mirror(config, directory.disk) if storage.engine == "postgres" else None
@@ -160,7 +162,7 @@ class NodeBuilder:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether this node has never had a term, an entry or a state."""
+        """Whether this node has never had a term, a log entry or applied state."""
         recovered = self.log.recovered
         return recovered.hard_state.term == 0 and recovered.last_index == 0 and self.machine.applied_index == 0
 
@@ -195,18 +197,18 @@ class NodeBuilder:
 
     @property
     def _leader_lease_ns(self) -> int:
-        """How long a leader lease lasts: the shortest time in which a follower can count an election timeout.
+        """The duration of a leader lease: the shortest time in which a follower can reach its election timeout.
 
         A follower may count a tick just as the heartbeat arrives. After a pause, it counts up to a heartbeat's worth of
-        ticks at once. And its clock may run faster than ours.
+        ticks in one step. Its clock may also run faster than the leader's.
         """
         counted = max(0, self._election_ticks - TICKS_PER_HEARTBEAT - 1)
         return int(counted * self._tick_s * 1e9 * (1 - CLOCK_DRIFT))
 
     def _initial_members(self) -> Membership:
-        """The founders of the cluster: the members in the configuration, until the log names others."""
+        """Return the members from the configuration, which apply until the log contains a membership."""
         if self._config.cluster.join or self._directory.joins:
-            return Membership()         # the cluster exists already, and will tell who belongs to it
+            return Membership()         # the existing cluster will send its membership
         return initial_membership(self._config.cluster)
 
     # -- the node ------------------------------------------------------------------------------------------------------
@@ -221,7 +223,7 @@ class NodeBuilder:
         on_removed: Callable[[str], None],
         report: Callable[[], dict[str, Any]],
     ) -> Node:
-        """The node, over a transport; see `Node` for the callbacks."""
+        """Create the node on a transport. See `Node` for the callbacks."""
         limits = self._config.limits
         raft = self._raft()
         check_version_supported(raft.membership, self._config.cluster.protocol_version, str(self._config.data_dir))

@@ -1,4 +1,4 @@
-"""Reads the certificates that the configuration names."""
+"""Loads the TLS certificates named in the configuration."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from fastkv.net.tls import NodeTls
 
 
 def load_tls(config: NodeConfig) -> NodeTls | None:
-    """None where there is no TLS. ConfigError where a file cannot be used."""
+    """Return the node's TLS contexts, or None if TLS is off. Raise ConfigError if a file is unusable."""
     tls = config.tls
     if not tls.enabled:
         return None

@@ -1,22 +1,22 @@
-"""Whether processors are scarce: the kernel counts how long the event loop was ready to run, and had none."""
+"""Detects CPU contention from the time that the event loop's thread spent waiting in the kernel's run queue."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 CONTENTION_THRESHOLD = 0.03
-"""Of the time: a loop that waits for more has too few."""
+"""The fraction of time spent waiting for a CPU above which the CPUs count as contended."""
 
 
 class CpuPressure:
-    """The processors, as the calling thread gets them. Never scarce if the kernel does not count."""
+    """Measures contention for the calling thread. Reports none if the kernel has no scheduler statistics."""
 
     def __init__(self, counters: Path = Path("/proc/thread-self/schedstat")) -> None:
         self._counters = counters
         self._sampled_s = self._waited_s = 0.0
 
     def was_contended(self, now_s: float) -> bool:
-        """Whether they have been since the last call."""
+        """Return whether the CPUs were contended since the last call."""
         try:
             with self._counters.open("rb", buffering=0) as counters:
                 waited_s = int(counters.read(100).split()[1]) / 1e9

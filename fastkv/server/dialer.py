@@ -1,8 +1,9 @@
-"""How a node reaches a peer: it tries every address that may lead there, and takes the first that accepts a HELLO.
+"""Connects to a peer by trying all its candidate addresses and using the first that accepts a HELLO.
 
-A peer may be where the log has it, where it was met, and where the configuration says; each may be a name with several
-addresses. Some of these may be silent, or somebody else's by now. The TCP handshakes are raced (`net.race`), the HELLOs
-are not: of one node only the newest link counts, so a second HELLO to the same peer would end the first one's link.
+The candidates are the address in the log, the address at which the peer was last seen, and the configured address. Each
+may be a name with several IP addresses, and some may be unresponsive or belong to another node by now. TCP handshakes
+run concurrently (`net.happy_eyeballs`), but HELLOs do not: a peer keeps only the newest link from a node, so a second
+HELLO would close the first link.
 """
 
 from __future__ import annotations
@@ -20,34 +21,34 @@ from fastkv.net.resolver import Resolver
 from fastkv.net.tls import NodeTls
 
 TIMEOUT_S = 2.0
-"""For the name server, for a handshake, and for the answer to a HELLO, each."""
+"""The timeout for each step: DNS lookup, handshake, and HELLO response."""
 
 
 class Link(Protocol):
-    """The protocol of a connection to a peer, which says HELLO by itself."""
+    """The asyncio protocol of a peer connection, which sends its own HELLO."""
 
     answered: asyncio.Future[bool]
-    """Done when the peer has accepted the HELLO (True), or never will."""
+    """Resolves to True when the peer accepts the HELLO, or to False when it never will."""
 
     def abort(self) -> None:
-        """Drop the connection at once."""
+        """Close the connection immediately."""
 
 
 L = TypeVar("L", bound=Link)
 
 
 class Dialer:
-    """Opens links for one owner, encrypted where there is `encryption`."""
+    """Opens peer links, with TLS if `encryption` is given."""
 
     def __init__(self, names: Resolver | None = None, encryption: NodeTls | None = None) -> None:
         self._names = names or Resolver()
         self._encryption = encryption
 
     async def connect(self, addresses: Sequence[str], factory: Callable[[str], L]) -> L:
-        """Connect to the first of these addresses that accepts a HELLO; early ones of the list begin first.
+        """Return a link to the first address that accepts a HELLO. Attempts start in list order.
 
-        `factory(address)` makes the link to an address. If somebody answers but nobody accepts, this returns the last link
-        that was refused: it has ended, and knows why. OSError if nobody answers.
+        `factory(address)` creates the link. If connections succeed but no HELLO is accepted, return the last rejected
+        link, which is closed and holds the reason. Raise OSError if no address is reachable.
         """
         handshakes: _Handshakes[L] = _Handshakes(factory, self._encryption)
 
@@ -65,17 +66,17 @@ class Dialer:
 
 
 class _Handshakes(Generic[L]):
-    """The HELLOs of one attempt to reach a peer, one after another."""
+    """Serializes the HELLOs of one attempt to connect to a peer."""
 
     def __init__(self, factory: Callable[[str], L], encryption: NodeTls | None) -> None:
         self.refused: L | None = None
-        """The link that was turned away last."""
+        """The last link that was rejected."""
         self._factory = factory
         self._encryption = encryption
         self._lock = asyncio.Lock()
 
     async def handshake(self, address: str, numeric: str, port: int) -> L:
-        """Say HELLO on a connection, unless another one has been accepted already."""
+        """Connect and send a HELLO, unless another connection has already been accepted."""
         connected = await _connect_socket(numeric, port)
         try:
             await self._lock.acquire()
@@ -120,7 +121,7 @@ class _Handshakes(Generic[L]):
 
 
 async def _connect_socket(numeric: str, port: int) -> socket.socket:
-    """Open a TCP connection. OSError, also if nobody answers in time."""
+    """Open a TCP connection. Raise OSError on failure or timeout."""
     family, kind, protocol, _, where = socket.getaddrinfo(
         numeric, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST
     )[0]

@@ -1,7 +1,6 @@
-"""The free space on the disk of the data directory.
+"""The free space on the data directory's file system.
 
-A disk that hangs may not answer this question either. So a thread asks it, and never the event loop; callers get the
-latest answer.
+statvfs can block on a hung disk, so it runs on a thread instead of the event loop, and callers get the latest result.
 """
 
 from __future__ import annotations
@@ -12,11 +11,11 @@ import time
 from pathlib import Path
 
 MAX_AGE_S = 5.0
-"""How old an answer may be before the thread asks again."""
+"""The age at which a result is refreshed."""
 
 
 class DiskSpace:
-    """The file system that `path` is on. OSError where there is no `path`."""
+    """The file system that contains `path`. Raises OSError if `path` does not exist."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -25,18 +24,18 @@ class DiskSpace:
 
     @property
     def total_bytes(self) -> int:
-        """Bytes in all."""
+        """The size of the file system."""
         return self._sizes[0]
 
     @property
     def free_bytes(self) -> int:
-        """Bytes that may still be written."""
+        """The space available for writing."""
         return self._sizes[1]
 
     def refresh(self) -> None:
-        """Look the figures up on a thread, unless they are fresh. Does not wait."""
+        """Start a refresh on a thread if the result is old. Does not block."""
         if (self._thread is None or not self._thread.is_alive()) and time.monotonic() - self._updated_s > MAX_AGE_S:
-            # A daemon, because the end of the process must not wait for such a disk either.
+            # A daemon thread, so that a hung disk does not block process exit either.
             self._thread = threading.Thread(target=self._stat, name="disk space", daemon=True)
             self._thread.start()
 

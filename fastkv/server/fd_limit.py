@@ -1,7 +1,7 @@
-"""Limits connections, so that a node does not run out of file descriptors: it needs them for new log segments.
+"""Raises RLIMIT_NOFILE and limits connections, so that a node always has file descriptors for new log segments.
 
-The usual soft limit of 1,024 is far below what the kernel allows (the hard limit), for the sake of programs that use
-select(2). This one does not, and raises it.
+The usual soft limit of 1,024 is far below the hard limit, for the sake of programs that use select(2). fastkv does not
+use select, so it raises the soft limit.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ import resource
 log = logging.getLogger(__name__)
 
 RESERVED = 256
-"""Descriptors for everything but clients: segments of the log, the store, snapshots, the links between nodes."""
+"""Descriptors reserved for log segments, the store, snapshots and peer links."""
 PORTS = 2
 
 
 def raise_limit(connections: int) -> int:
-    """Raise the soft limit for that many connections on each port, and return how many each port may have."""
+    """Raise the soft limit to allow `connections` on each port. Return how many each port can actually have."""
     needed = PORTS * connections + RESERVED
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     limit = needed if hard == resource.RLIM_INFINITY else min(needed, hard)

@@ -1,7 +1,7 @@
-"""The memory that a node has freed: it keeps some, instead of giving it back to the kernel with each large value.
+"""Makes malloc retain freed memory instead of returning it to the kernel after each large value.
 
-By default the C library does so with blocks of some hundred KiB already. A value of a megabyte is copied several times
-on its way, and each copy would be of new pages, which the kernel has to clear first: most of the event loop's time.
+By default, glibc returns blocks as small as a few hundred KiB. A 1 MB value is copied several times on its way, and
+each copy would use new pages that the kernel must zero first. That would take most of the event loop's time.
 """
 
 from __future__ import annotations
@@ -10,14 +10,14 @@ import ctypes
 
 KEPT_BYTES = 64 << 20
 LARGEST_BLOCK_BYTES = 32 << 20
-"""Larger ones go back at once. It is as much as the C library allows."""
+"""Larger blocks are returned immediately. This is the maximum that glibc allows."""
 
 _TRIM_THRESHOLD, _MMAP_THRESHOLD = -1, -3
-"""Of mallopt(3)."""
+"""Parameters of mallopt(3)."""
 
 
 def retain_freed_memory() -> None:
-    """Keep up to KEPT_BYTES. Nothing happens with a C library other than GNU's."""
+    """Retain up to KEPT_BYTES of freed memory. Has no effect without glibc."""
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is not None:
         mallopt(_MMAP_THRESHOLD, LARGEST_BLOCK_BYTES)

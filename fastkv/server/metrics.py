@@ -1,10 +1,10 @@
-"""The metrics that Prometheus scrapes.
+"""The Prometheus metrics of a node.
 
-prometheus-client writes the text, but does not count. The hot path adds to plain numbers, compiled or not, and a
-collector reads these at each scrape. So metrics cost an operation only an addition or two.
+prometheus-client only formats the output. The hot path increments plain counters, and a collector reads them at each
+scrape, so metrics cost an operation only an addition or two.
 
-* `NodeStats` is what is known of a node at one moment: its status, and what else its process counts;
-* `NodeMetrics` makes the text of that and of what the faces have counted (`service.request_counts`).
+* `NodeStats` holds the node's status and the process's counters at one moment.
+* `NodeMetrics` renders those together with the request metrics of the APIs (`service.request_metrics`).
 """
 
 from __future__ import annotations
@@ -28,8 +28,7 @@ from fastkv.version import __version__
 
 PREFIX = "fastkv"
 
-# Upper bounds of the histograms' buckets, in seconds and entries. Where compiled code counts, it also defines the
-# bounds.
+# Upper bounds of the histogram buckets, in seconds or entries. Compiled code defines the bounds of its own histograms.
 DISK_BOUNDS_S = wal_writer.FSYNC_BOUNDS_S
 BATCH_BOUNDS = wal_writer.BATCH_BOUNDS
 CHECKPOINT_BOUNDS_S = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
@@ -40,44 +39,45 @@ _ALERT_CODES = {
     "get": _READ_CODES, "scan": _READ_CODES, "put": _WRITE_CODES, "delete": _WRITE_CODES, "watch": ("COMPACTED",),
 }  # fmt: skip
 _PREINITIALIZED = tuple((op, code) for op, codes in _ALERT_CODES.items() for code in codes)
-"""Shown also while they are 0: Prometheus sees the first failure as an increase only if it has seen the 0 before."""
+"""Series exported even while 0: Prometheus sees the first failure as an increase only if it has scraped the 0 before.
+"""
 
 _REASONS = tuple(reason_name(number) for number in (None, *TransferReason))
 
 
 @dataclass(slots=True, kw_only=True)
 class NodeStats:
-    """What a process knows of its node when it is scraped. What it does not count yet stays at its default."""
+    """The statistics of a node and its process at the time of a scrape."""
 
     node: NodeStatus
     leader_changes: int
-    """Leaderships that this node has seen begin: another leader, or the same one elected again."""
+    """The leader changes that this node has seen, including re-elections of the same leader."""
     election_timeout_s: float
     store_bytes: int
     disk_bytes: int
-    """The size of the file system that has the data directory."""
+    """The size of the data directory's file system."""
     disk_free_bytes: int
     connections: Mapping[str, int]
-    """Open connections by kind: client, peer, http."""
+    """Open connections by kind: client, peer, redis, http."""
     leads_because: Mapping[str, int] = field(default_factory=dict)
-    """How often this node came to lead, by the reason; `fastkv.node.eligibility` names the reasons."""
+    """How often this node became the leader, by reason; see `fastkv.node.eligibility`."""
     fsync_seconds: Distribution = field(default_factory=lambda: Distribution(DISK_BOUNDS_S))
     batch_entries: Distribution = field(default_factory=lambda: Distribution(BATCH_BOUNDS))
     checkpoint_seconds: Distribution = field(default_factory=lambda: Distribution(CHECKPOINT_BOUNDS_S))
     peer_round_trip_seconds: Mapping[str, float] = field(default_factory=dict)
-    """The latest round trip to each peer, by its id."""
+    """The latest round-trip time to each peer, by node ID."""
     certificate_expires_at: float = 0.0
-    """In seconds since 1970; 0 without TLS."""
+    """In seconds since the Unix epoch, or 0 without TLS."""
     rate_limited: Mapping[str, int] = field(default_factory=dict)
-    """Requests refused because a user or an address asked for too much, by which of the two."""
+    """Requests rejected by rate limits, by kind of limit: user or address."""
     log_lines_lost: int = 0
-    """Lines for the log that people read which were dropped, because nobody took them in time."""
+    """Log lines dropped because their reader was too slow."""
 
 
 class NodeMetrics(Collector):
-    """The metrics of one node: `stats()` is called at each scrape, `requests` are those of its faces.
+    """The metrics of one node. `stats()` is called at each scrape, and `requests` are the metrics of its APIs.
 
-    Has a registry of its own, so that several nodes can live in one process.
+    It has its own registry, so that several nodes can run in one process.
     """
 
     def __init__(self, stats: Callable[[], NodeStats], requests: Iterable[Requests]) -> None:
@@ -88,15 +88,15 @@ class NodeMetrics(Collector):
         self._registry.register(ProcessMetrics(PREFIX))
 
     def render(self) -> bytes:
-        """Every metric in Prometheus' text format 0.0.4."""
+        """Return all metrics in the Prometheus text format 0.0.4."""
         return generate_latest(self._registry)
 
     def describe(self) -> Iterable[Metric]:
-        """Nothing to say before the first scrape; keeps the registry from collecting at registration."""
+        """Return nothing, so that the registry does not call `collect` at registration."""
         return ()
 
     def collect(self) -> Iterator[Metric]:
-        """The families of this node, as prometheus-client asks for them."""
+        """Yield the node's metric families."""
         stats = self._stats()
         yield from _consensus(stats)
         yield from _storage(stats)

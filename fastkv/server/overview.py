@@ -1,8 +1,8 @@
-"""What one node knows of every member, for people who look at the cluster.
+"""The cluster overview that the console displays.
 
-Besides consensus, each node tells the others its load and its round trips to them (`report`). So any one node can show
-all members, and a browser needs to reach no other. A node reports counters, not rates: whoever reads them twice can
-compute the rate, and a lost report does no harm.
+Each node sends its load and its peer round-trip times to the others (`report`). Any one node can therefore describe all
+members, and a browser needs to reach only that node. Reports contain counters instead of rates: the reader computes a
+rate from two readings, and a lost report does no harm.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ WRITE_OPS = frozenset({"delete_prefix", *(operation.name for operation in OPERAT
 FAULTS = frozenset(
     {"NO_LEADER", "OVERLOADED", "NO_SPACE", "TIMEOUT", "OUTCOME_UNKNOWN", "CORRUPT_STATE", "INTERNAL_ERROR"}
 )
-"""Codes of errors that are the cluster's fault, and not its client's."""
+"""The codes of errors caused by the cluster and not by the client."""
 
 LEADERSHIPS = 100
-"""How many of the latest changes of the leader are remembered."""
+"""The number of recent leader changes that are kept."""
 REPORTED_REASONS = 20
-"""For how many of its latest leaderships a node tells the others why they began."""
+"""The number of its own recent terms as leader for which a node reports why it was elected."""
 
 
 class Overview:
-    """What one node knows of its cluster. `status()` describes the node, `round_trips_s()` its links to its peers."""
+    """One node's view of the cluster. `status()` returns its status, and `round_trips_s()` its peer latencies."""
 
     def __init__(
         self,
@@ -49,12 +49,12 @@ class Overview:
         self._round_trips_s = round_trips_s
         self._leaderships: deque[dict[str, Any]] = deque(maxlen=LEADERSHIPS)
         self._began: deque[tuple[int, str]] = deque(maxlen=REPORTED_REASONS)
-        """The leaderships of this node: the term of each, and why it began."""
+        """The term and the reason for each time that this node became the leader."""
         self.leads_because: Counter[str] = Counter()
-        """How often this node came to lead, by the reason."""
+        """How often this node became the leader, by reason."""
 
     def record_leader(self, leader: str, term: int) -> None:
-        """Note who leads; empty for nobody. Nothing happens if that is known already."""
+        """Record a leader change. `leader` is empty if there is none. Repeated calls have no effect."""
         last = self._leaderships[-1] if self._leaderships else {"leader": None, "term": 0}
         if last["leader"] != (leader or None) or (leader and last["term"] != term) or not self._leaderships:
             self._leaderships.append({"at_ms": _now_ms(), "leader": leader or None, "term": term, "reason": None})
@@ -64,10 +64,10 @@ class Overview:
                 self._began.append((term, reason))
                 self.leads_because[reason] += 1
 
-    # -- what the others are told ------------------------------------------------------------------------------------
+    # -- reports to peers --------------------------------------------------------------------------------------------
 
     def report(self) -> dict[str, Any]:
-        """What this node says of itself: load, round trips and, where it leads, how far behind the others are."""
+        """Return this node's report: load, round-trip times and, on the leader, each follower's lag."""
         return self._report(self._status())
 
     def _report(self, node: NodeStatus) -> dict[str, Any]:
@@ -92,13 +92,13 @@ class Overview:
             failed += sum(count for (op, code), count in api.totals.items() if op in ours and code in FAULTS)
         return {"reads": reads, "writes": writes, "failed": failed}
 
-    # -- what a person is shown --------------------------------------------------------------------------------------
+    # -- the console view --------------------------------------------------------------------------------------------
 
     def describe(self, stats: NodeStats) -> dict[str, Any]:
-        """The members and their leaders. A member that was not heard from lately is Unknown, with nulls.
+        """Return the members and recent leaders. A member without a recent report is Unknown, with null fields.
 
-        `counted_at_ms` is the time at which the member's counters were read, by this node's clock. Counters begin at 0
-        with each process. `bounds_ms` are the upper bounds of their buckets; the last bucket has none.
+        `counted_at_ms` is when the member's counters were read, by this node's clock. Counters restart at 0 with each
+        process. `bounds_ms` are the upper bounds of their buckets; the last bucket is unbounded.
         """
         node, now_ms = stats.node, _now_ms()
         lags = _lags(node)
@@ -121,7 +121,7 @@ class Overview:
         }
 
     def _with_reasons(self, node: NodeStatus) -> list[dict[str, Any]]:
-        """The leaderships, each with the reason that its leader gave; null if it was not heard from since."""
+        """Return the leader changes, each with the reason that its leader reported, or None if not yet received."""
         for one in self._leaderships:
             status = node.peers.get(one["leader"]) if one["leader"] and one["reason"] is None else None
             reported = status.report.get("leads_because") if status is not None else None
@@ -142,7 +142,7 @@ class Overview:
 
 
 def _other(node: NodeStatus, node_id: str, now_ms: int) -> dict[str, Any]:
-    """Another member, as it has described itself."""
+    """Describe another member from its last report."""
     status = node.peers.get(node_id)
     if status is None:
         unknown = dict.fromkeys(("commit_index", "applied_index", "heard_ms", "counted_at_ms", "load"))
@@ -160,7 +160,7 @@ def _other(node: NodeStatus, node_id: str, now_ms: int) -> dict[str, Any]:
 
 
 def _lags(node: NodeStatus) -> Mapping[str, int]:
-    """How many entries each member is behind, as the leader says; empty if there is no leader."""
+    """Return each member's lag in entries as reported by the leader, or nothing if there is no leader."""
     if node.role == LEADER:
         return node.lags
     leader = node.peers.get(node.leader)
@@ -171,7 +171,7 @@ def _lags(node: NodeStatus) -> Mapping[str, int]:
 
 
 def _parse_report(report: dict[str, Any]) -> dict[str, Any]:
-    """The part of a node's report that this version understands. The node may run any version."""
+    """Return the fields of a report that this version understands. The sender may run any version."""
     load, round_trips = report.get("load"), report.get("round_trips_ms")
     return {
         "load": load if isinstance(load, dict) and load.keys() >= {"reads", "writes", "failed"} else None,

@@ -1,19 +1,19 @@
-"""The links to the other nodes: one to each peer, which this node dials, and dials again when it breaks.
+"""The links to other nodes: this node dials one link to each peer, and reconnects when it breaks.
 
-A link is one-way: this node's frames travel on what it dialled, the peer's on what the peer dialled. So two nodes that
-dial each other at once need no tie-break, and a link's state has one owner. A link may lose everything it holds when it
-breaks; Raft expects no more of it. Whom to reach, and where, changes with the members.
+A link is one-way: each node sends on the link that it dialled. So two nodes that dial each other concurrently need no
+tie-break, and a link's state has one owner. A link may lose all buffered frames when it breaks, which Raft tolerates.
+The peers and their addresses change with the membership.
 
-A link is two connections. The second one carries Raft's urgent messages (`raft.messages.URGENT`), so that a heartbeat
-never waits behind megabytes of entries, in no buffer of either machine. The link is up as soon as the first connection
-is, and down as soon as one of them breaks. A peer of a release that knows no second connection refuses it, and gets
+A link has two connections. The second carries Raft's urgent messages (`raft.messages.URGENT`), so that a heartbeat
+never queues behind megabytes of entries in any buffer of either machine. The link is up once the first connection is
+up, and down once either breaks. A peer whose release does not support the second connection rejects it, and receives
 everything on the first.
 
-A link begins in the newest version of the protocol that this node speaks; the peer takes the newest that both know. One
-that knows no ranges of versions refuses that HELLO, and is dialled again in version 1.
+A link starts with the newest protocol version that this node supports, and the peer selects the newest common version.
+A peer that does not support version ranges rejects that HELLO, and is dialled again with version 1.
 
-Each link is pinged once a second, on the connection of the heartbeats: how long the answer takes is what a heartbeat
-has to wait. Only the metrics use this.
+Each link is pinged once a second on the heartbeat connection, so the round-trip time is the delay that a heartbeat
+sees. It is used only for monitoring.
 """
 
 from __future__ import annotations
@@ -44,63 +44,63 @@ log = logging.getLogger(__name__)
 MIN_BACKOFF_S = 0.02
 MAX_BACKOFF_S = 0.5
 USER_TIMEOUT_MS = 3000
-"""The kernel gives up a link whose bytes are not acknowledged for this long: a cable cut sends no FIN."""
+"""The kernel closes a link whose data is unacknowledged for this long, because a network partition sends no FIN."""
 RESPONSE_LIMIT_BYTES = 65536
 COPIED_BYTES: Final = 65536
-"""Frames that are shorter all together are copied into one, which costs less than to hand over each."""
+"""Frames with a smaller total size are joined into one write, which is cheaper than passing each separately."""
 BURST_BYTES = 128 << 20
 """By how much the frames of one flush may exceed the output limit. Short forwarded writes can have long results."""
 OFFERED_BYTES = 4 << 20
-"""So much may wait for a peer for it to get what may be lost."""
+"""Best-effort frames are dropped while more than this is queued for a peer."""
 PING_INTERVAL_S = 1.0
 _PING = encode_frame(Opcode.PING, 0, 0, 0, b"")
 _OPCODE_AT: Final = 4
 _RAFT: Final = int(Opcode.RAFT)
 _KIND_AT: Final = len(_PING)
-"""Where a RAFT frame has its message's kind: the first byte behind the header."""
+"""The offset of the message kind in a RAFT frame: the first byte after the header."""
 
 
 def is_urgent(frame: bytes) -> bool:
-    """Whether a frame may overtake the others, and must not wait behind them."""
+    """Return whether a frame may overtake other frames and must not queue behind them."""
     return frame[_OPCODE_AT] == _RAFT and frame[_KIND_AT] in URGENT
 
 
 class PeerLink(asyncio.Protocol):
-    """A connection to a peer: the first one of a link, which stands for the link, or the second one.
+    """A connection to a peer: either the main connection, which represents the link, or the urgent one.
 
-    It is `ready` once the peer has accepted HELLO, and `on_answer` has accepted the peer.
+    It is `ready` once the peer has accepted the HELLO and `on_answer` has accepted the peer.
     """
 
     def __init__(self, hello: bytes, on_answer: Callable[[PeerLink, HelloReply], bool]) -> None:
         self.ready = False
         self.accepted = False
         self.refusal: tuple[int, str] | None = None
-        """The status and the text with which the peer turned us away."""
+        """The status and message with which the peer rejected the connection."""
         self.version = 0
-        """The version of the protocol that the peer has chosen."""
+        """The protocol version that the peer selected."""
         self.remote_address = ""
-        """Where the connection goes: an address and a port."""
+        """The peer's IP address and port."""
         self.secured: ssl.SSLObject | None = None
-        """What encrypts the connection; None in clear text."""
+        """The TLS state, or None for a plaintext connection."""
         self.urgent = self
-        """The connection that carries the urgent frames: this one until there is a second."""
+        """The connection for urgent frames: this one, until a second is attached."""
         self._hello = hello
         self._on_answer = on_answer
         self._reader = FrameReader(RESPONSE_LIMIT_BYTES)
         self._transport: asyncio.Transport | None = None
         self._pending: list[bytes] = []
         self.pending_bytes = 0
-        """The length of the frames that wait for the next flush."""
+        """The size of the frames queued for the next flush."""
         self._offered_bytes = 0
         self._pinged: float | None = None
         self._round_trip_s: float | None = None
         loop = asyncio.get_running_loop()
         self.answered: asyncio.Future[bool] = loop.create_future()
-        """Done once the connection is ready (True), or when it never will be (False)."""
+        """Resolves to True once the connection is ready, or to False when it never will be."""
         self.closed: asyncio.Future[None] = loop.create_future()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)      # uvloop's are no subclass of asyncio's
+        self._transport = cast(asyncio.Transport, transport)      # uvloop's transports do not subclass asyncio's
         peer = transport.get_extra_info("peername")
         if peer is None:        # the peer has already reset the connection
             self.abort()
@@ -143,19 +143,19 @@ class PeerLink(asyncio.Protocol):
             self.closed.set_result(None)
 
     def queue(self, frame: bytes) -> bool:
-        """Queue a frame for the next flush. Returns whether it is the first one since the last flush."""
+        """Queue a frame for the next flush. Return whether it is the first since the last flush."""
         self._pending.append(frame)
         self.pending_bytes += len(frame)
         return len(self._pending) == 1
 
     def has_capacity(self, offered_bytes: int) -> bool:
-        """Whether there is room for so much more, without which the peer can do: consensus goes first."""
+        """Count `offered_bytes` of best-effort frames and return whether they fit. Raft traffic has priority."""
         assert self._transport is not None, "called only on a ready link"
         self._offered_bytes += offered_bytes
         return self._offered_bytes + self._transport.get_write_buffer_size() <= OFFERED_BYTES
 
     def flush(self, limit_bytes: int) -> None:
-        """Write what is queued. If more than `limit_bytes` pile up, the peer hangs, and the link is dropped."""
+        """Write the queued frames. If more than `limit_bytes` are still unsent, drop the link: the peer is stuck."""
         self._offered_bytes = self.pending_bytes = 0
         pending = self._pending
         transport = self._transport
@@ -173,50 +173,50 @@ class PeerLink(asyncio.Protocol):
         self._pending = []
 
     def ping(self) -> None:
-        """Begin to measure a round trip, unless one is under way."""
+        """Start a round-trip measurement, unless one is in progress."""
         if self.ready and self._pinged is None and self._transport is not None:
             self._pinged = time.monotonic()
             self._transport.write(_PING)
 
     @property
     def round_trip_s(self) -> float | None:
-        """The latest round trip or, if that is longer, the time since the ping under way began. None before any."""
+        """The latest round-trip time, or the age of the ping in flight if longer. None before the first reply."""
         waited = 0.0 if self._pinged is None else time.monotonic() - self._pinged
         return self._round_trip_s if self._round_trip_s is None else max(self._round_trip_s, waited)
 
     def join(self, second: PeerLink) -> None:
-        """Let `second` carry the urgent frames. If either connection ends, so does the other."""
+        """Send urgent frames on `second`. If either connection closes, so does the other."""
         self.urgent = second
         second.closed.add_done_callback(lambda _: self.abort())
 
     def abort(self) -> None:
-        """Drop the connection at once."""
+        """Close the connection immediately."""
         self.ready = False
         if self._transport is not None:
             self._transport.abort()
 
 
 class _Peer:
-    """A peer that this node has to reach."""
+    """The connection state for one peer."""
 
     def __init__(self, addresses: tuple[str, ...]) -> None:
         self.addresses = addresses
         self.connected_address = ""
-        """Where the link goes."""
+        """The address of the current link."""
         self.tried: tuple[str, ...] = ()
-        """The addresses that were tried when that one was found."""
+        """The candidate addresses at the time that the link was established."""
         self.version = 0
-        """The version to dial with after the peer has refused the newest; else 0."""
+        """The version to dial with after the peer rejected the newest, otherwise 0."""
         self.nudge = asyncio.Event()
         self.link: PeerLink | None = None
         self.task: asyncio.Task[None] | None = None
 
 
 class PeerLinks:
-    """The node's transport over TCP: keeps a link to each peer up, and tells when one comes or goes.
+    """The node's TCP transport. Maintains a link to each peer and reports when links go up or down.
 
-    `on_linked(peer, disk)` says whether whoever answered is the peer; `on_refused(peer, status, text)` is told why a
-    peer does not let this node in. A node that does not speak `cluster_version()` gets no link.
+    `on_linked(peer, disk)` returns whether the responding node is the expected peer. `on_refused(peer, status, text)`
+    reports why a peer rejected this node. A peer that does not support `cluster_version()` gets no link.
     """
 
     def __init__(
@@ -257,18 +257,18 @@ class PeerLinks:
         self._ending: set[asyncio.Task[None]] = set()
         self._started = False
         self._ping_timer: asyncio.TimerHandle | None = None
-        # This only spreads the attempts to reconnect. No decision of consensus depends on it.
+        # Used only to spread reconnection attempts. No Raft decision depends on it.
         self._jitter = random.Random()
 
     def start(self) -> None:
-        """Begin to dial every peer."""
+        """Start dialling every peer."""
         self._started = True
         for name, peer in self._peers.items():
             self._start_peer(name, peer)
         self._ping()
 
     def set_peers(self, addresses: Addresses) -> None:
-        """Set the peers to reach, each at one of its addresses."""
+        """Set the peers and their candidate addresses."""
         for name in [name for name in self._peers if name not in addresses]:
             self._stop_peer(self._peers.pop(name))
         for name, candidates in addresses.items():
@@ -291,7 +291,7 @@ class PeerLinks:
         await asyncio.gather(*self._ending, return_exceptions=True)
 
     def send(self, node_id: str, frame: bytes) -> bool:
-        """Queue a frame for a peer; False when there is no link to it."""
+        """Queue a frame for a peer. Return False if there is no link to it."""
         peer = self._peers.get(node_id)
         link = peer.link if peer is not None else None
         if link is None or not link.ready:
@@ -306,47 +306,47 @@ class PeerLinks:
         return True
 
     def offer(self, frame: bytes) -> None:
-        """Queue a frame for each peer that keeps up with what it is sent. For others it is lost."""
+        """Queue a best-effort frame for every peer. Congested peers do not receive it."""
         for peer in self._peers.values():
             link = peer.link
             if link is not None and link.ready and link.has_capacity(len(frame)) and link.queue(frame):
                 self._dirty.append(link)
 
     def flush(self) -> None:
-        """Send what is queued, with one write for each connection."""
+        """Send the queued frames, with one write per connection."""
         if self._dirty:
             dirty, self._dirty = self._dirty, []
             for link in dirty:
                 link.flush(self._output_limit_bytes)
 
     def nudge(self, node_id: str) -> None:
-        """The peer has just dialled us, so it is there: dial it now rather than after the backoff."""
+        """Dial a peer without waiting for the backoff, because it has just connected to this node."""
         peer = self._peers.get(node_id)
         if peer is not None:
             peer.nudge.set()
 
     def linked(self, node_id: str) -> bool:
-        """Whether frames to this peer would be sent."""
+        """Return whether the link to this peer is up."""
         peer = self._peers.get(node_id)
         return peer is not None and peer.link is not None and peer.link.ready
 
     @property
     def reached(self) -> dict[str, str]:
-        """The address at which each linked peer was found.
+        """The address of each linked peer.
 
-        A peer whose addresses have changed since then is left out, because nobody knows whether it is still there.
+        A peer whose candidate addresses have changed since it was linked is omitted, because it may have moved.
         """
         linked = {name: peer for name, peer in self._peers.items() if peer.link is not None and peer.link.ready}
         return {name: peer.connected_address for name, peer in linked.items() if peer.tried == peer.addresses}
 
     @property
     def missing(self) -> Addresses:
-        """The peers without a link, and the addresses at which this node looks for them."""
+        """The peers without a link, and the addresses that this node is trying."""
         return {name: peer.addresses for name, peer in self._peers.items() if not self.linked(name)}
 
     @property
     def round_trips_s(self) -> dict[str, float]:
-        """The latest round trip to each peer that a link is up to, in seconds."""
+        """The latest round-trip time to each linked peer, in seconds."""
         up = {name: peer.link.urgent for name, peer in self._peers.items() if peer.link and peer.link.ready}
         measured = {name: connection.round_trip_s for name, connection in up.items()}
         return {name: seconds for name, seconds in measured.items() if seconds is not None}
@@ -398,7 +398,7 @@ class PeerLinks:
             backoff = min(backoff * 2, MAX_BACKOFF_S)
 
     def _downgrade_version(self, peer: _Peer, link: PeerLink) -> bool:
-        """Whether to dial again, in an older version: the peer may be of a release that knows no other."""
+        """Return whether to redial with the oldest protocol version, which may be all that the peer supports."""
         refused = link.refusal is not None and link.refusal[0] == Status.UNSUPPORTED_VERSION
         again = refused and not peer.version and self._newest > OLDEST_PROTOCOL_VERSION
         peer.version = OLDEST_PROTOCOL_VERSION if again else 0
@@ -407,8 +407,7 @@ class PeerLinks:
     async def _dial(self, name: str, peer: _Peer) -> PeerLink | None:
         addresses = candidates = peer.addresses
         if peer.tried == candidates:
-            # The last address comes first: any other node that gets a HELLO gives up the link that it had from this
-            # node.
+            # Try the last working address first: any other node that gets a HELLO drops its link from this node.
             addresses = tuple(sorted(addresses, key=lambda address: address != peer.connected_address))
 
         def answered(address: str, link: PeerLink, reply: HelloReply) -> bool:
@@ -421,7 +420,7 @@ class PeerLinks:
             if reply.node_id != name or not self._on_linked(name, reply.disk):
                 log.warning("node %s at %s is not the expected cluster member", reply.node_id, address)
                 return False
-            peer.link = link        # what the node says now already goes there
+            peer.link = link        # the node can send on the link from now on
             peer.connected_address, peer.tried = address, candidates
             log.info("link to %s up", name)
             return True
@@ -437,7 +436,7 @@ class PeerLinks:
         return self._encryption is None or self._encryption.is_node(link.secured, name)
 
     async def _open_urgent_connection(self, name: str, link: PeerLink) -> None:
-        """Give a link its second connection, to the same address. If the peer refuses it, the link keeps to one."""
+        """Open a link's second connection to the same address. If the peer rejects it, use only the first."""
         hello = self._hello(URGENT_PEER_ROLE, link.version)
         try:
             second = await self._dialer.connect(

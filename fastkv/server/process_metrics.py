@@ -1,7 +1,7 @@
-"""Metrics of this process from the kernel: CPU, memory, files.
+"""Process metrics from the kernel: CPU, memory and open files.
 
-prometheus-client has a collector of these, which lists /proc/self/fd to count open files: with ten thousand connections
-that keeps the loop for longer than all the other metrics together. The kernel knows the number (Linux 6.2).
+The collector of prometheus-client lists /proc/self/fd to count open files. With ten thousand connections, that blocks
+the event loop for longer than all other metrics together. Since Linux 6.2, stat(2) returns the count directly.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 class ProcessMetrics(Collector):
-    """Metrics `<prefix>_process_*` of this process. Nothing where there is no /proc."""
+    """Collects the `<prefix>_process_*` metrics, or nothing if /proc is not available."""
 
     def __init__(self, prefix: str) -> None:
         self._prefix = f"{prefix}_process"
         self._booted_s = _boot_time_s()
 
     def describe(self) -> Iterable[Metric]:
-        """Nothing to say before the first scrape; keeps the registry from collecting at registration."""
+        """Return nothing, so that the registry does not call `collect` at registration."""
         return ()
 
     def collect(self) -> Iterator[Metric]:
-        """The families, as prometheus-client asks for them."""
+        """Yield the process's metric families."""
         try:
-            # Behind the name, which may contain anything: fields 3 and on of proc(5).
+            # Skip the command name, which may contain any character. The rest starts at field 3 of proc(5).
             fields = (_PROC / "self" / "stat").read_bytes().rpartition(b")")[2].split()
             open_files = open_file_count()
         except OSError:
@@ -52,13 +52,13 @@ class ProcessMetrics(Collector):
 
 
 def open_file_count() -> int:
-    """How many files and sockets this process has open. OSError where there is no /proc."""
+    """Return the number of open file descriptors. Raise OSError if /proc is not available."""
     directory = _PROC / "self" / "fd"
     return os.stat(directory).st_size or len(os.listdir(directory))
 
 
 def _boot_time_s() -> float:
-    """When the machine was started, in seconds since 1970; 0 where there is no /proc."""
+    """Return the boot time in seconds since the Unix epoch, or 0 if /proc is not available."""
     try:
         lines = (_PROC / "stat").read_bytes().splitlines()
     except OSError:

@@ -1,7 +1,7 @@
-"""Runs one node: connects the parts that `assembly` makes to sockets, and runs the event loop.
+"""Runs one node: connects the components from `builder` to sockets and runs the event loop.
 
-The event loop runs everything but four things that may wait for a disk: the WAL writer (a compiled thread without the
-GIL), the preparation of WAL segments, checkpoints, and the fetching of records. A tick never waits for any of them.
+Everything runs on the event loop except four tasks that may block on the disk: the WAL writer (a compiled thread
+without the GIL), WAL segment preparation, checkpoints, and reads of cold records. A tick never waits for them.
 """
 
 from __future__ import annotations
@@ -56,13 +56,13 @@ log = logging.getLogger(__name__)
 
 EXIT_FAILED = 1
 EXIT_BROKEN = 70
-"""The exit status if an invariant was broken, or a disk did not keep what it was given."""
+"""The exit status after an invariant violation or a disk failure."""
 EXIT_TEMPFAIL = 75
-"""The exit status if the address to listen on, or its name, does not exist yet. EX_TEMPFAIL of sysexits(3)."""
+"""The exit status if the listen address or its name does not exist yet. See EX_TEMPFAIL in sysexits(3)."""
 
 
 def run(config: NodeConfig) -> int:
-    """Serve until SIGTERM, SIGINT or the end of the terminal. Returns the process's exit status."""
+    """Serve until SIGTERM, SIGINT or a terminal hangup. Return the process's exit status."""
     signals.ignore_sighup_without_terminal()
     malloc_tuning.retain_freed_memory()
     setup_logging(config.logging, config.node_id)
@@ -98,7 +98,7 @@ async def _serve(config: NodeConfig) -> int:
 
 
 def _traced(config: NodeConfig, links: PeerLinks) -> tuple[Tracing, Transport]:
-    """Tracing, and links that take part in it. ConfigError where fastkv-raft[otel] is not installed."""
+    """Set up tracing and a traced transport. Raise ConfigError if fastkv-raft[otel] is not installed."""
     try:
         from fastkv.server.tracing import TracedLinks, Tracing, otlp_provider
     except ImportError as error:
@@ -109,7 +109,7 @@ def _traced(config: NodeConfig, links: PeerLinks) -> tuple[Tracing, Transport]:
 
 
 class Runtime:
-    """One node with its sockets, links and timers, which live on the event loop."""
+    """One node with its sockets, peer links and timers on the event loop."""
 
     def __init__(self, config: NodeConfig, directory: DataDirectory) -> None:
         self.config = config
@@ -198,10 +198,10 @@ class Runtime:
         self.metrics = NodeMetrics(self._stats, apis)
         self.overview = Overview(self.node.status, apis, lambda: self.links.round_trips_s)
 
-    # -- life --------------------------------------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------------------------------
 
     async def start(self) -> None:
-        """Listen, dial the peers, and begin to count time."""
+        """Start listening, dial the peers, and start the ticker."""
         config = self.config
         for number in signals.stop_signals():
             self._loop.add_signal_handler(number, self._stop, 0)
@@ -229,7 +229,7 @@ class Runtime:
             raise type(error)(error.errno, f"cannot listen for {what} on {HostPort(host, port)}: {reason}") from error
 
     async def close(self) -> None:
-        """Answer whoever waits, close sockets, make the log durable, release the directory's files."""
+        """Complete pending requests, close the sockets, sync the log, and close the data files."""
         self._scheduler.ticker.stop()
         self.node.stop()
         await self.service.scan_forwarder.close()
@@ -251,7 +251,7 @@ class Runtime:
         log.info("stopped")
 
     def _bootstrap_if_linked(self) -> None:
-        """A new cluster need not wait for an election timeout: one node asks for votes once a majority can hear it."""
+        """Campaign once a majority is linked, so that a new cluster need not wait for an election timeout."""
         if not self._bootstrapping:
             return
         node = self.node.status()
@@ -279,16 +279,17 @@ class Runtime:
         self.binary.drop_removed()
 
     def _removed(self, text: str) -> None:
-        """Stop, because the cluster has removed this node. That is no failure."""
+        """Stop with exit status 0, because the cluster has removed this node."""
         if not self.stopped.done():
             log.warning("stopping: %s. To rejoin, empty %s and add the node again", text, self.config.data_dir)
             self._stop(0)
 
     async def drain(self) -> None:
-        """Prepare a clean stop: hand leadership over, and answer what was taken, so that nobody loses anything.
+        """Prepare a graceful shutdown: transfer leadership and complete the accepted requests.
 
-        First, the node accepts no new connections. Once another node leads, it takes no more requests from the open
-        ones, and the new leader answers those under way. Then clients are told that the rest was not done.
+        First the node stops accepting connections. Once another node is the leader, it stops accepting requests on open
+        connections, and the new leader completes those in flight. `close` then notifies clients that the remaining
+        requests were not done.
         """
         self.binary.stop_accepting()
         self.redis.stop_accepting()
@@ -303,15 +304,15 @@ class Runtime:
                 await self._scheduler.until_idle()
 
     def _abort(self, error: BaseException) -> None:
-        """Stop at once: an invariant is broken or the disk has failed, so nothing more may be acknowledged."""
-        refused = isinstance(error, DataElsewhere)      # a start-up check that had to wait for PostgreSQL
+        """Exit immediately after an invariant violation or a disk failure. Nothing more may be acknowledged."""
+        refused = isinstance(error, DataElsewhere)      # a startup check that had to wait for PostgreSQL
         log.critical("stopping: %s", error or type(error).__name__, exc_info=None if refused else error)
         flush_logs()
         # Not a clean shutdown: threads may hold the failed write, and nothing more may reach the disk or a client.
         os._exit(EXIT_FAILED if refused else EXIT_BROKEN)
 
     def _post(self, callback: Callable[..., object], *arguments: object) -> None:
-        """Have the loop call a thread's callback. An exception in it stops the node, as in a turn."""
+        """Run a thread's callback on the event loop. An exception stops the node, as in `Node.pump`."""
 
         def call() -> None:
             if self._scheduler.closed:
@@ -323,7 +324,7 @@ class Runtime:
 
         self._loop.call_soon_threadsafe(call)
 
-    # -- what the links and the node report ----------------------------------------------------------------------------
+    # -- link and node callbacks ---------------------------------------------------------------------------------------
 
     def _on_linked(self, peer: str, disk: int) -> bool:
         if not self.node.peer_linked(peer, disk):
@@ -341,7 +342,7 @@ class Runtime:
         self.node.peer_lost(peer)
 
     def _stats(self) -> NodeStats:
-        """What /metrics shows."""
+        """Collect the statistics for /metrics and the overview."""
         self._disk.refresh()
         return NodeStats(
             node=self.node.status(),

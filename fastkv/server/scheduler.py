@@ -1,4 +1,4 @@
-"""When the event loop runs a node: for a turn once it is woken, for ticks, and when its log is durable."""
+"""Schedules a node on the event loop: when it is woken, on ticks, and when log writes become durable."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from fastkv.storage.archive import LogArchive
 from fastkv.storage.wal.wal import Wal
 
 CPU_SAMPLE_ITERATIONS: Final = 128
-"""After so many turns, a node finds out anew whether processors are scarce."""
+"""CPU contention is sampled once in this many iterations."""
 
 
 class Scheduler:
-    """Runs `node`, which is set once it is made: it needs `wake`.
+    """Runs `node`, which is assigned after construction because the node needs `wake`.
 
-    `on_leadership` and `on_alarm` are called after a turn that has changed these. `on_fatal` is given whatever the
-    node raises, and does not return.
+    `on_leadership` and `on_alarm` are called after an iteration that changed the leadership or the alarm. `on_fatal`
+    receives any exception from the node, and does not return.
     """
 
     node: Node
@@ -44,7 +44,7 @@ class Scheduler:
             self._loop, tick_s, self._tick, max_catch_up=TICKS_PER_HEARTBEAT, idle_ticks=self._idle_ticks
         )
         self.closed = False
-        """Whether log and store are closed: what the loop has still scheduled must not reach them."""
+        """Whether the log and the store are closed. Callbacks that are still scheduled must not touch them."""
         self._scheduled = False
         self._cpu_pressure = CpuPressure()
         self._iterations = 0
@@ -53,30 +53,30 @@ class Scheduler:
         self._idle: asyncio.Future[None] | None = None
 
     def start(self) -> None:
-        """Begin to hear the log, and to count time."""
+        """Start watching for durable log writes, and start the ticker."""
         self._loop.add_reader(self._log.fileno(), self._on_durable)
         self.ticker.start()
 
     def close(self) -> None:
-        """Run the node no more."""
+        """Stop running the node."""
         self.ticker.stop()
         self._loop.remove_reader(self._log.fileno())
         self.closed = True
 
     def wake(self) -> None:
-        """Give the node a turn, once the loop has read all that has arrived."""
+        """Schedule `Node.pump` to run after the event loop has read all available input."""
         if not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._run_iteration)
 
     def until_idle(self) -> asyncio.Future[None]:
-        """A future that is done once nobody waits for an answer of this node."""
+        """Return a future that resolves once the node has no pending requests."""
         self._idle = self._loop.create_future()
         self.wake()
         return self._idle
 
     def offer_to_archive(self) -> None:
-        """Tell the archive, if there is one, how much of the log it may copy."""
+        """Notify the archive, if any, how much of the log it may copy."""
         if self._archive is not None:
             self._archive.offer(self._log.durable_position, self.node.commit_index)
 
@@ -104,12 +104,11 @@ class Scheduler:
             self._idle.set_result(None)
 
     def _tick(self, passed: int) -> None:
-        """Have the node count the ticks that have passed.
+        """Pass the elapsed ticks to the node.
 
-        After a pause (a stopped process, a suspended machine, a busy one) that is one heartbeat's worth at most. The
-        node first has to read what arrived meanwhile, before it may conclude that anybody is silent. That holds for a
-        follower and its leader, and for a leader and its quorum. Leader leases are safe all the same: they are measured
-        on a clock that does not pause.
+        After a pause (a stopped process, or a suspended or overloaded machine), at most one heartbeat's worth is
+        passed. The node must first read what arrived meanwhile before it concludes that its leader, or its quorum, is
+        silent. Leader leases remain safe because they use a clock that does not pause.
         """
         try:
             self.node.tick(passed)

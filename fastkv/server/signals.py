@@ -1,8 +1,8 @@
-"""The signals that stop a process cleanly, and what SIGHUP means to it.
+"""The signals that trigger a graceful shutdown, and the handling of SIGHUP.
 
-SIGHUP says that the terminal is closed, and whoever started a program there expects it to end. A program without a
-terminal gets SIGHUP from people and tools that want it to read its files again. There is nothing to read again: logs go
-to stderr, and settings are those of the start. So it is ignored there, rather than ending a node by mistake.
+With a terminal, SIGHUP means that the terminal was closed, and the user expects the process to exit. Without one,
+SIGHUP conventionally requests a reload. There is nothing to reload, because logs go to stderr and settings are fixed at
+startup. So the signal is ignored instead of stopping a node by mistake.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import signal
 
 
 def ignore_sighup_without_terminal() -> None:
-    """Ignore SIGHUP from now on, unless a terminal may send it. Before anything that takes long."""
+    """Ignore SIGHUP unless the process has a controlling terminal. Call this before any slow startup step."""
     try:
         os.close(os.open("/dev/tty", os.O_RDONLY | os.O_NOCTTY))
     except OSError:         # ENXIO: this process has no terminal
@@ -20,6 +20,6 @@ def ignore_sighup_without_terminal() -> None:
 
 
 def stop_signals() -> list[signal.Signals]:
-    """The signals to stop at. Without SIGHUP where it is ignored, as under nohup."""
+    """Return the signals that stop the process. SIGHUP is omitted if it is ignored, as under nohup."""
     hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]
     return [signal.SIGTERM, signal.SIGINT, *hangup]

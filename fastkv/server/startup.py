@@ -1,4 +1,4 @@
-"""The start of a node's process: the imports of its half of the program, and what is done meanwhile."""
+"""Process startup: imports the server modules while the store is verified in the background."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from fastkv.storage.lmdb.format import DATA_FILE
 
 
 def run(config: NodeConfig) -> int:
-    """Import `runtime`, and serve as its `run` does."""
+    """Import `runtime` and return the result of `runtime.run`."""
     startup_check.begin(config.data_dir / "store" / DATA_FILE, config.storage.verify_bytes)
-    gc.disable()        # what imports make stays: the collector need not look at it, neither now nor later
+    gc.disable()        # objects created by imports are permanent, so the collector never needs to scan them
     from fastkv.server import runtime
 
     gc.freeze()

@@ -1,7 +1,7 @@
-"""Tells systemd that the node is ready, or stops: its readiness protocol, sd_notify(3).
+"""Notifies systemd that the node is ready or stopping; see sd_notify(3).
 
-systemd names a datagram socket in NOTIFY_SOCKET; each datagram has lines such as `READY=1`. A few lines of own code, so
-that a node needs no library for it. Elsewhere the variable is not set, and nothing is told.
+systemd names a datagram socket in NOTIFY_SOCKET, and each datagram has lines such as `READY=1`. The protocol is simple
+enough to need no library. If the variable is not set, nothing is sent.
 """
 
 from __future__ import annotations
@@ -14,21 +14,21 @@ log = logging.getLogger(__name__)
 
 VARIABLE = "NOTIFY_SOCKET"
 READY = "READY=1"
-"""The node listens. Whether it has a leader is another question (/readyz): a start must not wait for other machines."""
+"""The node is listening. It may have no leader yet (see /readyz), because a start must not wait for other machines."""
 STOPPING = "STOPPING=1"
 TIMEOUT_S = 1.0
-"""How long a manager whose queue of datagrams is full is waited for."""
+"""How long to wait if the service manager's datagram queue is full."""
 
 
 def notify(*lines: str) -> bool:
-    """Send the lines to the service manager. False if there is none, or it does not take them: the node runs anyway.
+    """Send the lines to the service manager. Return False if there is none or sending fails, which is not fatal.
 
-    May wait for it: not for the event loop.
+    This may block, so do not call it on the event loop.
     """
     path = os.environ.get(VARIABLE, "")
     if not path:
         return False
-    # A path that begins with @ is a name in the kernel's abstract namespace, which begins with a zero byte.
+    # A leading @ denotes the abstract socket namespace, whose names start with a NUL byte.
     address = "\0" + path[1:] if path.startswith("@") else path
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sender:

@@ -1,11 +1,11 @@
-"""Counts the ticks of a node's time, and lets the node sleep while it has nothing to do.
+"""Generates a node's ticks, and lets the node sleep while it is idle.
 
-A loop counts in whole milliseconds. A timer for what is left of one would be due at once, and again, until the clock
-has moved: the loop would spin for half of its idle time. So a timer here waits for a millisecond at least, and a tick
-that comes late shortens the wait for the next one.
+Event-loop timers have a resolution of one millisecond. A timer for less would fire immediately, again and again until
+the clock advances, and the loop would spin for half of its idle time. So a timer here waits at least one millisecond,
+and a late tick shortens the wait for the next.
 
-While the node works, every tick has its timer. A node that may rest has one for many ticks, and whatever happens
-meanwhile has to find the ticks counted: `count` before the node hears something, `reschedule` once it has dealt with it.
+A busy node has one timer per tick, and an idle node has one timer for many ticks. Events during such a sleep must see
+the elapsed ticks: call `count` before the node handles an event, and `reschedule` afterwards.
 """
 
 from __future__ import annotations
@@ -15,34 +15,35 @@ from collections.abc import Callable
 from typing import Final, Protocol
 
 TIMER_S: Final = 0.001
-"""How fine the timers of uvloop and of epoll are."""
+"""The timer resolution of uvloop and epoll."""
 PAUSE_TICKS: Final = 2
-"""A timer that is so late shows a pause."""
+"""A timer that is this many ticks late indicates a pause."""
 
 
 class Timer(Protocol):
-    """What `call_later` answers."""
+    """The handle that `call_later` returns."""
 
     def cancel(self) -> None:
-        """Do not call."""
+        """Cancel the callback."""
 
 
 class Loop(Protocol):
-    """What is needed of an event loop."""
+    """The part of an event loop that the ticker uses."""
 
     def time(self) -> float:
-        """Its clock, in seconds."""
+        """Return the loop's time in seconds."""
 
     def call_later(self, delay: float, callback: Callable[[], None]) -> Timer:
-        """Call `callback` after so many seconds."""
+        """Call `callback` after `delay` seconds."""
 
 
 class Ticker:
-    """Calls `on_ticks(count)` with how many ticks of `tick_s` seconds have passed since the call before.
+    """Calls `on_ticks(count)` with the number of `tick_s`-second ticks that have elapsed since the previous call.
 
-    `idle_ticks` says how many ticks may pass at once if nothing happens meanwhile. After a pause (a stopped process, a
-    suspended machine, a busy one) `max_catch_up` are counted, or `max_catch_up` fewer than were rested: the others are forgotten. So
-    nodes that have stood still together hear each other before one of them takes the others for gone.
+    `idle_ticks()` returns how many ticks the node may sleep if nothing happens. After a pause (a stopped process, or a
+    suspended or overloaded machine), it counts `max_catch_up` ticks, or the ticks slept minus `max_catch_up` if that is
+    more, and discards the rest. So nodes that were paused together receive each other's messages before any of them
+    considers the others dead.
     """
 
     def __init__(
@@ -60,14 +61,14 @@ class Ticker:
         self._max_catch_up = max_catch_up
         self._idle_ticks = idle_ticks
         self._counted = 0.0
-        """The loop's time up to which ticks have been counted."""
+        """The loop time up to which ticks have been counted."""
         self._sleep_ticks = 1
-        """For how many ticks the timer was set."""
+        """The number of ticks for which the timer was set."""
         self._due = 0.0
         self._timer: Timer | None = None
 
     def start(self) -> None:
-        """Begin to count."""
+        """Start counting."""
         self._counted = self._loop.time()
         self._set_timer(1)
 
@@ -77,12 +78,12 @@ class Ticker:
             self._timer.cancel()
 
     def count(self) -> None:
-        """Count what has passed while the node rested: what it hears now, it hears now."""
+        """Count the ticks that elapsed during a sleep, so that the next event is handled at the current time."""
         if self._sleep_ticks > 1:
             self._advance(self._passed())
 
     def reschedule(self) -> None:
-        """Something has happened while the node rested: wake it earlier if it has something to do earlier."""
+        """Shorten the current sleep if an event has given the node earlier work."""
         if self._sleep_ticks > 1:
             ticks = self._idle_ticks()
             if self._counted + ticks * self._tick_s < self._due:
@@ -104,12 +105,12 @@ class Ticker:
     def _set_timer(self, ticks: int) -> None:
         self._sleep_ticks = ticks
         self._due = self._counted + ticks * self._tick_s
-        periods = math.ceil((self._due - self._loop.time()) / TIMER_S - 1e-6)     # 5.0000001 ms are 5
+        periods = math.ceil((self._due - self._loop.time()) / TIMER_S - 1e-6)     # round 5.0000001 ms to 5
         self._timer = self._loop.call_later(max(periods, 1) * TIMER_S, self._on_timer)
 
     def _on_timer(self) -> None:
         passed = self._passed()
         if 1 < self._sleep_ticks < passed and not self._has_paused():
-            passed = self._sleep_ticks         # the node reads what has arrived meanwhile before it counts any more
+            passed = self._sleep_ticks         # let the node read pending input before counting more ticks
         self._advance(passed)
         self._set_timer(self._idle_ticks())

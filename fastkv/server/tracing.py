@@ -1,12 +1,12 @@
-"""OpenTelemetry: one trace of a request over HTTP, from the node that takes it to the leader that carries it out.
+"""OpenTelemetry tracing of HTTP requests, from the receiving node to the leader that executes them.
 
-Off unless `tracing.enabled` says otherwise, and then nothing here is even imported. Where spans go is OpenTelemetry's
-own business: its OTEL_* variables name the collector, the sampler and more.
+This module is imported only if `tracing.enabled` is set. The standard OTEL_* variables configure the collector, the
+sampler and the rest.
 
-A span is begun for each request, a child of its `traceparent` header's where there is one. Consensus knows nothing of
-it. Writes of one turn are forwarded as one FORWARD frame; so when one leaves, a TRACE frame goes ahead of it, with the
-contexts of the writes that have been begun and not been forwarded yet. The leader begins a span for each of these,
-which ends when it sends the results back.
+Each request gets a span, whose parent is taken from the `traceparent` header if present. Raft is unaware of tracing.
+The writes of one event-loop iteration are forwarded in one FORWARD frame, so a TRACE frame precedes it with the
+contexts of the writes that have started and were not yet forwarded. The leader starts a span for each context, and ends
+it when it sends the results.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from fastkv.redaction import HIDDEN
 from fastkv.version import __version__
 
 CONTEXTS_LIMIT = 256
-"""How many writes of one batch are traced to the leader. Others are traced only on the node that took them."""
+"""The maximum number of writes per batch that are traced on the leader. The rest are traced only where they arrived."""
 BATCHES_LIMIT = 4096
-"""Forwarded batches, announced or under way, that are remembered at a time."""
+"""The maximum number of announced, and of in-flight, forwarded batches that are tracked."""
 CLOSE_LIMIT_S = 2.0
-"""How long a node that stops waits for the collector."""
+"""How long a stopping node waits for the collector."""
 CONTEXT_BYTES = len("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01")
 _HEADER = struct.Struct("<IBBHQ")
 _NO_FAULT = frozenset(
@@ -46,18 +46,18 @@ _NO_FAULT = frozenset(
     | {"INVALID_JSON", "INVALID_KEY", "INVALID_PARAMETER", "VALUE_REQUIRED", "VALUE_TOO_LARGE", "KEY_TOO_LARGE"}
     | {"CLIENT_GONE"}
 )
-"""The codes of answers that are no fault of the cluster: all went well, or the client made a mistake."""
+"""The response codes that do not mark a span as failed: successes and client errors."""
 
 T = TypeVar("T")
 _PROPAGATOR = TraceContextTextMapPropagator()
 
 
 def otlp_provider(node_id: str, cluster: str) -> TracerProvider:
-    """A provider that sends spans to a collector over OTLP."""
+    """Return a provider that exports spans to a collector over OTLP."""
     for handler in logging.getLogger().handlers:
         handler.addFilter(_hide_exporter_secrets)
     known = {"service.name": "fastkv", "service.version": __version__, "service.instance.id": node_id}
-    # Once more, because what is given in the code wins over OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES otherwise.
+    # Merge the environment again, or these values would override OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES.
     resource = Resource.create({**known, "fastkv.cluster": cluster}).merge(OTELResourceDetector().detect())
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
     provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
@@ -86,13 +86,13 @@ def _error_kind(error: BaseException) -> str:
 
 
 class Tracing:
-    """The spans of one node. Runs on its loop."""
+    """The spans of one node. Runs on its event loop."""
 
     def __init__(self, provider: TracerProvider) -> None:
         self._provider = provider
         self._tracer = provider.get_tracer("fastkv", __version__)
         self._unforwarded: dict[Request, str] = {}
-        """Writes under way that may still be forwarded, and their contexts."""
+        """The in-flight writes that may still be forwarded, with their trace contexts."""
         self._spans: dict[Request, Span] = {}
         self._announced: OrderedDict[tuple[str, int], list[str]] = OrderedDict()
         self._executing: OrderedDict[tuple[str, int], list[Span]] = OrderedDict()
@@ -100,7 +100,7 @@ class Tracing:
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def begin(self, request: Request) -> None:
-        """Begin the span of a request."""
+        """Start the span of a request."""
         carrier = {
             name: request.headers[name.encode()].decode("latin-1")
             for name in ("traceparent", "tracestate")
@@ -116,7 +116,7 @@ class Tracing:
             self._unforwarded[request] = written["traceparent"]
 
     def end(self, request: Request, code: str) -> None:
-        """End the span of a request, which has been answered."""
+        """End the span of a completed request."""
         self._unforwarded.pop(request, None)
         span = self._spans.pop(request, None)
         if span is not None and span.is_recording():
@@ -126,14 +126,14 @@ class Tracing:
     # -- batches -----------------------------------------------------------------------------------------------------
 
     def announce(self, forward_id: int) -> bytes | None:
-        """The TRACE frame to send ahead of a FORWARD; None where nothing in it is traced."""
+        """Return the TRACE frame to send before a FORWARD frame, or None if none of its writes is traced."""
         contexts = list(self._unforwarded.values())[:CONTEXTS_LIMIT]
         self._unforwarded.clear()
         body = "".join(contexts).encode()
         return encode_frame(Opcode.TRACE, 0, 0, forward_id, body) if contexts else None
 
     def on_peer_frame(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
-        """Look at a peer's frame before the node takes it. ValueError for an invalid TRACE."""
+        """Inspect a peer's frame before the node handles it. Raise ValueError for an invalid TRACE frame."""
         if opcode == Opcode.TRACE:
             if len(body) % CONTEXT_BYTES or len(body) > CONTEXT_BYTES * CONTEXTS_LIMIT:
                 raise ValueError(f"invalid TRACE body of {len(body)} bytes: each context has {CONTEXT_BYTES}")
@@ -151,27 +151,27 @@ class Tracing:
         return self._tracer.start_span("carry out", parent, SpanKind.SERVER, {"fastkv.from": node_id})
 
     def answered(self, node_id: str, forward_id: int, status: int) -> None:
-        """End the spans of a forwarded batch, whose results leave."""
+        """End the spans of a forwarded batch when its results are sent."""
         for span in self._executing.pop((node_id, forward_id), ()):
             _finish(span, Status(status).name)
 
     def close(self) -> None:
-        """Send the remaining spans, or give them up if the collector does not take them in time."""
-        # A daemon, because the exporter goes on trying for much longer than a node may take to stop.
+        """Export the remaining spans, or drop them if the collector does not accept them in time."""
+        # A daemon thread, because the exporter retries for much longer than a shutdown may take.
         sending = threading.Thread(target=self._provider.shutdown, name="last spans", daemon=True)
         sending.start()
         sending.join(CLOSE_LIMIT_S)
 
 
 class TracedLinks:
-    """A node's transport that sends the traces of a forwarded batch before the batch."""
+    """A transport wrapper that sends the trace contexts of a forwarded batch before the batch."""
 
     def __init__(self, links: Transport, tracing: Tracing) -> None:
         self._links = links
         self._tracing = tracing
 
     def send(self, node_id: str, frame: bytes) -> bool:
-        """As `Transport.send`."""
+        """Send a frame, tracing FORWARD and FORWARD_REPLY; see `Transport.send`."""
         _, opcode, _, status, request_id = _HEADER.unpack_from(frame)
         if opcode == Opcode.FORWARD:
             announcement = self._tracing.announce(request_id)
@@ -182,12 +182,12 @@ class TracedLinks:
         return self._links.send(node_id, frame)
 
     def flush(self) -> None:
-        """As `Transport.flush`."""
+        """Flush the underlying transport."""
         self._links.flush()
 
     @property
     def reached(self) -> Mapping[str, str]:
-        """As `Transport.reached`."""
+        """The addresses of the linked peers; see `Transport.reached`."""
         return self._links.reached
 
 

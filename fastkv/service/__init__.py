@@ -1,1 +1,1 @@
-"""A node as its faces see it, the servers that clients talk to. Every request comes through here."""
+"""The service layer between the client-facing APIs and the node: requests, authentication and rate limits."""

@@ -1,4 +1,4 @@
-"""The audit log: who has changed the cluster, what, and whether it was done. Lines of the logger `fastkv.audit`."""
+"""The audit log (logger `fastkv.audit`): the user, request and outcome of each administrative change."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ SECRET_FIELDS = frozenset({"password", "sha256"})
 
 
 def audited(caller: Caller, request: Mapping[str, Any], deliver: Deliver) -> Deliver:
-    """The same receiver of an answer, which also writes down what was asked for and what came of it."""
+    """Wrap `deliver` so that it also logs the request and its outcome."""
     if request.get("remove") == "token" and isinstance(token := request.get("name"), str):
         request = {**request, "name": token.partition(".")[0]}      # in case the whole token was passed
     summary = ", ".join(f"{name}={value!r}" for name, value in request.items() if name not in SECRET_FIELDS)

@@ -1,8 +1,8 @@
-"""Whom this node knows: it finds out who asks, once for each connection, and keeps what they may do up to date.
+"""Authenticates connections and keeps each caller's permissions up to date.
 
-Credentials are what HTTP has in its `Authorization` header, on every face: `Basic` with a name and a password, or
-`Bearer` with a token. A password takes some 50 ms of a processor to check, which a thread does; one that was right is
-recognised by a keyed hash from then on, so that a pool of connections costs that once.
+On every API, credentials have the form of an HTTP `Authorization` header: `Basic` with a name and password, or `Bearer`
+with a token. Verifying a password takes about 50 ms of CPU time and runs on a thread. A verified password is cached by
+a keyed hash, so a connection pool pays that cost only once.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 AuthCallback = Callable[[Caller | None, str], None]
-"""Gets who it is, or None and what is wrong."""
+"""Receives (caller, "") on success, or (None, reason) on failure."""
 
 NO_USERS = "this cluster has no users yet: run `fastkv user init NAME` on one of its machines to create the first"
 USERS_NOT_LOADED = "this node has not loaded the cluster's users yet; try again"
@@ -40,42 +40,42 @@ BAD_PASSWORD = "invalid user name or password"
 BAD_TOKEN = "invalid or expired token"
 BUSY = "too many password checks in progress; try again"
 MAX_PENDING_CHECKS = 64
-"""Passwords that wait to be checked. Each wrong one keeps its place for a while, which limits the guesses."""
+"""The maximum number of pending password checks. A failed check keeps its slot for a while, which limits guessing."""
 FAILURE_DELAY_S = 0.25
 BOOTSTRAP_RETRY_S = 0.1
 TOKEN_RECHECK_S = 10.0
-"""How often the end of a token in use is held against the cluster's time, at least: a new leader may set that on."""
+"""The longest interval between expiry checks of tokens in use, because a new leader may advance the cluster time."""
 
 
 class Authenticator:
-    """The users of the cluster, as of the rules that this node has applied. Lives on the event loop."""
+    """Authenticates against the users and tokens that this node has applied. Runs on the event loop."""
 
     def __init__(self, node: Node, rate_limiters: RateLimiterRegistry, *, enabled: bool) -> None:
         self.enabled = enabled
-        """Whether clients have to say who they are."""
+        """Whether clients must authenticate."""
         self.access = AuthDocument()
         self._node = node
         self._rate_limiters = rate_limiters
         self._bootstrap_caller = Caller("", Grants())
-        """Whoever makes the first user of a cluster that has none, and may do nothing else."""
+        """The caller that may create the first user of a cluster, and nothing else."""
         self._callers: dict[str, Caller] = {}
         self._token_callers: dict[Token, Caller] = {}
-        """Whoever has shown a token is a caller apart from its user, who ends with the token."""
+        """Each token in use has a caller separate from its user's, which is revoked when the token expires."""
         self._expiry_timer: asyncio.TimerHandle | None = None
         self.on_revoked: Callable[[Caller], object] = lambda caller: None
-        """Hears of each caller whose user or token is no more."""
+        """Called for each caller whose user or token is no longer valid."""
         self._secret = os.urandom(32)
         self._verified: dict[bytes, str] = {}
-        """The password hash that each recognised password belongs to, by its keyed hash."""
+        """The stored hash of each verified password, by the password's keyed hash."""
         self._pending: dict[bytes, list[AuthCallback]] = {}
-        """Who waits for each password that is being checked; a browser asks several times at once."""
+        """The callbacks waiting for each password check. A browser sends several requests concurrently."""
         self._pool: ThreadPoolExecutor | None = None
         node.guard.auth_required = enabled
         node.guard.on_auth_change = self.reload
         self.reload()
 
     def reload(self) -> None:
-        """Other rules are applied: from now on everybody may do what these say."""
+        """Load the applied users and roles, and update the permissions of all callers."""
         self.access = AuthDocument.decode(self._node.guard.document)
         self._bootstrap_caller.rights = frozenset() if self.access.users else frozenset({"users"})
         for name in self._callers.keys() - self.access.users.keys():
@@ -86,27 +86,27 @@ class Authenticator:
             _apply_role(caller, self.access.effective_role(caller.name))
 
     def _revoke(self, caller: Caller) -> None:
-        """Let the open connections of a caller do nothing any more, also if somebody gets that name later."""
+        """Remove all permissions from a caller's open connections, even if its name is reused later."""
         _apply_role(caller, Role())
         caller.revoked = True
         self.on_revoked(caller)
 
     def _expire_tokens(self) -> None:
-        """Dismiss the bearers of tokens whose time has come, and look again at the next one's."""
+        """Revoke the callers of expired tokens, and schedule the next check."""
         if self._expiry_timer is not None:
             self._expiry_timer.cancel()
         now_ms = self._node.time.now_ms
         if expired := [token for token in self._token_callers if 0 < token.ends_ms <= now_ms]:
             for token in expired:
                 self._revoke(self._token_callers.pop(token))
-            self._node.watches.close()      # as at a change of the rules: whoever may still have one goes on
+            self._node.watches.close()      # as after a permission change: authorized clients resume their watches
             self._node.ingress.request_wake()
         if left_s := [(token.ends_ms - now_ms) / 1000 for token in self._token_callers if token.ends_ms > 0]:
             delay_s = min(TOKEN_RECHECK_S, *left_s)
             self._expiry_timer = asyncio.get_running_loop().call_later(delay_s, self._expire_tokens)
 
     def caller_for(self, name: str) -> Caller | None:
-        """The caller of that name; None where there is no such user."""
+        """Return the caller for a user name, or None if the user does not exist."""
         if name not in self.access.users:
             return None
         caller = self._callers.get(name)
@@ -118,12 +118,12 @@ class Authenticator:
     def authenticate(
         self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
     ) -> None:
-        """Find out who asks, by their credentials or else by whom their certificate names."""
+        """Authenticate by credentials or, without any, by the name in the client certificate."""
         if not self.enabled:
             on_result(UNRESTRICTED, "")
             return
         if not self.access.users:
-            # The users may be in a part of the log that is not received or not applied yet.
+            # The users may be in log entries that this node has not received or applied yet.
             guard = self._node.guard
             allowed = (is_local or bool(certificate_name)) and not credentials and guard.has_replayed
             reason = NO_USERS if self._node.leader and guard.is_settled and guard.has_replayed else USERS_NOT_LOADED
@@ -175,7 +175,7 @@ class Authenticator:
             checked.add_done_callback(lambda done: self._on_verified(name, stored, digest, done))
 
     def _on_verified(self, name: str, stored: str, digest: bytes, done: asyncio.Future[bool]) -> None:
-        user = self.access.users.get(name)      # who may have got another password meanwhile
+        user = self.access.users.get(name)      # the password may have changed meanwhile
         if not done.cancelled() and done.result() and user is not None and user.password == stored:
             self._verified[digest] = stored
             self._notify(digest, self.caller_for(name), "")
@@ -187,7 +187,7 @@ class Authenticator:
             on_result(caller, reason)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
-        """Have a change of the rules carried out, with the hash of a password in the place of the password."""
+        """Submit a change of users, roles or tokens, replacing any password with its hash."""
         first = request.pop("first", None)
         if first and self.access.users:
             deliver(Status.CHANGE_REFUSED, {"error": "the cluster already has users; only an admin can add more"})
@@ -200,7 +200,7 @@ class Authenticator:
         def hashed(done: asyncio.Future[str]) -> None:
             if done.cancelled():
                 deliver(Status.SHUTTING_DOWN, {"error": "the node is shutting down; nothing was done"})
-            elif not caller.has_permission("users"):       # the rules have changed during the hashing
+            elif not caller.has_permission("users"):       # permissions changed during the hashing
                 deliver(Status.PERMISSION_DENIED, {"error": status_message(Status.PERMISSION_DENIED).decode()})
             else:
                 self._node.admin({**request, "password": done.result()}, deliver)
@@ -208,10 +208,10 @@ class Authenticator:
         self._on_thread(hash_password, password).add_done_callback(hashed)
 
     def bootstrap_admin(self, path: str) -> None:
-        """As the leader of a cluster that has no users yet: make the one in this file its administrator.
+        """On the leader of a cluster without users, create the administrator from the file at `path`.
 
-        Where there is none, say how to make one. Both wait until the entries of earlier leaders are applied, which may
-        have users.
+        If there is no such file, log how to create the first user. In both cases, wait until the entries of earlier
+        leaders are applied, because they may contain users.
         """
         guard = self._node.guard
         if not self.enabled or self.access.users or not guard.is_leader:
@@ -254,7 +254,7 @@ class Authenticator:
         return asyncio.get_running_loop().run_in_executor(self._pool, work, *arguments)
 
     def close(self) -> None:
-        """Check no more passwords and tokens."""
+        """Stop checking passwords and token expiry."""
         if self._expiry_timer is not None:
             self._expiry_timer.cancel()
         if self._pool is not None:
@@ -268,28 +268,28 @@ def _apply_role(caller: Caller, role: Role) -> None:
 
 
 def decode_basic_credentials(credential: str) -> tuple[str, str] | None:
-    """What follows `Basic`, taken apart; None where it is not that."""
+    """Return the name and password from the text after `Basic`, or None if it is malformed."""
     try:
         name, colon, password = b64decode(credential, validate=True).decode().partition(":")
-    except ValueError:      # no ASCII, no Base64, or no UTF-8 within
+    except ValueError:      # invalid ASCII, Base64 or UTF-8
         return None
     return (name, password) if colon else None
 
 
 def login_example(config: NodeConfig) -> str:
-    """A command that asks this node, for whoever reads its log."""
+    """Return an example command that authenticates to this node, for the startup log."""
     authority = "system" if config.tls.ca == OFF else config.tls.ca
     encrypted = f" --ca {authority}" if config.tls.enabled else ""
     return f"FASTKV_USER=NAME fastkv cluster status --endpoints {config.cluster.nodes[config.node_id].raft}{encrypted}"
 
 
 def hash_token(secret: str) -> str:
-    """How the secret of a token is stored."""
+    """Return the stored form of a token's secret."""
     return hashlib.sha256(secret.encode()).hexdigest()
 
 
 def read_first_line(path: str) -> str:
-    """The text of a file, up to the end of its first line."""
+    """Return the first line of a file, without the line ending."""
     try:
         with open(path, encoding="utf-8") as file:
             return file.readline().rstrip("\r\n")
@@ -298,14 +298,17 @@ def read_first_line(path: str) -> str:
 
 
 def hash_password(password: str) -> str:
-    """How a password is stored. To be called on a thread."""
+    """Return the stored form of a password. This is slow, so call it on a thread."""
     from argon2 import PasswordHasher
 
     return PasswordHasher().hash(password)
 
 
 def verify_password(stored: str, password: str) -> bool:
-    """Whether a password belongs to a hash; it takes as long where there is none. To be called on a thread."""
+    """Return whether a password matches a hash. This is slow, so call it on a thread.
+
+    An empty hash never matches but still costs a check, so that unknown users are not rejected faster.
+    """
     from argon2 import PasswordHasher
     from argon2.exceptions import Argon2Error, InvalidHashError
 

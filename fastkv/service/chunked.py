@@ -1,4 +1,4 @@
-"""Long answers that are made a piece in each turn of the event loop, so that nobody else has to wait for them."""
+"""Builds long responses in chunks, one per event-loop iteration, so that other requests are not blocked."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ from typing import TypeVar
 T = TypeVar("T")
 
 CHUNK_ITEMS = 2000
-"""How many items of an answer are dealt with in one turn: some milliseconds' worth."""
+"""The number of items per iteration: a few milliseconds of work."""
 
 
 def map_in_chunks(items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]) -> None:
-    """Call `done` with what `encode` has made of the items, a piece at a time; at once if there are few of them."""
+    """Call `encode` on each chunk of `items`, then `done` with the results. A single chunk is handled immediately."""
     chunks: list[bytes] = []
 
     def run_chunk(start: int) -> None:

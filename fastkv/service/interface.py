@@ -1,8 +1,8 @@
-"""What a node offers its faces: the interface between the HTTP server and the node behind it.
+"""`Service`, the interface between the client-facing APIs and the node.
 
-HTTP knows nothing of Raft, and the node nothing of HTTP. Between them stands `Service`: requests go in as the bytes
-that the log stores, answers come back through a callback. No future and no task is made for a request, because at tens
-of thousands of them a second those would cost more than the request itself.
+The APIs know nothing of Raft, and the node knows nothing of HTTP or RESP. Requests are passed as the bytes that the log
+stores, and results are returned through a callback. No future or task is created per request: at tens of thousands of
+requests per second, they would cost more than the request itself.
 
 Everything here runs on the node's event loop.
 """
@@ -21,20 +21,20 @@ from fastkv.service.rate_limits import RateLimiterRegistry
 from fastkv.wire.members import ClusterStatus
 
 Deliver = Callable[[int, int, int, bytes], None]
-"""`deliver(status, flags, revision, payload)`: the answer to one request, called exactly once, on the loop.
+"""`deliver(status, flags, revision, payload)` receives the result of a request, exactly once, on the event loop.
 
-`status` is a `Status`, `flags` are `FrameFlag` bits without RESPONSE, `revision` is what a write's result carries (0
-otherwise), and `payload` is the body of a read's answer, or a UTF-8 text for a person where `status` is an error. The
-call may come before the method that was given `deliver` has returned.
+`status` is a `Status`, and `flags` are `FrameFlag` bits without RESPONSE. `revision` is the revision of a write's
+result, otherwise 0. `payload` is the response body of a read, or a human-readable UTF-8 message if `status` is an
+error. `deliver` may be called before the method that received it returns.
 """
 
 
 class Service(Protocol):
-    """One node, as a face sees it. Implemented by `local.NodeService`, and by a dictionary in the tests."""
+    """One node as the APIs see it. Implemented by `node_service.NodeService`, and by a fake in the tests."""
 
     @property
     def config(self) -> NodeConfig:
-        """The node's configuration: its id, its cluster's name, its limits."""
+        """The node's configuration."""
 
     @property
     def ready(self) -> bool:
@@ -42,27 +42,27 @@ class Service(Protocol):
 
     @property
     def auth_required(self) -> bool:
-        """Whether clients have to say who they are, or to show a certificate."""
+        """Whether clients must authenticate, with credentials or a certificate."""
 
     @property
     def addresses(self) -> RateLimiterRegistry:
-        """How much may be asked for from each address. Faces count their requests there, and in the caller's."""
+        """The rate limiters per client address. The APIs count each request there and in the caller's limiter."""
 
     def authenticate(
         self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
     ) -> None:
-        """Find out who asks: by what HTTP has in `Authorization`, or else by whom their certificate names.
+        """Authenticate by `credentials` (as in HTTP `Authorization`) or, without any, by the certificate's name.
 
-        `on_result(caller, why)` gets None and the reason where nobody may ask so. It may be called before this returns.
+        On failure, `on_result(caller, reason)` receives None and the reason. It may be called before this returns.
         """
 
     @property
     def protocol_version(self) -> int:
-        """The version of the protocol that the cluster speaks."""
+        """The cluster's protocol version."""
 
     @property
     def time_ms(self) -> int:
-        """The cluster's time, by which keys and leases end: milliseconds since 1970."""
+        """The cluster time, which governs key and lease expiry, in milliseconds since the Unix epoch."""
 
     def write(
         self,
@@ -76,106 +76,105 @@ class Service(Protocol):
         lease: int | None = None,
         once: tuple[int, int] | None = None,
     ) -> None:
-        """Have an operation done to a key, on any node.
+        """Submit a write operation. Works on any node.
 
-        `operation` is its opcode, and `argument` what the operation takes (see `_core/operations.pyx`). A transaction,
-        and what is done to a lease, have an empty key. With `compare` it is done only if the key has that revision (0:
-        if there is no such key). `lease` is what the key ends with: the id of a lease, or TTL_FLAG and milliseconds.
-        `once` is an idempotency key. Delivered are:
+        `operation` is the opcode and `argument` its argument (see `_core/operations.pyx`). Transactions and lease
+        operations have an empty key. With `compare`, the write applies only if the key has that mod revision (0 if it
+        must not exist). `lease` is a lease ID, or TTL_FLAG plus a TTL in milliseconds. `once` is an idempotency key.
+        `deliver` receives one of:
 
-        * OK with the write's revision, the flag CREATED where it made a new key, and as payload what the operation
-          answers;
-        * KEY_NOT_FOUND where the operation needs a key that is there, with the cluster's revision;
-        * PRECONDITION_FAILED with the key's current mod revision, 0 where it does not exist;
-        * NO_LEADER, OVERLOADED, NO_SPACE, SHUTTING_DOWN: provably not done;
-        * OUTCOME_UNKNOWN: it may or may not have been done;
+        * OK with the write's revision, the CREATED flag if the key is new, and the operation's result as payload;
+        * KEY_NOT_FOUND with the cluster revision, if the operation requires an existing key;
+        * PRECONDITION_FAILED with the key's current mod revision, or 0 if it does not exist;
+        * NO_LEADER, OVERLOADED, NO_SPACE, SHUTTING_DOWN: definitely not done;
+        * OUTCOME_UNKNOWN: the write may or may not have been applied;
         * INVALID_KEY, KEY_TOO_LARGE, VALUE_TOO_LARGE, INVALID_REQUEST, UNSUPPORTED: never attempted.
         """
 
     on_published: Callable[[bytes, bytes], object]
-    """Called with the channel and the message when a client of another node has published one."""
+    """Called with the channel and the message when a client publishes on another node."""
 
     def publish(self, channel: bytes, message: bytes) -> None:
-        """Tell all other nodes of a message. It may be lost, where a link is down or busy."""
+        """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested."""
 
     def watch(
         self, caller: Caller, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
-        """Be told of changes, from now on or from those behind a revision. Call the answer to end it.
+        """Watch for changes after revision `after`, or from now on. Return a function that cancels the watch.
 
-        `tell(status, revision, events)` is called first with where it begins, and then with all changes up to a
-        revision; see `fastkv.node.watches`. Any status but OK ends the watch: COMPACTED with the oldest revision that
-        it could begin behind, FUTURE_REVISION, TOO_MANY_WATCHES, WATCH_ENDED with the revision to go on behind (at any
-        node), or why the node does not serve. `unread()` is how many bytes of what was told are still here.
+        `notify(status, revision, events)` is called first with the starting revision, and then with all changes up to a
+        revision; see `fastkv.node.watches`. Any status other than OK ends the watch: COMPACTED with the oldest valid
+        `after`, FUTURE_REVISION, TOO_MANY_WATCHES, WATCH_ENDED with the revision to resume after (on any node), or the
+        reason why the node cannot serve. `unread()` returns how many bytes are still buffered for the client.
         """
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
-        """Read all leases, or one and its keys, by its id. The payload of OK is the body of an answer to LEASES."""
+        """Read all leases (`lease_id` 0), or one lease with its keys. The payload of OK is a LEASES response body."""
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
-        """Read one key as it was at a revision: as `read`, or COMPACTED with the oldest one, or FUTURE_REVISION."""
+        """Read one key at a revision. Deliver as `read` does, or COMPACTED (oldest revision) or FUTURE_REVISION."""
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
-        """Read keys from what this node has now. The payload is that of a transaction of these reads."""
+        """Read keys from this node's local state. The payload is that of a transaction with these reads."""
 
     def unchanged_until(self, since: dict[bytes, int]) -> int | None:
-        """This node's revision, if its history shows that none of these keys has changed behind its own. Else None."""
+        """Return this node's revision if its history shows no change to any key after its given revision, else None."""
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
-        """Read one key with a `Consistency`.
+        """Read one key with the given `Consistency`.
 
-        Delivered are OK with the key's record as payload (32 bytes of header, then the value), or KEY_NOT_FOUND. With
-        the flag STALE either payload begins with u64 applied index, u32 age in milliseconds, u32 0. Errors: NO_LEADER,
-        TIMEOUT, OVERLOADED, SHUTTING_DOWN, and what is wrong with the request itself.
+        Deliver OK with the key's record as payload (a 32-byte header, then the value), or KEY_NOT_FOUND. With the STALE
+        flag, either payload starts with u64 applied index, u32 age in milliseconds, u32 0. The errors are NO_LEADER,
+        TIMEOUT, OVERLOADED, SHUTTING_DOWN, and those for an invalid request.
         """
 
     def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
-        """Read one page of a range. `body` is a SCAN request's body and the payload of OK a SCAN response's.
+        """Read one page of a range. `body` is a SCAN request body, and the payload of OK is a SCAN response body.
 
-        Errors: as for `read`, and CURSOR_EXPIRED where the cursor's view is gone.
+        The errors are those of `read`, and CURSOR_EXPIRED if the cursor's view has been released.
         """
 
     def confirm(self, deliver: Deliver) -> None:
-        """Deliver OK once this node has applied everything that was acknowledged before. Errors: as for `read`."""
+        """Deliver OK once this node has applied all previously acknowledged writes. The errors are those of `read`."""
 
     def confirm_permissions(self, deliver: Deliver) -> None:
-        """Deliver OK once every acknowledged change of users, roles and tokens holds on this node.
+        """Deliver OK once this node has applied every acknowledged change of users, roles and tokens.
 
-        Without `auth.enabled`, OK is delivered immediately. Errors: as for `read`.
+        Without `auth.enabled`, OK is delivered immediately. The errors are those of `read`.
         """
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
-        """Ask for other members or another leader, on any node.
+        """Submit an administrative request, such as a membership change or a leadership transfer. Works on any node.
 
-        What may be asked, and what is delivered, stands in `fastkv.node.admin`; an error's answer is `{"error": text}`.
+        See `fastkv.node.admin` for the requests and responses. An error response is `{"error": text}`.
         """
 
     def status(self) -> NodeStatus:
-        """What the node knows of itself at this moment."""
+        """Return the node's current status."""
 
     def cluster_status(self) -> ClusterStatus:
-        """What `GET /cluster/status` answers: this node's view of its cluster."""
+        """Return the body of `GET /cluster/status`: this node's view of the cluster."""
 
     def health(self) -> dict[str, Any]:
-        """What `GET /health` answers: `{"status": "ok" | "unavailable", "checks": {name: passed}, …}`.
+        """Return the body of `GET /health`: `{"status": "ok" | "unavailable", "checks": {name: passed}, …}`.
 
-        Beside these: node, leader (None where there is none), term, commit_index, applied_index, state_hash (16
-        hexadecimal digits: of the state after entry applied_index), keys, log_bytes.
+        Other fields include node, leader (None if unknown), term, commit_index, applied_index, state_hash (16
+        hexadecimal digits, for the state at applied_index), keys and log_bytes.
         """
 
     def overview(self) -> dict[str, Any]:
-        """What `GET /cluster/overview` answers, and the console shows: the whole cluster, as this node knows it.
+        """Return the body of `GET /cluster/overview`, which the console displays.
 
-        The members are described in `fastkv.server.overview`; beside them cluster, version, console_writes (whether the
-        console may offer to write), and what `health` says.
+        It contains the members as `fastkv.server.overview` describes them, and the fields cluster, version,
+        console_writes (whether the console offers editing) and health.
         """
 
     def log(self, first: int, limit: int) -> dict[str, Any]:
-        """At most `limit` entries of this node's own log from index `first` on, the newest where that is 0.
+        """Return at most `limit` entries of this node's log from index `first`, or the newest if `first` is 0.
 
-        For a person: the log's `first_index`, `last_index`, `durable_index`, `commit_index`, `applied_index`, the
-        node's `term`, and `entries`, as `fastkv.node.log_inspect` describes them; fewer than `limit` where they are large.
+        The result has the log's `first_index`, `last_index`, `durable_index`, `commit_index` and `applied_index`, the
+        node's `term`, and human-readable `entries` (see `fastkv.node.log_inspect`). Large entries shorten the page.
         """
 
     def metrics(self) -> bytes:
-        """Every metric of the node in Prometheus' text format 0.0.4."""
+        """Return all metrics in the Prometheus text format 0.0.4."""

@@ -1,4 +1,4 @@
-"""The node as the faces see it: requests with callbacks, and the state of the cluster as plain values."""
+"""The implementation of `Service` for a node in this process."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ ROLE_NAMES = {
 
 
 class NodeService:
-    """Implements `service.Service` over a node in this process. Runs on the node's loop."""
+    """Implements `interface.Service`, which documents the methods. Runs on the node's event loop."""
 
     def __init__(
         self,
@@ -85,19 +85,19 @@ class NodeService:
 
     @property
     def auth_required(self) -> bool:
-        """Whether clients have to say who they are, or to show a certificate."""
+        """Whether clients must authenticate, with credentials or a certificate."""
         return self.authenticator.enabled or self.config.tls.verify_clients
 
     def authenticate(
         self, credentials: str, certificate_name: str, on_result: AuthCallback, *, is_local: bool = False
     ) -> None:
-        """Find out who asks; see `service.Service.authenticate`."""
+        """Authenticate a client; see `Service.authenticate`."""
         self.authenticator.authenticate(credentials, certificate_name, on_result, is_local=is_local)
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def _sink_of(self, caller: Caller) -> CallbackSink:
-        """The sink for the answers to a caller's requests. By the sink, the node knows who asks."""
+        """Return the sink for a caller's results. The node identifies the caller by its sink."""
         sink = self._sinks.get(caller)
         if sink is None:
             sink = self._sinks[caller] = CallbackSink(self._node.outbox, self._callback_failed, caller)
@@ -115,17 +115,17 @@ class NodeService:
         lease: int | None = None,
         once: tuple[int, int] | None = None,
     ) -> None:
-        """Have an operation done to a key; see `service.Service.write`."""
+        """Submit a write operation; see `Service.write`."""
         sink = self._sink_of(caller)
         self._node.ingress.submit(
             sink, sink.expect(deliver), operation, key, argument, compare=compare, lease=lease, session=once
         )
 
     def publish(self, channel: bytes, message: bytes) -> None:
-        """Tell all other nodes of a message; see `service.Service.publish`."""
+        """Send a pub/sub message to all other nodes; see `Service.publish`."""
         if self._node.versions.cluster >= PUBLISH_MIN_VERSION:
             self._offer(encode_publish(channel, message))
-            self._node.ingress.request_wake()       # the frames of a turn leave together, at its end
+            self._node.ingress.request_wake()       # frames are flushed together at the end of the iteration
 
     def receive_published(self, channel: bytes, message: bytes) -> None:
         """Pass a message from another node to `on_published`, once this node has the current permissions."""
@@ -137,7 +137,7 @@ class NodeService:
     def watch(
         self, caller: Caller, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
-        """Be told of changes; see `service.Service.watch`."""
+        """Watch for changes; see `Service.watch`."""
         watch: Watch | None = None
         ended = False
         keys = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
@@ -163,12 +163,12 @@ class NodeService:
         ingress = self._node.ingress
         if ingress.refuse_reads:
             tell(ingress.refuse_reads, 0, b"")
-        else:       # a node that is behind would begin before changes that the caller has seen
+        else:       # without a read round, a lagging node could start before changes that the caller has seen
             ingress.add_read_task(begin, lambda status: None if ended else tell(status, 0, b""))
         return end
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
-        """Read all leases, or one with its keys; see `service.Service.leases`."""
+        """Read all leases, or one with its keys; see `Service.leases`."""
 
         def serve() -> None:
             leases, now_ms = self._node.leases, self._node.time.now_ms
@@ -198,15 +198,15 @@ class NodeService:
             deliver(Status.PERMISSION_DENIED, 0, 0, status_message(Status.PERMISSION_DENIED))
 
     def confirm(self, deliver: Deliver) -> None:
-        """Deliver OK once all that was acknowledged before is applied here; see `service.Service.confirm`."""
+        """Deliver OK once all acknowledged writes are applied on this node; see `Service.confirm`."""
         self._after_read_index(lambda: deliver(Status.OK, 0, 0, b""), deliver)
 
     def confirm_permissions(self, deliver: Deliver) -> None:
-        """Deliver OK once this node has the current permissions; see `service.Service.confirm_permissions`."""
+        """Deliver OK once this node has the current permissions; see `Service.confirm_permissions`."""
 
         def confirmed(status: int, flags: int, revision: int, payload: bytes) -> None:
             if status == Status.OVERLOADED and not self._node.ingress.refuse_reads:
-                self.confirm(confirmed)         # new rules were applied, which refuses the reads in flight
+                self.confirm(confirmed)         # retry: a permission change rejects the reads in flight
             else:
                 deliver(status, flags, revision, payload)
 
@@ -216,7 +216,7 @@ class NodeService:
             deliver(Status.OK, 0, 0, b"")
 
     def _after_read_index(self, serve: Callable[[], None], deliver: Deliver) -> None:
-        """Call `serve` once the state is confirmed, or deliver why it is not."""
+        """Call `serve` once a read round has confirmed this node's state, or deliver the error."""
         ingress = self._node.ingress
         if ingress.refuse_reads:
             deliver(ingress.refuse_reads, 0, 0, status_message(ingress.refuse_reads))
@@ -224,12 +224,12 @@ class NodeService:
             ingress.add_read_task(serve, lambda status: deliver(status, 0, 0, status_message(status)))
 
     def read_as_of(self, caller: Caller, key: bytes, revision: int, deliver: Deliver) -> None:
-        """Read one key as it was at a revision; see `service.Service.read_as_of`."""
+        """Read one key at a revision; see `Service.read_as_of`."""
         sink = self._sink_of(caller)
         self._node.ingress.get_as_of(sink, sink.expect(deliver), key, revision)
 
     def read_stale(self, caller: Caller, keys: Sequence[bytes], deliver: Deliver) -> None:
-        """Read keys from what this node has; see `service.Service.read_stale`."""
+        """Read keys from this node's local state; see `Service.read_stale`."""
         status = self._node.ingress.refuse_reads
         if not all(_may_read(caller, key, key + b"\0") for key in keys):
             status = Status.PERMISSION_DENIED
@@ -239,16 +239,16 @@ class NodeService:
             deliver(status, 0, 0, b"")
 
     def unchanged_until(self, since: dict[bytes, int]) -> int | None:
-        """Ask the history; see `service.Service.unchanged_until`."""
+        """Check the history for changes to these keys; see `Service.unchanged_until`."""
         return self._node.machine.revision_if_unchanged(since)
 
     def read(self, caller: Caller, key: bytes, consistency: int, deliver: Deliver) -> None:
-        """Read one key; see `service.Service.read`."""
+        """Read one key; see `Service.read`."""
         sink = self._sink_of(caller)
         self._node.ingress.get(sink, sink.expect(deliver), key, consistency)
 
     def scan(self, caller: Caller, body: bytes, deliver: Deliver) -> None:
-        """Read one page; `body` is a SCAN request's, the payload a SCAN response's."""
+        """Read one page of a range; see `Service.scan`."""
         try:
             request = decode_scan_request(body)
         except ValueError as error:
@@ -311,7 +311,7 @@ class NodeService:
         log.error("a response callback raised an exception", exc_info=error)
 
     def admin(self, caller: Caller, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
-        """Ask for other members, another leader, or other rules; see `fastkv.node.admin`."""
+        """Authorize and submit an administrative request; see `fastkv.node.admin`."""
         action = request.get("do")
         if action == "members":
             self._node.admin(request, deliver)
@@ -338,12 +338,12 @@ class NodeService:
 
     @property
     def protocol_version(self) -> int:
-        """The cluster's; see `service.Service.protocol_version`."""
+        """The cluster's protocol version."""
         return self._node.versions.cluster
 
     @property
     def time_ms(self) -> int:
-        """The cluster's time; see `service.Service.time_ms`."""
+        """The cluster time; see `Service.time_ms`."""
         return self._node.time.expiry_ms
 
     @property
@@ -352,17 +352,17 @@ class NodeService:
         return all(_checks(self._node.status()).values())
 
     def leader(self) -> tuple[str, str]:
-        """The leader's id and raw-TCP address; two empty strings while there is none."""
+        """Return the leader's ID and binary protocol address, or two empty strings if no leader is known."""
         leader = self._node.leader
         member = self._node.member(leader) if leader else None
         return (leader, member.raft) if member is not None else ("", "")
 
     def status(self) -> NodeStatus:
-        """What the node knows of itself at this moment."""
+        """Return the node's current status."""
         return self._node.status()
 
     def cluster_status(self) -> ClusterStatus:
-        """What GET /cluster/status answers. Each node's state is what that node itself last said."""
+        """Return the body of GET /cluster/status. Each peer's state is what that peer last reported."""
         node = self._node.status()
         described: dict[str, NodeInfo] = {}
         for member in node.membership.members:
@@ -394,7 +394,7 @@ class NodeService:
         }
 
     def status_with_leader(self) -> dict[str, Any]:
-        """What the STATUS request answers: the cluster's status, where the leader is, and this node's health."""
+        """Return the STATUS response: the cluster status, the leader's address, and this node's health."""
         leader, address = self.leader()
         return {
             **self.cluster_status(),
@@ -404,7 +404,7 @@ class NodeService:
         }
 
     def health(self) -> dict[str, Any]:
-        """What GET /health says."""
+        """Return the body of GET /health."""
         node = self._node.status()
         checks = _checks(node)
         return {
@@ -416,7 +416,7 @@ class NodeService:
             "term": node.term,
             "commit_index": node.commit_index,
             "applied_index": node.applied_index,
-            "state_hash": f"{node.state_hash:016x}",    # a text: 64 bits are too many for a number of JSON
+            "state_hash": f"{node.state_hash:016x}",    # a string, because JSON numbers cannot hold 64 bits
             "revision": node.revision,
             "keys": node.keys,
             "log_bytes": node.log_bytes,
@@ -432,7 +432,7 @@ class NodeService:
         return [node.alarm, node.refusal, *node.identity_warnings, *self._unreachable_peers(node), *storage_problems]
 
     def _unreachable_peers(self, node: NodeStatus) -> list[str]:
-        """While there is no leader: which nodes this one cannot find, and where it looks for them."""
+        """Describe the unreachable peers and the addresses tried, if there is no leader."""
         if node.leader:
             return []
         return [
@@ -441,7 +441,7 @@ class NodeService:
         ]
 
     def log(self, first: int, limit: int) -> dict[str, Any]:
-        """A page of this node's log; see `service.Service.log`."""
+        """Return a page of this node's log; see `Service.log`."""
         node = self._node.status()
         first = page_start_index(first, limit, node.base_index, node.last_index)
         return {
@@ -456,7 +456,7 @@ class NodeService:
         }
 
     def overview(self) -> dict[str, Any]:
-        """What GET /cluster/overview says; see `server.overview`."""
+        """Return the body of GET /cluster/overview; see `server.overview`."""
         console = self.config.console
         return {
             "cluster": self.config.cluster.name,
@@ -467,7 +467,7 @@ class NodeService:
         }
 
     def metrics(self) -> bytes:
-        """What GET /metrics says."""
+        """Return the body of GET /metrics."""
         return self._metrics()
 
 
@@ -476,7 +476,7 @@ def _may_read(caller: Caller, start: bytes, end: bytes) -> bool:
 
 
 def _checks(node: NodeStatus) -> dict[str, bool]:
-    """The checks that a node has to pass to serve."""
+    """Return the health checks that a node must pass to serve."""
     return {
         "leader": bool(node.leader),
         "log": node.log_has_space,

@@ -1,4 +1,4 @@
-"""The sender of a request, which every request carries from its face down to the node."""
+"""The authenticated identity that accompanies every request from the API to the node."""
 
 from __future__ import annotations
 
@@ -10,21 +10,22 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 
 @dataclass(eq=False, slots=True)
 class Caller:
-    """Somebody who sends requests: one object for each user and token, so that changes of the rules reach them."""
+    """The sender of a request. There is one object per user and per token, so permission changes take effect in place.
+    """
 
     name: str = ""
-    """Empty for one who has not said who it is."""
+    """The user name, or empty if not authenticated."""
     grants: Grants | None = None
-    """The keys that they may read and write; None for all."""
+    """The keys that the caller may read and write. None means all."""
     rights: frozenset[str] | None = None
-    """What else they may do, of `kv.access.RIGHTS`; None for everything."""
+    """The caller's administrative permissions, from `kv.auth.RIGHTS`. None means all."""
     rate_limiter: RateLimiter | None = None
-    """How much they may ask for; None for as much as they like."""
+    """The user's rate limiter. None means unlimited."""
     revoked: bool = False
     """Whether the user was removed, or the token was removed or has expired."""
 
     def has_permission(self, permission: str) -> bool:
-        """Whether they have one of these rights."""
+        """Return whether the caller has an administrative permission."""
         return self.rights is None or permission in self.rights
 
     def owns(self, owner: int) -> bool:
@@ -33,6 +34,6 @@ class Caller:
 
 
 UNRESTRICTED = Caller()
-"""The caller of every request where clients need not say who they are, and of the cluster's own nodes."""
+"""The caller with every permission: used for the cluster's own nodes, and for all clients if authentication is off."""
 ANONYMOUS = Caller("", Grants(), frozenset())
-"""Somebody who has not said who they are where that is asked for."""
+"""The caller without any permission: a client that must authenticate and has not done so yet."""

@@ -1,4 +1,4 @@
-"""How much each user, or each address, may ask of this node."""
+"""Rate and concurrency limits per user or per client address."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MIN_CAPACITY = 1024
 
 
 class RateLimiterRegistry:
-    """The `RateLimiter` of each of them. Those who have asked for nothing lately are forgotten."""
+    """Holds one `RateLimiter` per user or address. Idle limiters are evicted."""
 
     def __init__(self, stats: RequestStats, *, per_s: int = 0, in_flight: int = 0) -> None:
         self._stats = stats
@@ -20,7 +20,7 @@ class RateLimiterRegistry:
         self._refused = 0
 
     def of(self, name: str) -> RateLimiter | None:
-        """What they may ask for; None for as much as they like."""
+        """Return the limiter for a user or address, or None if no limit is configured."""
         if not self._per_s and not self._in_flight:
             return None
         limiter = self._limiters.get(name)
@@ -40,5 +40,5 @@ class RateLimiterRegistry:
 
     @property
     def refused(self) -> int:
-        """Requests that were too much."""
+        """The total number of requests rejected by these limiters."""
         return self._refused + sum(limiter.refused for limiter in self._limiters.values())

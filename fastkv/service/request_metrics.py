@@ -1,7 +1,7 @@
-"""How requests are counted: how many, by operation and code, and how long they took.
+"""Request counters by operation and code, and latency histograms.
 
-Both labels come from small fixed sets (routes or opcodes, and codes), never from what a client sends. `RequestMetrics`
-counts the requests of the HTTP face, `BinaryRequestMetrics` reads what the raw port has counted.
+`RequestMetrics` counts the requests that Python handles: HTTP and slow-path Redis commands. `BinaryRequestMetrics`
+reads the counters of the compiled connections.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from fastkv._core.frontend.request_metrics import BOUNDS_S, RequestStats
 from fastkv._core.operations import OPERATIONS
 
 REQUEST_BOUNDS_S = BOUNDS_S
-"""Upper bounds of the histograms' buckets, in seconds."""
+"""The upper bounds of the histogram buckets, in seconds."""
 
 OTHER = "other"
-"""The operation of requests that were refused before theirs was known."""
+"""The `op` label of requests that were rejected before their operation was known."""
 _OPS: dict[int, str] = {
     **{operation.opcode: operation.name for operation in OPERATIONS},
     Opcode.HELLO: "hello",
@@ -37,14 +37,14 @@ _OPS: dict[int, str] = {
 }
 _CODES = {int(status): status.name for status in Status}
 _UNSOLICITED = frozenset({Opcode.GOODBYE})
-"""What a node says without being asked."""
+"""Frames that a node sends without a request."""
 
 
 class Distribution:
-    """How often a value fell between which bounds.
+    """A histogram.
 
-    Counter `i` is of values above bound `i - 1` and up to bound `i`; one more counter takes all that is above the last
-    bound. Compiled code may count into an array of the same shape and hand it over as `counts`.
+    Counter `i` counts the values above bound `i - 1` and up to bound `i`. An extra counter holds the values above the
+    last bound. Compiled code may fill an array of the same shape and pass it as `counts`.
     """
 
     __slots__ = ("bounds", "counts", "total")
@@ -63,35 +63,35 @@ class Distribution:
         self.total += value
 
     def add(self, other: Distribution) -> None:
-        """Count everything that another distribution over the same bounds has counted."""
+        """Add the counts of another distribution with the same bounds."""
         if self.bounds != other.bounds:
             raise ValueError("distributions over different bounds cannot be added")
         self.counts = [mine + theirs for mine, theirs in zip(self.counts, other.counts, strict=True)]
         self.total += other.total
 
     def buckets(self) -> list[tuple[str, float]]:
-        """The cumulative buckets of a Prometheus histogram."""
+        """Return the cumulative buckets of a Prometheus histogram."""
         names = (*map(str, self.bounds), "+Inf")
         return list(zip(names, map(float, accumulate(self.counts)), strict=True))
 
 
 class Requests(Protocol):
-    """Requests of one face: how many, by operation and code, and how long they took, by operation.
+    """The request metrics of one API.
 
-    Both labels come from small fixed sets (routes or opcodes, and codes), never from what a client sends.
+    Both labels come from small fixed sets (routes or opcodes, and codes), never from client input.
     """
 
     @property
     def totals(self) -> Mapping[tuple[str, str], int]:
-        """Requests by operation and code."""
+        """Request counts by operation and code."""
 
     @property
     def durations(self) -> Mapping[str, Distribution]:
-        """How long they took, by operation."""
+        """Latency histograms by operation."""
 
 
 class RequestMetrics:
-    """The requests of a face that reports each of them."""
+    """The metrics of an API that reports each request individually."""
 
     __slots__ = ("durations", "totals")
 
@@ -100,7 +100,7 @@ class RequestMetrics:
         self.durations: dict[str, Distribution] = {}
 
     def observe(self, op: str, code: str, seconds: float) -> None:
-        """Count one request that has been answered."""
+        """Count one completed request."""
         self.totals[op, code] += 1
         duration = self.durations.get(op)
         if duration is None:
@@ -109,14 +109,14 @@ class RequestMetrics:
 
 
 class BinaryRequestMetrics:
-    """The requests of the raw port, as its compiled connections have counted them."""
+    """The request metrics that the compiled connections have collected."""
 
     def __init__(self, counted: RequestStats) -> None:
         self._stats = counted
 
     @property
     def totals(self) -> Counter[tuple[str, str]]:
-        """Requests by operation and code."""
+        """Request counts by operation and code."""
         totals: Counter[tuple[str, str]] = Counter()
         for (opcode, status), count in self._stats.totals().items():
             if opcode not in _UNSOLICITED:
@@ -125,7 +125,7 @@ class BinaryRequestMetrics:
 
     @property
     def durations(self) -> dict[str, Distribution]:
-        """How long they took, by operation."""
+        """Latency histograms by operation."""
         durations: dict[str, Distribution] = {}
         for opcode in {opcode for opcode, _ in self._stats.totals()} - _UNSOLICITED:
             op = _OPS.get(opcode, OTHER)

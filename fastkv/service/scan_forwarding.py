@@ -1,7 +1,7 @@
-"""Fetches pages of listings that another node has begun.
+"""Forwards a scan request to the node that holds its cursor.
 
-All pages of a listing come from one view, which one node keeps. A load balancer may send the request for the next page
-to another node. So a cursor names its node, and any other node fetches the page from there, as a client would.
+All pages of a scan come from one view, which one node holds. A load balancer may send the request for the next page to
+another node. So a cursor names its node, and any other node fetches the page from there as a client would.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 def tag_cursor(node_id: str, cursor: bytes) -> bytes:
-    """A node's cursor as clients get it: `u8 length | node id | cursor`. Empty if the cursor is."""
+    """Return the cursor as clients see it: `u8 length | node id | cursor`. An empty cursor stays empty."""
     name = node_id.encode()
     return bytes([len(name)]) + name + cursor if cursor else b""
 
 
 def split_cursor(cursor: bytes) -> tuple[str, bytes]:
-    """The node that gave a cursor out, and the node's own cursor. CursorExpired if the bytes are not a cursor."""
+    """Return the ID of the issuing node and its local cursor. Raise CursorExpired if the cursor is invalid."""
     name_end = 1 + int.from_bytes(cursor[:1])
     try:
         return cursor[1:name_end].decode(), cursor[name_end:]
@@ -43,7 +43,7 @@ def split_cursor(cursor: bytes) -> tuple[str, bytes]:
 
 
 class ScanForwarder:
-    """Fetches pages from other nodes of a cluster."""
+    """Fetches scan pages from other nodes of the cluster."""
 
     def __init__(self, cluster: str, encryption: NodeTls | None = None) -> None:
         self._cluster = cluster
@@ -52,7 +52,7 @@ class ScanForwarder:
         self._tasks: set[asyncio.Task[None]] = set()
 
     def fetch(self, node_id: str, address: str, body: bytes, deliver: Deliver) -> None:
-        """Pass a SCAN request on to the node that began it, and its answer back."""
+        """Forward a SCAN request to the node that started the scan, and deliver its response."""
         task = asyncio.get_running_loop().create_task(self._fetch(node_id, address, body, deliver))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -86,7 +86,7 @@ class ScanForwarder:
             writer.close()
 
     async def _connect(self, node_id: str, numeric: str, port: int) -> Stream:
-        """Connect to a node that answers a HELLO."""
+        """Connect to a node and complete the HELLO handshake."""
         reader, writer = await self._open(numeric, port)
         try:
             writer.write(encode_frame(Opcode.HELLO, 0, 0, 0, encode_hello_body(CLIENT_ROLE, "", self._cluster)))
@@ -101,7 +101,7 @@ class ScanForwarder:
         return reader, writer
 
     async def _open(self, numeric: str, port: int) -> Stream:
-        """Connect, as the node that this is where connections are encrypted."""
+        """Open a connection. With TLS, authenticate with this node's certificate."""
         if self._encryption is not None:
             await self._encryption.nodes.reload_if_changed()
             try:
@@ -120,7 +120,7 @@ class ScanForwarder:
         return status, await reader.readexactly(length)
 
     async def close(self) -> None:
-        """End all requests and connections."""
+        """Cancel all requests and close their connections."""
         for task in self._tasks:
             task.cancel()
         if self._tasks:

@@ -1,1 +1,1 @@
-"""The binary protocol on the raw-TCP port: docs/protocol.md."""
+"""The server side of the binary protocol; see docs/protocol.md."""

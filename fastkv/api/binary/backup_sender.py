@@ -1,10 +1,10 @@
-"""Sends backups of a running node to clients that ask on the raw-TCP port.
+"""Streams backups of a running node to clients of the binary protocol.
 
-A backup is the same copy of the store that other nodes fetch as a snapshot (`node.snapshots`), but of a checkpoint that
-is made for it. First, a read round finds out how far the log has been acknowledged. Then a checkpoint brings everything
-applied into the store. Then a thread copies the store straight into the client's connection, which the event loop has
-given up (`storage.lmdb.stream`). Writes go on meanwhile. The kernel keeps all backups together below the speed that the
-node allows (SO_MAX_PACING_RATE, socket(7)).
+A backup is the same copy of the store that peers fetch as a snapshot (`node.snapshots`), but taken from a new
+checkpoint. First, a ReadIndex round ensures that all acknowledged writes are applied. Next, a checkpoint writes the
+applied state to the store. Finally, a thread copies the store directly to the client's socket, which is detached from
+the event loop (`storage.lmdb.backup_stream`). Writes continue meanwhile. The kernel limits the total bandwidth of all
+backups (SO_MAX_PACING_RATE, socket(7)).
 """
 
 from __future__ import annotations
@@ -29,34 +29,34 @@ from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_request
 log = logging.getLogger(__name__)
 
 Deliver = Callable[[int, bytes], None]
-"""Status and body of the answer."""
+"""Receives the status and the body of the response."""
 
 MAX_BACKUPS = 4
-"""How many backups there may be at a time. Each holds old pages of the store."""
+"""The maximum number of concurrent backups. Each one pins old pages of the store."""
 STALLED_S = 60
-"""A client that takes nothing for this long loses its backup."""
+"""A backup is aborted if its client reads nothing for this long."""
 BACKUP_GONE = b"the requested snapshot is no longer available; restart the backup"
 CLIENT_GONE = "the client disconnected"
 SO_MAX_PACING_RATE = 47
-"""From asm-generic/socket.h; Python has no name for it."""
+"""From asm-generic/socket.h. Python does not define it."""
 
 
 class Client(Protocol):
-    """A connection that asks."""
+    """A connection that requests a backup."""
 
     @property
     def ssl_object(self) -> object | None:
-        """What encrypts it; None in clear text."""
+        """The TLS state, or None for a plaintext connection."""
 
     def release_transport(self) -> asyncio.Transport | None:
-        """Hand over the transport, with all answers; None where it is closed."""
+        """Give up the transport, including its pending responses. Return None if it is closed."""
 
     def detach(self) -> socket.socket | None:
-        """Hand over the socket once all answers are sent; None if they cannot be. The connection ends in any case."""
+        """Send all responses and give up the socket. Return None if they cannot be sent. Ends the connection."""
 
 
 class _PendingBackup:
-    """A backup that is being made for a client, or is ready until the client asks for its bytes."""
+    """A backup that is being prepared, or is waiting for the client to request its data."""
 
     __slots__ = ("stream",)
 
@@ -65,7 +65,7 @@ class _PendingBackup:
 
 
 class BackupServer:
-    """The backups of one node. Runs on its event loop."""
+    """Serves the backups of one node. Runs on its event loop."""
 
     def __init__(self, node: Node, store: LmdbStore, *, bytes_per_s: int) -> None:
         self._node = node
@@ -75,7 +75,7 @@ class BackupServer:
         self._sending: dict[LmdbStream, socket.socket] = {}
 
     def handle_request(self, client: Client, body: bytes, deliver: Deliver) -> None:
-        """Carry out a client's BACKUP request. ValueError if the body is none."""
+        """Handle a BACKUP request. Raise ValueError if the body is invalid."""
         request = decode_backup_request(body)
         pending = self._pending.get(client)
         if not request.index:
@@ -86,7 +86,7 @@ class BackupServer:
             self._send(client, pending.stream, deliver)
 
     def on_disconnect(self, client: Client) -> None:
-        """Drop the backup of a client that is gone."""
+        """Discard the client's pending backup."""
         pending = self._pending.pop(client, None)
         if pending is not None and pending.stream is not None:
             pending.stream.close(CLIENT_GONE)
@@ -155,7 +155,7 @@ class BackupServer:
             stream.close("the client disconnected or is not reading responses")
             return
         receiver.setblocking(True)
-        # Not SO_SNDTIMEO: with that, a process that is stopped and continued gets EINTR, and LMDB gives up (signal(7)).
+        # Not SO_SNDTIMEO: with it, a write fails with EINTR after SIGSTOP and SIGCONT, and LMDB gives up (signal(7)).
         paced.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, STALLED_S * 1000)
         self._sending[stream] = paced
         self._share_bandwidth()
@@ -178,7 +178,7 @@ class BackupServer:
                 receiver.setsockopt(
                     socket.SOL_SOCKET, SO_MAX_PACING_RATE, struct.pack("@L", self._bytes_per_s // len(self._sending))
                 )
-            except OSError as error:        # a sandbox with a network of its own, say
+            except OSError as error:        # for example in a sandbox with its own network stack
                 log.warning("cannot set SO_MAX_PACING_RATE, so backup.max_bytes_per_s is not enforced: %s", error)
 
 

@@ -1,7 +1,7 @@
-"""Which version of the protocol a connection speaks: the newest that both sides know, or none, with the reason.
+"""Protocol version negotiation: a connection uses the newest version that both sides support.
 
-A server that speaks only version 1 knows no ranges of versions: like release 0.1, it takes version 1 and refuses all
-else.
+A server limited to version 1 does not support version ranges. Like release 0.1, it accepts version 1 and rejects all
+others.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from fastkv.wire.client import PEER_ROLE, Hello
 
 
 def negotiate_version(hello: Hello, newest: int, cluster: int) -> tuple[int, str]:
-    """The version to speak after this HELLO; 0 and the reason if there is none.
+    """Return (version, "") for a HELLO, or (0, reason) if there is no common version.
 
-    `newest` is the newest version that this node speaks. `cluster` is the version that its cluster speaks, which
-    another node has to know; 0 if this node has not joined the cluster yet.
+    `newest` is the newest version that this node supports. `cluster` is the cluster's version, which a peer must
+    support, or 0 if this node has not joined the cluster yet.
     """
     version = min(hello.version, newest)
     supports_ranges = newest >= HELLO_RANGE_MIN_VERSION

@@ -1,7 +1,7 @@
-"""The raw-TCP port: who may connect, what HELLO says, and the requests that the ingress does not take.
+"""The binary protocol server: connection limits, the HELLO handshake, and requests that bypass the ingress.
 
-GET, SESSION and the operations of `_core.operations` never come here: the compiled connection puts them straight into
-the node's ingress.
+GET, SESSION and the operations of `_core.operations` never reach this module. The compiled connection passes them
+directly to the node's ingress.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ _PUBLISH = int(Opcode.PUBLISH)
 
 HELLO_TIMEOUT_S = 5.0
 REQUIRED_PERMISSIONS: dict[int, str] = {Opcode.LOG: "log", Opcode.BACKUP: "backup"}
-"""What callers need for requests that concern no key of theirs. `NodeService.admin` knows its own."""
+"""The permissions for requests that do not operate on keys. `NodeService.admin` checks ADMIN requests itself."""
 TLS_REQUIRED_FRAME = encode_frame(
     Opcode.ERROR, FrameFlag.RESPONSE, Status.UNAUTHENTICATED, 0,
     b"this node requires TLS: pass the cluster's CA certificate as `tls` or --ca",
@@ -57,10 +57,10 @@ TLS_REQUIRED_FRAME = encode_frame(
 
 
 class BatchTracing(Protocol):
-    """What the port needs of whoever traces the batches that peers forward."""
+    """The interface for tracing the batches that peers forward."""
 
     def on_peer_frame(self, node_id: str, opcode: int, request_id: int, body: bytes) -> None:
-        """A peer's frame, before the node takes it. ValueError for a TRACE that is none."""
+        """Inspect a peer's frame before the node handles it. Raise ValueError for an invalid TRACE frame."""
 
 
 def _tls_required_error(received: bytes) -> bytes:
@@ -68,9 +68,9 @@ def _tls_required_error(received: bytes) -> bytes:
 
 
 class BinaryServer:
-    """Accepts clients and peers on one port; `redis` gets who speaks Redis' protocol there.
+    """Accepts clients and peers on one port, and passes Redis connections to `redis`.
 
-    `on_peer` is told when a peer has dialled us.
+    `on_peer` is called when a peer has connected to this node.
     """
 
     def __init__(
@@ -107,7 +107,7 @@ class BinaryServer:
         self.connections: set[BinaryConnection] = set()
 
     async def start(self, host: str, port: int) -> None:
-        """Listen. OSError where the port is taken."""
+        """Start listening. Raise OSError if the port is in use."""
         encryption = self._encryption
         self._server = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
@@ -116,7 +116,7 @@ class BinaryServer:
         )  # fmt: skip
 
     def drop_removed(self) -> None:
-        """Tell removed nodes that they are removed: nobody replicates to them, so the log does not tell them."""
+        """Notify and disconnect removed nodes. They no longer receive the log, so they cannot learn it from there."""
         removed = self._node.removed_disks()
         for connection, disk in list(self._disks.items()):
             if disk in removed:
@@ -130,12 +130,12 @@ class BinaryServer:
             self._server.close()
 
     def stop_reading(self) -> None:
-        """Take no more requests from clients. Those that were taken are answered; later ones are never carried out."""
+        """Stop accepting client requests. Accepted requests still get a response; later ones are never executed."""
         for connection in self.connections:
             connection.begin_drain()
 
     async def close(self) -> None:
-        """Stop listening, tell clients that what is not answered was not done, and close every connection."""
+        """Stop listening, notify clients that their unanswered requests were not done, and close every connection."""
         self.stop_accepting()
         for connection in list(self.connections):
             connection.send_goodbye()
@@ -143,7 +143,7 @@ class BinaryServer:
             await self._server.wait_closed()
 
     def count(self, role: Role) -> int:
-        """How many connections have this role. For peers, how many nodes: each has one or two connections."""
+        """Return the number of connections with this role. For peers, count nodes: each has one or two connections."""
         matching = [connection for connection in self.connections if connection.role == role]
         return len({connection.peer_id for connection in matching}) if role == Role.PEER else len(matching)
 
@@ -157,10 +157,10 @@ class BinaryServer:
             output_limit_bytes=limits.output_bytes,
         )
 
-    # -- what a connection tells its owner ---------------------------------------------------------------------------
+    # -- connection callbacks ----------------------------------------------------------------------------------------
 
     def connection_made(self, connection: BinaryConnection) -> None:
-        """A new connection; it has a little time to say HELLO."""
+        """Register a new connection and start its HELLO timeout."""
         self.connections.add(connection)
         if self._closing:       # accepted just before we stopped listening
             connection.abort()
@@ -174,7 +174,7 @@ class BinaryServer:
         self._hello_timers[connection] = loop.call_later(HELLO_TIMEOUT_S, connection.abort)
 
     def connection_lost(self, connection: BinaryConnection) -> None:
-        """The connection is closed, from whichever side."""
+        """Release the backups, watches and timer of a closed connection."""
         self.connections.discard(connection)
         self._disks.pop(connection, None)
         self._backups.on_disconnect(connection)
@@ -182,17 +182,17 @@ class BinaryServer:
         self._cancel_hello_timer(connection)
 
     def resp_detected(self, connection: BinaryConnection, received: bytes) -> None:
-        """A Redis client has come."""
+        """Pass a connection to the Redis server."""
         transport = connection.release_transport()
         if transport is not None:
             self._redis.adopt(transport, received)
 
     def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:
-        """The other side broke the protocol."""
+        """Log a protocol violation by the other side."""
         log.warning("closing a connection: %s", text, extra={"peer": connection.peer_id or None, "status": status})
 
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
-        """The first frame: find out who connects, and accept or refuse them."""
+        """Handle the first frame: authenticate the client or peer, and accept or reject it."""
         try:
             hello = decode_hello(body)
         except ValueError as error:
@@ -232,7 +232,7 @@ class BinaryServer:
 
             def on_result(caller: Caller | None, reason: str) -> None:
                 if connection.role != Role.UNKNOWN:
-                    return          # it is gone, or has said another HELLO meanwhile
+                    return          # closed, or accepted by another HELLO meanwhile
                 if caller is None:
                     connection.close_with_error(Status.UNAUTHENTICATED, reason)
                 else:
@@ -248,7 +248,7 @@ class BinaryServer:
             if status != Status.OK:
                 connection.close_with_error(status, text)
                 return
-            self._drop_peer(hello.id)       # of one node only the newest link counts
+            self._drop_peer(hello.id)       # only the newest link from a node is kept
         self._disks[connection] = hello.disk
         self._accept_hello(connection, request_id, hello, version, UNRESTRICTED)
         if hello.role == PEER_ROLE:
@@ -257,7 +257,7 @@ class BinaryServer:
     def _accept_hello(
         self, connection: BinaryConnection, request_id: int, hello: Hello, version: int, caller: Caller
     ) -> None:
-        """Give a connection its role, and answer its HELLO."""
+        """Assign the connection its role and reply to its HELLO."""
         limits, is_peer, newest = self._config.limits, hello.role in PEER_ROLES, self._node.versions.newest
         self._cancel_hello_timer(connection)
         frame_bytes = limits.peer_frame_bytes if is_peer else limits.client_frame_bytes
@@ -281,7 +281,7 @@ class BinaryServer:
         self._reply(connection, request_id, Opcode.HELLO, Status.OK, encode_hello_reply(reply))
 
     def _certificate_error(self, connection: BinaryConnection, hello: Hello) -> str:
-        """Why whoever says this HELLO is not believed to be who they say; empty where they are."""
+        """Return why the connection's certificate is not acceptable for this HELLO, or "" if it is."""
         secured, encryption = connection.ssl_object, self._encryption
         if hello.role in PEER_ROLES:
             if encryption is None or encryption.is_node(secured, hello.id):
@@ -292,7 +292,7 @@ class BinaryServer:
         return ""
 
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
-        """A client's request that the ingress does not take."""
+        """Handle a client request that bypasses the ingress."""
         received_us = self._node.outbox.stats.now_us
         if opcode in REQUIRED_PERMISSIONS and not connection.caller.has_permission(REQUIRED_PERMISSIONS[opcode]):
             text = status_message(Status.PERMISSION_DENIED)
@@ -367,16 +367,16 @@ class BinaryServer:
             deliver(Status.INVALID_REQUEST, str(error).encode())
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
-        """A frame of another node."""
+        """Handle a frame from a peer."""
         try:
             if self._tracing is not None:
                 self._tracing.on_peer_frame(node_id, opcode, request_id, body)
             if opcode == _PUBLISH:
                 self._service.receive_published(*decode_publish(body))
-            elif opcode != _TRACE:      # for tracing only, and ignored while that is off
+            elif opcode != _TRACE:      # TRACE frames are ignored while tracing is off
                 self._node.peer_frame(node_id, opcode, code, request_id, body)
         except ValueError as error:
-            # A decoder refused the frame, so it has changed nothing. The peer dials again, and Raft sends what is
+            # A decoder rejected the frame, so nothing has changed. The peer reconnects and Raft resends what is
             # missing.
             log.error("closing the link from %s: %s", node_id, error)
             self._drop_peer(node_id)
@@ -398,7 +398,7 @@ class BinaryServer:
         self._node.ingress.request_wake()
 
     def _is_linked(self, hello: Hello) -> bool:
-        """Whether the same node, with the same data directory, has a connection to this one."""
+        """Return whether the same node, with the same data directory, is already connected."""
         return any(
             connection.peer_id == hello.id and disk == hello.disk and connection.role == Role.PEER
             for connection, disk in self._disks.items()

@@ -1,7 +1,7 @@
-"""Carries a backup into an encrypted connection: what a thread writes into a socket goes through the event loop.
+"""Streams a backup over TLS by relaying a thread's writes through the event loop.
 
-In clear text the thread writes to the client's own socket. An encrypted connection has no such place: its keys are with
-the event loop.
+Without TLS, the thread writes directly to the client's socket. With TLS it cannot, because the event loop owns the
+session keys.
 """
 
 from __future__ import annotations
@@ -10,15 +10,15 @@ import asyncio
 import socket
 
 CHUNK_BYTES = 64 * 1024
-"""How much is encrypted at a time: some 50 µs."""
+"""The amount encrypted at a time, which takes about 50 µs."""
 
 
 class TlsRelay(asyncio.Protocol):
-    """Takes a transport over, and ends it after the last byte."""
+    """Takes over a transport, and closes it after the last byte."""
 
     def __init__(self, transport: asyncio.Transport) -> None:
         self.writer, self._source = socket.socketpair()
-        """The socket for the thread. Whoever closes it ends the connection."""
+        """The socket that the thread writes to. Closing it ends the connection."""
         self._source.setblocking(False)
         self._transport = transport
         self._writable = asyncio.Event()
@@ -29,7 +29,7 @@ class TlsRelay(asyncio.Protocol):
 
     @property
     def paced(self) -> socket.socket:
-        """The socket that the bytes leave by."""
+        """The client's socket, to which pacing applies."""
         outgoing: socket.socket = self._transport.get_extra_info("socket")
         return outgoing
 
@@ -42,13 +42,13 @@ class TlsRelay(asyncio.Protocol):
         self._transport.close()
 
     def pause_writing(self) -> None:
-        """The client is slower than the store."""
+        """Pause the relay while the client is slower than the store."""
         self._writable.clear()
 
     def resume_writing(self) -> None:
-        """The client has caught up."""
+        """Resume the relay."""
         self._writable.set()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """The client is gone: the thread finds its socket closed."""
+        """Stop the relay, so that the thread finds its socket closed."""
         self._task.cancel()

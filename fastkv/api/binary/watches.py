@@ -1,4 +1,4 @@
-"""The watches of the raw port: which request of which connection is told of changes."""
+"""WATCH requests of the binary protocol: maps each watch to its connection and request ID."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _HAVE_REVISIONS = frozenset({Status.OK, Status.COMPACTED, Status.FUTURE_REVISION
 
 
 class BinaryWatches:
-    """All watches of all connections. `flush` has the node send what was answered."""
+    """The watches of all connections. `flush` makes the node send the queued responses."""
 
     def __init__(self, service: Service, flush: Callable[[], None]) -> None:
         self._service = service
@@ -23,7 +23,7 @@ class BinaryWatches:
         self._ends: dict[BinaryConnection, dict[int, Callable[[], None]]] = {}
 
     def handle_request(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
-        """Begin a watch, whose answers have this request id, or end one."""
+        """Start a watch, whose responses carry this request ID, or cancel one."""
         try:
             request = decode_watch(body)
         except ValueError as error:
@@ -39,7 +39,7 @@ class BinaryWatches:
             return
 
         if (previous := watches.pop(request_id, None)) is not None:
-            previous()                # nobody could tell its answers from those of this one
+            previous()                # its responses would be indistinguishable from those of the new watch
         ended = False
 
         def on_events(status: int, revision: int, events: bytes) -> None:
@@ -53,10 +53,10 @@ class BinaryWatches:
 
         wanted = WatchFilter(request.start, request.end, request.with_prev, request.causes)
         end = self._service.watch(connection.caller, wanted, request.after, on_events, lambda: connection.unread)
-        if not ended:               # it may have been refused at once
+        if not ended:               # it may have been rejected immediately
             watches[request_id] = end
 
     def on_disconnect(self, connection: BinaryConnection) -> None:
-        """A connection is closed: end its watches."""
+        """Cancel the watches of a closed connection."""
         for end in self._ends.pop(connection, {}).values():
             end()

@@ -1,14 +1,14 @@
-"""The Redis protocol, RESP2 and RESP3: what a Redis client says, done by the same cluster as everything else.
+"""The Redis protocol (RESP2 and RESP3), served by the same cluster as the other APIs.
 
-    bytes ─► the connection (_core/door) ─► commands.answer ─► a row of `table` ─► its function ─► Answer ─► bytes
+    bytes ─► RedisConnection (_core/frontend) ─► dispatch ─► Command ─► its handler ─► Reply ─► bytes
 
-* `session` is what the node knows of a connection, and `commands` has all commands.
-* `table` says what a command's row has. A function is either about keys, and then gets a `TxnBuffer`, or about the
-  connection, and then gets the `Session`.
-* `keyspace` is what a function about keys sees and changes; `attempts` makes one transaction of what it did, and
-  tries again if somebody else changed the keys meanwhile. So single commands, MULTI and scripts are all the same
-  thing. Commands that change the same keys at the same time share a transaction: `coalescer`.
-* `answers` has what a function may answer, and the bytes for it; `refusals` has the cluster's errors.
+* `session` holds the state of a connection, and `dispatch` looks up and executes commands.
+* `command_table` defines the command descriptor. A key handler receives a `TxnBuffer`, and a session handler
+  receives the `Session`.
+* `txn_buffer` records the reads and writes of a key handler. `optimistic_txn` commits them as one transaction and
+  retries on a conflict. Single commands, MULTI and scripts all work this way. `write_coalescing` lets concurrent
+  writes to the same keys share a transaction.
+* `replies` defines the reply types and their encoding, and `errors` maps cluster statuses to Redis errors.
 
-docs/redis.md has the user's view.
+See docs/redis.md for the user documentation.
 """

@@ -1,4 +1,4 @@
-"""Strings as rows of bits, the highest of each byte first."""
+"""SETBIT, GETBIT and BITCOUNT. Bit 0 is the most significant bit of the first byte."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def _offset(text: bytes) -> int:
 
 
 def setbit(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """SETBIT key offset 0|1: the former bit."""
+    """SETBIT key offset 0|1: set a bit and return its previous value."""
     key, text, bit = arguments
     byte_index, shift = divmod(_offset(text), 8)
     message = "ERR bit is not an integer or out of range"
@@ -34,7 +34,7 @@ def setbit(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     mask = 0x80 >> shift
     previous = bool(data[byte_index] & mask)
     data[byte_index] = data[byte_index] | mask if bit == b"1" else data[byte_index] & ~mask
-    if data != value.data:      # as it is, nobody who watches the key is told
+    if data != value.data:      # an unchanged value must not notify watchers
         keys.put(key, bytes(data), value.lease)
     return int(previous)
 
@@ -47,7 +47,7 @@ def getbit(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def bitcount(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """BITCOUNT key [start end [BYTE|BIT]]: how many are 1. Both bounds are included, and from the end below 0."""
+    """BITCOUNT key [start end [BYTE|BIT]]: count set bits. Bounds are inclusive; negative ones count from the end."""
     key, *words = arguments
     value = keys.get(key)
     if value is None:

@@ -1,6 +1,6 @@
-"""CLIENT: what the node's Redis clients say of themselves, and who they are.
+"""The CLIENT command.
 
-A user sees other users' connections only with the right `status`, and ends them only with `members`.
+Seeing other users' connections requires the `status` permission, and killing them requires `members`.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ TYPES = (b"normal", b"master", b"replica", b"slave", b"pubsub")
 
 
 def address_of(name: Any) -> str:
-    """An end of a connection as Redis writes it."""
+    """Format a socket address as Redis does."""
     if not name or isinstance(name, (str, bytes)):
         return "?:0"
     host, port = name[:2]
@@ -27,7 +27,7 @@ def address_of(name: Any) -> str:
 
 
 def _format_client(session: Session) -> str:
-    """A line of CLIENT LIST, with what is known here of Redis' fields."""
+    """Return a line of CLIENT LIST, with the Redis fields that apply to fastkv."""
     connection = session.connection
     fields = {
         "id": session.id,
@@ -49,7 +49,7 @@ def _format_client(session: Session) -> str:
 
 
 def _visible(session: Session, permission: str) -> Iterator[Session]:
-    """The connections that this one may see, or change."""
+    """Return all sessions if the caller has `permission`, and otherwise only the caller's own."""
     sees_all = session.caller.has_permission(permission)
     return (each for each in session.clients.sessions.values() if sees_all or each.caller is session.caller)
 
@@ -71,7 +71,7 @@ async def set_name(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def set_info(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT SETINFO LIB-NAME|LIB-VER value: not in Redis 7.0, but many clients say it."""
+    """CLIENT SETINFO LIB-NAME|LIB-VER value: record the client library. Not in Redis 7.0, but many clients send it."""
     what, value = arguments
     if what.lower() == b"lib-name":
         session.library = validate_name(value, "lib-name")
@@ -113,7 +113,7 @@ def _of_type(kind: bytes) -> Callable[[Session], bool]:
 
 
 async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT KILL host:port, or with options, of which all have to hold: how many connections it ended."""
+    """CLIENT KILL host:port | filter value …: close the connections that match all filters."""
     if len(arguments) == 1:
         filters, skip_me = [_with_address("peername", arguments[0])], False
     else:
@@ -123,7 +123,7 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
         if all(matches(each) for matches in filters) and not (skip_me and each is session):
             killed += 1
             if each is session:
-                session.close_after_reply = True      # once this is answered
+                session.close_after_reply = True
             else:
                 each.connection.close()
     if len(arguments) > 1:
@@ -134,7 +134,7 @@ async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _parse_kill_filters(options: Sequence[bytes]) -> tuple[list[Callable[[Session], bool]], bool]:
-    """The conditions of CLIENT KILL, and whether it spares whoever asks."""
+    """Return the filters of CLIENT KILL and the value of SKIPME."""
     if len(options) % 2:
         raise CommandError(SYNTAX_ERROR)
     filters: list[Callable[[Session], bool]] = []
@@ -173,7 +173,7 @@ def _with_address(end: str, address: bytes) -> Callable[[Session], bool]:
 
 
 async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT REPLY ON|OFF|SKIP: whether commands are answered, or only the next one is not."""
+    """CLIENT REPLY ON|OFF|SKIP: turn replies on or off, or skip the next reply."""
     match arguments[0].lower():
         case b"on":
             session.replies_off = False
@@ -190,7 +190,7 @@ async def reply(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def no_evict(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLIENT NO-EVICT ON|OFF: no connection is ever ended to make room for others."""
+    """CLIENT NO-EVICT ON|OFF: do nothing, because fastkv never evicts clients."""
     if arguments[0].lower() not in (b"on", b"off"):
         raise CommandError(SYNTAX_ERROR)
     return OK

@@ -1,4 +1,4 @@
-"""COMMAND: what the table of commands says of each."""
+"""The COMMAND command: introspection of the command table."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Table = Mapping[bytes, Command]
 
 
 def build_commands(table: Table) -> Sequence[Command]:
-    """The rows of COMMAND."""
+    """Return the descriptors of COMMAND and its subcommands."""
 
     async def describe(session: Session, arguments: Sequence[bytes]) -> Reply:
         """COMMAND, and COMMAND INFO [name …]."""
@@ -43,7 +43,7 @@ def build_commands(table: Table) -> Sequence[Command]:
         raise CommandError(SYNTAX_ERROR)
 
     async def get_keys(session: Session, arguments: Sequence[bytes]) -> Reply:
-        """COMMAND GETKEYS command …: those of its arguments that are keys."""
+        """COMMAND GETKEYS command …: return the arguments that are keys."""
         try:
             command = find(table, arguments)
         except CommandError as error:
@@ -70,19 +70,19 @@ def _top_level_names(table: Table) -> list[bytes]:
 
 
 def _subcommands(table: Table, command: Command) -> Iterable[Command]:
-    """The commands that the first argument tells apart."""
+    """Return the subcommands of a command."""
     return (part for part in table.values() if part.name.startswith(f"{command.name}|"))
 
 
 def _info_entry(table: Table, command: Command) -> Reply:
-    """Name, arity, flags, where keys stand, categories, and what belongs to it; clients count the fields."""
+    """Return the COMMAND INFO entry of a command. Clients rely on the number of fields, so unused ones are empty."""
     flags = [SimpleString("write" if command.writes else "readonly")] if command.keys.first else []
     parts = [_info_entry(table, part) for part in _subcommands(table, command)]
     return [command.name.encode(), command.arity, flags, *command.keys, [], [], [], parts]
 
 
 def _docs_entry(table: Table, command: Command) -> Reply:
-    """How it is called, and what it does, as its function says."""
+    """Return the COMMAND DOCS entry of a command, taken from its handler's docstring (`USAGE: summary.`)."""
     function = command.on_keys or command.on_session
     text = " ".join((function.__doc__ or "").split()) if function is not None else ""
     usage, _, summary = text.rstrip(".").partition(": ")

@@ -1,6 +1,7 @@
-"""The table of Redis commands: a row for each, from which the door, MULTI, scripts, COMMAND and metrics know all.
+"""The Redis command descriptor, used by dispatch, MULTI, scripts, COMMAND and the metrics.
 
-A new command is a row in the module that its function is in, and a test.
+To add a command, write its handler, add a `Command` to `COMMANDS` in the same module, and add a test. COMMAND DOCS
+serves the handler's docstring, which has the form `USAGE: summary.` or `USAGE.`
 """
 
 from __future__ import annotations
@@ -13,20 +14,20 @@ from fastkv.api.redis.session import Session
 from fastkv.api.redis.txn_buffer import TxnBuffer
 
 KeyHandler = Callable[[TxnBuffer, Sequence[bytes]], Reply]
-"""Does a command to keys, which may then be done again; see `keyspace`. Gets the arguments without the name."""
+"""Executes a command on keys and may be retried; see `txn_buffer`. Receives the arguments after the command name."""
 SessionHandler = Callable[[Session, Sequence[bytes]], Awaitable[Reply]]
-"""Does a command that is about the connection, or about more than single keys."""
+"""Executes a command that needs the connection, or that operates on more than individual keys."""
 
 
 class KeySpec(NamedTuple):
-    """Where a command's keys stand, as Redis says it: the name is argument 0, and -1 is the last argument."""
+    """The positions of a command's keys, as in Redis: the name is argument 0, and -1 is the last argument."""
 
     first: int = 0
     last: int = 0
     step: int = 0
 
     def of(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
-        """The keys among the arguments, the name being the first of these."""
+        """Return the keys among `arguments`, which start with the command name."""
         if not self.first:
             return ()
         end = self.last + len(arguments) if self.last < 0 else self.last
@@ -41,10 +42,10 @@ KEY_VALUE_PAIRS = KeySpec(1, -1, 2)
 
 
 class Command(NamedTuple):
-    """A row. `arity` counts the name; below 0 it is the least there may be.
+    """A command descriptor. `arity` includes the name; a negative arity is the minimum number of arguments.
 
-    Some commands are told apart by their first argument only: `client id` has a row called `client|id`, whose function
-    gets what is behind both words. The row `client` is their `group`.
+    A subcommand such as `CLIENT ID` is named `client|id`, and its handler receives the arguments after both words. The
+    descriptor of `client` itself has `group` set.
     """
 
     name: str
@@ -53,25 +54,25 @@ class Command(NamedTuple):
     on_session: SessionHandler | None = None
     keys: KeySpec = NO_KEYS
     reads: bool = False
-    """Whether it always looks at its keys: these are then read before it is called."""
+    """Whether the command always reads its keys. If so, they are loaded before the handler is called."""
     writes: bool = False
     queueable: bool = True
-    """Whether MULTI queues it; otherwise it is done at once."""
+    """Whether the command is queued after MULTI. Otherwise it is executed immediately."""
     no_multi: bool = False
-    """Whether it is refused behind MULTI, because a transaction cannot have it: one about all keys, say."""
+    """Whether the command is rejected after MULTI because it cannot be part of a transaction, such as KEYS."""
     requires_auth: bool = True
-    """Whether a client has to have signed in, where that is asked for."""
+    """Whether the client must be authenticated, if the node requires authentication."""
     while_subscribed: bool = False
-    """Whether a RESP2 client that listens to channels may say it."""
+    """Whether the command is allowed for a RESP2 client in subscriber mode."""
     group: bool = False
 
     def accepts_count(self, count: int) -> bool:
-        """Whether it can have so many arguments, its name included."""
+        """Return whether the command accepts `count` arguments, including its name."""
         return count == self.arity if self.arity >= 0 else count >= -self.arity
 
 
 def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
-    """The command that is asked for. Refused if there is none, or not with so many arguments."""
+    """Look up a command. Raise CommandError if it is unknown or has the wrong number of arguments."""
     name = arguments[0].lower()
     command = table.get(name)
     if command is None:
@@ -87,7 +88,7 @@ def find(table: Mapping[bytes, Command], arguments: Sequence[bytes]) -> Command:
 
 
 def _unknown_command_message(arguments: Sequence[bytes]) -> str:
-    """Redis' own words, which clients look for."""
+    """Return the exact error text of Redis, because clients match on it."""
     shown = ""
     for argument in () if arguments[0].lower() == b"migrate" else arguments[1:]:     # MIGRATE takes a password
         if len(shown) >= 128:

@@ -1,4 +1,4 @@
-"""CONFIG: how this node is set, under the names that Redis' clients ask for. docs/configuration.md has its own."""
+"""The CONFIG command: node settings under their Redis names. See docs/configuration.md for fastkv's own settings."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fastkv.api.redis.session import Session
 
 
 def _values(session: Session) -> Mapping[str, object]:
-    """Every write is on disk before it is answered, whatever memory there is."""
+    """Return the settings. Every write is synced to disk before its reply, and keys are never evicted."""
     limits = session.service.config.limits
     return {
         "appendfsync": "always",
@@ -28,7 +28,7 @@ def _values(session: Session) -> Mapping[str, object]:
 
 
 async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CONFIG GET pattern …: the settings of these names."""
+    """CONFIG GET pattern …: return the matching settings."""
     check_lookups(arguments)
     patterns = [glob(argument, ignore_case=True) for argument in arguments]
     shown = {name.encode(): str(value).encode() for name, value in _values(session).items()}
@@ -36,7 +36,7 @@ async def get(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def set_config(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CONFIG SET name value …: a node is set by its configuration, so that only what is so already is agreed to."""
+    """CONFIG SET name value …: accept only the current values, because settings cannot change at run time."""
     if len(arguments) % 2:
         raise CommandError(SYNTAX_ERROR)
     values = _values(session)

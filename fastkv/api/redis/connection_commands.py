@@ -1,4 +1,4 @@
-"""The commands with which a client says who it is, and how it wants to be spoken to."""
+"""Connection commands: AUTH, HELLO, PING, RESET, SELECT, READONLY and others."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from fastkv.redaction import HIDDEN
 from fastkv.service.principal import ANONYMOUS
 
 REDIS_VERSION = "7.0.15"
-"""The Redis whose commands, answers and errors these are. Clients decide by it what they may ask for."""
+"""The Redis version whose commands, replies and errors are emulated. Clients use it to detect features."""
 DEFAULT_USER = b"default"
-"""Whom Redis' clients name where they are given a password alone."""
+"""The user name that Redis clients send when they have only a password."""
 WRONG_PASSWORD = "WRONGPASS invalid username-password pair or user is disabled."
 HELLO_FIRST = (
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> "
@@ -29,7 +29,7 @@ NO_PASSWORD = (
 
 
 async def authenticate(session: Session, name: bytes, secret: bytes) -> None:
-    """Speak for a user from now on: by their password, or by a token where that is all there is."""
+    """Authenticate the session by password. For the default user, try `secret` as a token first."""
     if not session.service.auth_required:
         if name != DEFAULT_USER:
             raise CommandError(WRONG_PASSWORD)
@@ -54,7 +54,7 @@ async def auth(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """HELLO [protocol [AUTH user password] [SETNAME name]]: says what this is, and goes on in that protocol."""
+    """HELLO [protocol [AUTH user password] [SETNAME name]]: select the protocol and describe the server."""
     protocol = session.protocol
     if arguments:
         protocol = parse_int64(arguments[0], "ERR Protocol version is not an integer or out of range")
@@ -80,7 +80,7 @@ async def hello(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None, bytes | None]:
-    """The user and the password, and the name; None for what is not given."""
+    """Return the (user, password) pair and the client name. Each is None if not given."""
     login, name, at = None, None, 0
     while at < len(options):
         match options[at].lower(), len(options) - at - 1:
@@ -98,7 +98,7 @@ def _hello_options(options: Sequence[bytes]) -> tuple[tuple[bytes, bytes] | None
 
 
 def validate_name(text: bytes, what: str) -> bytes:
-    """What a client calls itself. Refused if it would break the lines of CLIENT LIST."""
+    """Return `text`. Raise CommandError if it is too long or would break the format of CLIENT LIST."""
     if len(text) > MAX_NAME_BYTES:
         raise CommandError(f"ERR {what} cannot be longer than {MAX_NAME_BYTES} bytes.")
     if all(0x21 <= byte <= 0x7E for byte in text):
@@ -127,33 +127,33 @@ async def quit_connection(session: Session, arguments: Sequence[bytes]) -> Reply
 
 
 async def reset(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """RESET: as if the client had just connected."""
+    """RESET: return the connection to its initial state."""
     session.reset()
-    await session.authenticate()     # as whom the certificate names, if it does
+    await session.authenticate()     # by the client certificate, if there is one
     return SimpleString("RESET")
 
 
 async def select(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SELECT 0: there is one database."""
+    """SELECT 0: select the only database."""
     if parse_int64(arguments[0]) != 0:
         raise CommandError("ERR DB index is out of range")
     return OK
 
 
 async def readonly(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """READONLY: this node answers reads from what it has, which may miss what other connections have written."""
+    """READONLY: serve reads from this node's local state, which may miss writes of other connections."""
     session.stale = True
     return OK
 
 
 async def readwrite(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """READWRITE: reads see every write that was acknowledged before."""
+    """READWRITE: make reads linearizable, so that they see every acknowledged write."""
     session.stale = False
     return OK
 
 
 def user_name(session: Session) -> bytes:
-    """Who speaks there; ANYBODY where nobody has to say it."""
+    """Return the session's user name, or DEFAULT_USER if it has none."""
     return session.caller.name.encode() or DEFAULT_USER
 
 

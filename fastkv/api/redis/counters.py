@@ -1,7 +1,7 @@
-"""Numbers as Redis reads and writes them, and the commands that count.
+"""The INCR family, and number parsing and formatting that match Redis.
 
-INCRBYFLOAT calculates with C's long double, whose mantissa has 64 bits on the machines that Redis runs on most. Python
-has none, so `round_to_long_double` rounds a fraction to what such a number can be.
+Redis computes INCRBYFLOAT with C's long double, which has a 64-bit mantissa on x86. Python has no such type, so
+`round_to_long_double` emulates it with fractions.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from fastkv.api.redis.txn_buffer import TxnBuffer
 INT64_MIN, INT64_MAX = -(1 << 63), (1 << 63) - 1
 MANTISSA_BITS = 64
 MAX_DIGITS = 4000
-"""Before the point. A long double goes on to 4932."""
+"""The maximum number of digits before the decimal point. A long double allows 4932."""
 MAX_FLOAT_LENGTH = 4300
-"""As a text; Python reads no whole number with more digits."""
+"""The maximum length of a float's text. Python refuses to parse integers with more digits."""
 
 _INTEGER = re.compile(rb"0|-?[1-9][0-9]{0,18}")
 _DECIMAL = re.compile(rb"([+-]?)([0-9]*)(?:\.([0-9]*))?(?:[eE]([+-]?[0-9]+))?")
@@ -27,14 +27,14 @@ _INFINITY = re.compile(rb"[+-]?inf(?:inity)?", re.IGNORECASE)
 
 
 def parse_int64(text: bytes, message: str = NOT_AN_INTEGER) -> int:
-    """A number of 64 bits, in the one way that it can be written. Refused if it is none."""
+    """Parse a signed 64-bit integer in canonical form. Raise CommandError with `message` if it is invalid."""
     if _INTEGER.fullmatch(text) and INT64_MIN <= (number := int(text)) <= INT64_MAX:
         return number
     raise CommandError(message)
 
 
 def round_to_long_double(number: Fraction) -> Fraction:
-    """The long double that is nearest, the even one of two."""
+    """Round to the nearest long double, with ties to even."""
     if not number:
         return number
     size = abs(number)
@@ -44,7 +44,7 @@ def round_to_long_double(number: Fraction) -> Fraction:
 
 
 def parse_float(text: bytes) -> Fraction | None:
-    """The long double that a text means, None for an infinite one. Refused if it is no number."""
+    """Parse a long double, returning None for infinity. Raise CommandError if the text is not a valid float."""
     found = _DECIMAL.fullmatch(text) if len(text) <= MAX_FLOAT_LENGTH else None
     if found is None or not (found[2] or found[3]):
         if _INFINITY.fullmatch(text):
@@ -53,7 +53,7 @@ def parse_float(text: bytes) -> Fraction | None:
     sign, before, after, exponent = found[1], found[2], found[3] or b"", int(found[4] or 0)
     digits = int(before + after or b"0")
     if not digits:
-        return Fraction(0)      # whatever the exponent: its power could take half a second
+        return Fraction(0)      # skip the exponent, whose power could take half a second to compute
     if not -4950 < exponent + len(before) <= MAX_DIGITS:
         raise CommandError("ERR value is not a valid float")
     number = round_to_long_double(digits * Fraction(10) ** (exponent - len(after)))
@@ -61,7 +61,7 @@ def parse_float(text: bytes) -> Fraction | None:
 
 
 def format_float(number: Fraction) -> bytes:
-    """17 digits behind the point at most, and never an exponent."""
+    """Format a number with at most 17 decimal places and no exponent."""
     units = round(abs(number) * 10**17)
     text = f"{units // 10**17}.{units % 10**17:017}".rstrip("0").rstrip(".")
     return b"-%b" % text.encode() if number < 0 and units else text.encode()
@@ -94,13 +94,13 @@ def incrby(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 def decrby(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     """DECRBY key decrement."""
     by = parse_int64(arguments[1])
-    if by == INT64_MIN:     # there is no such number without the sign
+    if by == INT64_MIN:     # its negation does not fit into 64 bits
         raise CommandError("ERR decrement would overflow")
     return _add(keys, arguments[0], -by)
 
 
 def incrbyfloat(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """INCRBYFLOAT key increment: the new value."""
+    """INCRBYFLOAT key increment: add to a float and return the new value."""
     value = keys.get(arguments[0])
     stored = parse_float(value.data) if value else Fraction(0)
     by = parse_float(arguments[1])

@@ -1,8 +1,7 @@
-"""All commands, and how a session has one done.
+"""The table of all Redis commands, and their dispatch.
 
-The commands of a connection are done one after the other, in its order: `dispatch` is called for the next one only when
-the one before has its answer. The plainest commands do not come here where the session is `plain`, because the compiled
-connection does them.
+The commands of a connection execute in order: `dispatch` is called for a command only after the previous one has its
+reply. While `Session.fast_path_allowed` is true, the compiled connection executes fast-path commands itself.
 """
 
 from __future__ import annotations
@@ -81,14 +80,14 @@ async def _execute(session: Session, arguments: Sequence[bytes], over_limit: Com
         if bound.writes:
             return await session.execute(bound.on_keys, bound.keys, writes=True)
         reply = await session.execute_read(bound.on_keys, bound.keys)
-    # Whatever has an effect is bounded before the effect: this error would wrongly say that nothing was done.
+    # Commands with side effects are bounded before they act, since this error would imply that nothing was done.
     if command.name != "exec" and not isinstance(reply, ReplySequence):
         ReplyBudget().add(reply)
     return reply
 
 
 def _lookup(session: Session, arguments: Sequence[bytes]) -> Command:
-    """The command that is meant. Refused if it is not possible here."""
+    """Look up a command. Raise CommandError if it is not allowed in the session's current state."""
     command = find(COMMANDS, arguments)
     if session.caller is ANONYMOUS and command.requires_auth:
         raise CommandError("NOAUTH Authentication required.", "UNAUTHENTICATED")

@@ -1,11 +1,11 @@
-"""The errors that a Redis client gets where the cluster refuses, chosen so that it repeats only what was not done.
+"""Maps cluster statuses to Redis errors, chosen so that clients retry only commands that were not done.
 
-Clients resend commands by themselves in three cases (docs/redis.md has each client's rules):
+Clients resend commands automatically in three cases (docs/redis.md lists the rules of each client):
 
-* The connection breaks. So *outcome unknown* is an error on an open connection: UNCERTAIN.
+* The connection breaks. So *outcome unknown* is reported as an error on an open connection: UNCERTAIN.
 * The error has a code that they retry. redis-py and go-redis retry LOADING, which therefore means *not done*. But they
   resend the whole pipeline, in which other commands may have been executed. So the connection replaces LOADING with
-  NOTDONE, which no client retries, unless the command came alone. TRYAGAIN would not do: go-redis retries it.
+  NOTDONE, which no client retries, unless the command came alone. TRYAGAIN is unsuitable because go-redis retries it.
 * No reply arrives for five seconds, which is also the default of `limits.request_timeout_ms`. So commands that wait for
   the cluster get a reply after four fifths of that limit at the latest.
 """
@@ -18,9 +18,9 @@ from fastkv._core.frontend.replies import status_message
 from fastkv.api.redis.replies import NOT_AN_INTEGER, CommandError
 
 TIMEOUT_TICKS = 5
-"""`limits.request_timeout_ms`, in the ticks that connections count."""
+"""The number of connection ticks in `limits.request_timeout_ms`."""
 COMMAND_TIMEOUT_TICKS = 4
-"""How many of them a command may take."""
+"""The number of ticks after which a command times out."""
 
 CODES: dict[int, str] = {
     Status.OUTCOME_UNKNOWN: "UNCERTAIN",
@@ -34,15 +34,15 @@ CODES: dict[int, str] = {
 }
 
 CLUSTER_ERROR_CODES = ("UNCERTAIN", "LOADING", "MISCONF")
-"""What does not depend on who asks for what."""
+"""Error codes that do not depend on the command or the caller."""
 
 
 REDIS_MESSAGES: dict[int, str] = {Status.NOT_A_NUMBER: NOT_AN_INTEGER}
-"""Where Redis knows the same error: its words."""
+"""The Redis error text for statuses that have an equivalent in Redis."""
 
 
 def error_for_status(status: int, payload: bytes = b"") -> CommandError:
-    """The error for a status of the cluster's."""
+    """Return the Redis error for a cluster status."""
     text = (payload or status_message(status)).decode(errors="replace")
     return CommandError(REDIS_MESSAGES.get(status, f"{CODES.get(status, 'ERR')} {text}"), Status(status).name)
 
@@ -55,6 +55,6 @@ def over_limit(status: int) -> CommandError:
 
 
 def without_retry(error: CommandError) -> CommandError:
-    """Return the error with a code that no client retries: for a command that makes no sense by itself."""
+    """Return the error with a code that no client retries, for a command that must not be resent on its own."""
     text = str(error)
     return CommandError(text.replace("LOADING", "NOTDONE", 1), error.code) if text.startswith("LOADING ") else error

@@ -1,6 +1,6 @@
-"""When keys end: the commands that say and ask it, and the options of SET and GETEX.
+"""Key expiry: the EXPIRE and TTL families, and the expiry options of SET and GETEX.
 
-A time that has passed already deletes the key at once.
+A deadline in the past deletes the key immediately.
 """
 
 from __future__ import annotations
@@ -13,12 +13,15 @@ from fastkv.api.redis.replies import CommandError, Reply, printable
 from fastkv.api.redis.txn_buffer import TxnBuffer, encode_deadline, encode_ttl
 
 UNITS = {b"ex": 1000, b"px": 1, b"exat": 1000, b"pxat": 1}
-"""The options that name a time, and the milliseconds of their unit."""
+"""The expiry options, with the length of their unit in milliseconds."""
 FROM_NOW = (b"ex", b"px")
 
 
 def parse_expiry(keys: TxnBuffer, option: bytes, text: bytes, command: str) -> int | None:
-    """The lease that `EX 10` and the like mean. None if the time has passed. Refused if there is no such time."""
+    """Return the lease value for an option such as `EX 10`, or None if the deadline has passed.
+
+    Raise CommandError if the time is invalid.
+    """
     number = parse_int64(text)
     invalid = CommandError(f"ERR invalid expire time in '{command}' command")
     if number <= 0 or number > INT64_MAX // UNITS[option]:
@@ -32,18 +35,18 @@ def parse_expiry(keys: TxnBuffer, option: bytes, text: bytes, command: str) -> i
 
 
 def put_or_expire(keys: TxnBuffer, key: bytes, data: bytes, lease: int | None) -> None:
-    """Store a value with what `parse_expiry` says: one whose time has passed is gone already."""
+    """Store a value with a lease from `parse_expiry`, or delete the key if its deadline has passed."""
     if lease is None:
         keys.delete(key)
     else:
         keys.put(key, data, lease)
 
 
-# -- saying it ---------------------------------------------------------------------------------------------------------
+# -- setting an expiry -------------------------------------------------------------------------------------------------
 
 
 def _conditions(options: Sequence[bytes]) -> set[bytes]:
-    """NX, XX, GT and LT behind a time."""
+    """Parse the options NX, XX, GT and LT."""
     found = set()
     for option in options:
         if option.lower() not in (b"nx", b"xx", b"gt", b"lt"):
@@ -57,7 +60,7 @@ def _conditions(options: Sequence[bytes]) -> set[bytes]:
 
 
 def _allowed(conditions: set[bytes], deadline: int, current: int | None) -> bool:
-    """Whether the conditions let a key have this deadline. One that has none ends later than any other."""
+    """Return whether the conditions allow the new deadline. A key without a deadline counts as expiring last."""
     if current is None:
         return not conditions & {b"xx", b"gt"}
     if b"nx" in conditions or (b"gt" in conditions and deadline <= current):
@@ -86,7 +89,7 @@ def _expire(name: str, unit: int, *, from_now: bool) -> KeyHandler:
 
 
 def persist(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """PERSIST key: 1 if it had a deadline."""
+    """PERSIST key: remove the expiry. Return 1 if the key had one."""
     value = keys.get(arguments[0])
     if value is None or not value.lease:
         return 0
@@ -94,11 +97,11 @@ def persist(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     return 1
 
 
-# -- asking it ---------------------------------------------------------------------------------------------------------
+# -- reading an expiry -------------------------------------------------------------------------------------------------
 
 
 def _ttl_command(shown: Callable[[int, int], int]) -> KeyHandler:
-    """A command that shows a deadline: -2 without the key, -1 without a deadline."""
+    """Return a handler that reports a deadline: -2 if the key does not exist, -1 if it has no deadline."""
 
     def report(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
         value = keys.get(arguments[0])

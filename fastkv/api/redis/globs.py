@@ -1,7 +1,7 @@
-r"""Redis' patterns over bytes: `*`, `?`, `[a-c]`, `[^a]`, and `\` before a character that means itself.
+r"""Redis glob patterns over bytes: `*`, `?`, `[a-c]`, `[^a]`, and `\` to escape a character.
 
-Each part between two stars is looked for once, from the left, and then settled (`(?>…)`). So a pattern takes as long as
-it and the key are, and no client can hold up a node with one.
+Each part between two stars is matched once, from the left, in an atomic group (`(?>…)`). This rules out exponential
+backtracking, so that a client cannot block a node with a pattern.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ def check_pattern(pattern: bytes) -> None:
 
 
 def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
-    """What `fullmatch`es if a text is like the pattern."""
+    """Compile a glob pattern into a regular expression for use with `fullmatch`."""
     check_pattern(pattern)
     first, *others = _parts(pattern)
     last = others.pop() if others else None
@@ -31,14 +31,14 @@ def glob(pattern: bytes, *, ignore_case: bool = False) -> re.Pattern[bytes]:
 
 
 def literal_prefix(pattern: bytes) -> bytes:
-    """What every text that is like the pattern begins with."""
+    """Return the literal prefix that every match of the pattern starts with."""
     found = re.match(rb"[^*?\[\\]*", pattern)
     assert found is not None, "the expression also matches an empty prefix"
     return found[0]
 
 
 def _parts(pattern: bytes) -> list[bytes]:
-    """The expressions between the stars."""
+    """Return the regular expressions for the parts between the stars."""
     parts, at = [b""], 0
     while at < len(pattern):
         byte, at = pattern[at : at + 1], at + 1
@@ -58,7 +58,7 @@ def _parts(pattern: bytes) -> list[bytes]:
 
 
 def _character_class(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """The expression for a bracket, and where it ends. Redis takes one that is never closed as closed at the end."""
+    """Return the regular expression for a bracket, and the position after it. As in Redis, `]` may be missing."""
     negated = pattern[at : at + 1] == b"^"
     at += negated
     members: set[int] = set()

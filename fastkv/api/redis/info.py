@@ -1,4 +1,4 @@
-"""INFO: the figures of this node, under Redis' names. What has no meaning here is left out."""
+"""The INFO command: node statistics under their Redis names. Fields that do not apply are omitted."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def _clients(session: Session) -> Fields:
 
 
 def _memory(session: Session) -> Fields:
-    """The memory of the whole process: the share of the data is not counted."""
+    """Report the memory of the whole process. Memory used for data is not tracked separately."""
     with open("/proc/self/statm", "rb") as file:
         used = int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     peak = max(used, resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
@@ -72,7 +72,7 @@ def _human(nbytes: int) -> str:
 
 
 def _persistence(session: Session) -> Fields:
-    """Every write is on the disks of a majority before it is answered; a client that sees `loading` waits."""
+    """Report AOF as on: a write is on a majority of disks before its reply. Clients wait while `loading` is 1."""
     return {"loading": int(not session.service.ready), "aof_enabled": 1, "aof_last_write_status": "ok"}
 
 
@@ -85,7 +85,7 @@ def _stats(session: Session) -> Fields:
 
 
 def _replication(session: Session) -> Fields:
-    """A client may write to every node, so each says that it is a master."""
+    """Report the role as master, because every node accepts writes."""
     return {"role": "master", "connected_slaves": 0}
 
 
@@ -95,7 +95,7 @@ def _cpu(session: Session) -> Fields:
 
 
 def _cluster(session: Session) -> Fields:
-    """Redis means another thing by a cluster: keys spread over nodes."""
+    """Report cluster mode as off, because in Redis it means sharding."""
     return {"cluster_enabled": 0}
 
 

@@ -1,4 +1,4 @@
-"""The commands about keys, whatever they hold."""
+"""Generic key commands: DEL, EXISTS, TYPE, RENAME and COPY."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from fastkv.api.redis.txn_buffer import TxnBuffer
 
 
 def delete(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """DEL key …: how many there were."""
+    """DEL key …: delete keys and return how many existed."""
     keys.get_many(arguments)
     return sum(keys.delete(key) for key in arguments)
 
 
 def exists(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """EXISTS key …: how many there are, each counted as often as it is named."""
+    """EXISTS key …: count the keys that exist. A repeated key counts each time."""
     return sum(value is not None for value in keys.get_many(arguments))
 
 
@@ -39,18 +39,18 @@ def _rename(keys: TxnBuffer, source: bytes, target: bytes, *, only_new: bool = F
 
 
 def rename(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """RENAME key newkey: a key takes its deadline with it."""
+    """RENAME key newkey: rename a key, keeping its expiry."""
     _rename(keys, *arguments)
     return OK
 
 
 def renamenx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """RENAMENX key newkey: 1, or 0 and nothing done if that is there."""
+    """RENAMENX key newkey: rename a key and return 1, or return 0 if newkey exists."""
     return int(_rename(keys, *arguments, only_new=True))
 
 
 def copy(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """COPY source destination [DB 0] [REPLACE]: 1, or 0 and nothing done."""
+    """COPY source destination [DB 0] [REPLACE]: copy a key. Return 1 if it was copied, otherwise 0."""
     source, target, *options = arguments
     replace = False
     rest = iter(options)

@@ -1,8 +1,10 @@
-"""What happens to keys, said on Redis' channels: `__keyspace@0__:KEY` says `set`, `del` or `expired`, and
-`__keyevent@0__:set` and its like say the key.
+"""Redis keyspace notifications.
 
-They are always on, because they cost nothing while nobody listens. Each is a watch of this node, and only of the keys
-and changes that the name means. A connection whose watch ends is closed: its client connects and listens again.
+`__keyspace@0__:KEY` carries the event (`set`, `del` or `expired`), and `__keyevent@0__:EVENT` carries the key.
+
+Notifications are always on, because they cost nothing without subscribers. Each subscription is a watch on this node,
+limited to the keys and events that its name covers. If the watch ends, the connection is closed, so that the client
+reconnects and subscribes again.
 """
 
 from __future__ import annotations
@@ -21,14 +23,14 @@ from fastkv.node.watches import WatchFilter
 from fastkv.wire.watches import decode_events
 
 NOTIFICATION_PREFIX = b"__key"
-"""What names and patterns of these channels begin with: `PSUBSCRIBE *` means other channels."""
+"""The prefix that a channel or pattern needs to receive notifications. `PSUBSCRIBE *` does not receive them."""
 KEYSPACE_PREFIX = b"__keyspace@0__:"
 KEYEVENT_PREFIX = b"__keyevent@0__:"
 EVENTS = {Cause.CHANGED: b"set", Cause.DELETED: b"del", Cause.EXPIRED: b"expired"}
 
 
 def watch_filter_for(name: bytes, *, by_pattern: bool) -> WatchFilter | None:
-    """The changes that a channel, or those like a pattern, can speak of. None if it never speaks."""
+    """Return the watch filter for a channel or pattern, or None if it can never receive a notification."""
     prefix = literal_prefix(name) if by_pattern else name
     if prefix.startswith(KEYSPACE_PREFIX):
         key = prefix.removeprefix(KEYSPACE_PREFIX)
@@ -41,7 +43,7 @@ def watch_filter_for(name: bytes, *, by_pattern: bool) -> WatchFilter | None:
 
 
 class KeyspaceSubscription:
-    """One subscription of one connection."""
+    """One connection's subscription to a notification channel or pattern."""
 
     def __init__(self, session: Session, name: bytes, *, by_pattern: bool) -> None:
         self._session = session
@@ -52,7 +54,7 @@ class KeyspaceSubscription:
         self.end: Callable[[], None] = lambda: None
 
     async def watch(self) -> None:
-        """Begin to watch. Refused if this user may not read the keys, or there are too many watches."""
+        """Start the watch. Raise CommandError if the user may not read the keys or there are too many watches."""
         wanted = watch_filter_for(self._name, by_pattern=self._by_pattern)
         if wanted is None:
             return
@@ -73,7 +75,7 @@ class KeyspaceSubscription:
             raise error_for_status(status)
 
     def activate(self) -> Callable[[], None]:
-        """Say from now on what happens. Call the answer to end it."""
+        """Start sending notifications. Return a function that cancels the watch."""
         self._active = True
         return self.end
 

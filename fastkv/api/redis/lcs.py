@@ -1,4 +1,4 @@
-"""LCS: the longest common subsequence of two strings, by the table that every textbook has."""
+"""The LCS command: the longest common subsequence of two strings, by dynamic programming."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from fastkv.api.redis.replies import SYNTAX_ERROR, CommandError, Reply
 from fastkv.api.redis.txn_buffer import TxnBuffer, Value
 
 MAX_CELLS = 250_000
-"""Of the table, which has one for each pair of bytes: nobody else is served while it is filled."""
+"""The limit on the table size (one cell per pair of bytes), because filling it blocks the event loop."""
 
 Match = tuple[int, int, int]
-"""Where a common part begins in the first string and in the second, and how long it is."""
+"""A common run: its start in the first string, its start in the second, and its length."""
 
 
 def lcs(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
@@ -49,8 +49,8 @@ def _format_match(match: Match, *, with_length: bool) -> Sequence[Reply]:
 
 
 def _matches(first: bytes, second: bytes) -> list[Match]:
-    """The common parts from the last to the first, as Redis finds them where there are several ways."""
-    longest = [[0] * (len(second) + 1)]     # [i][j]: of the first i and j bytes
+    """Return the common runs from last to first, breaking ties as Redis does."""
+    longest = [[0] * (len(second) + 1)]     # [i][j] is the LCS length of first[:i] and second[:j]
     for byte in first:
         above, row = longest[-1], [0]
         for j, other in enumerate(second):

@@ -9,7 +9,7 @@ from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 
 MAX_REPLY_BYTES = 64 << 20
 ELEMENT_BYTES = 16
-"""What each element of a reply counts in addition to its text."""
+"""The overhead counted for each element of a reply, in addition to its text."""
 MAX_QUEUED_COMMANDS = 250_000
 MAX_QUEUED_ARGUMENTS = 1 << 20
 MAX_TRANSACTION_S = 2.0
@@ -19,12 +19,12 @@ MAX_CHANNELS_BYTES = 8 << 20
 MAX_PATTERNS_BYTES = 256 << 10
 """Lower than for channels, because each pattern is compiled, and is tried on every message."""
 SUBSCRIPTION_BYTES = 64
-"""What each subscription counts in addition to its name."""
+"""The overhead counted for each subscription, in addition to its name."""
 MAX_PATTERN_BYTES = 2048
 MAX_NAME_BYTES = 1024
-"""Of a client's name, or its library's."""
+"""The maximum length of a client name or library name."""
 MAX_LOOKUPS = 256
-"""Arguments of COMMAND INFO, COMMAND DOCS and CONFIG GET."""
+"""The maximum number of arguments of COMMAND INFO, COMMAND DOCS and CONFIG GET."""
 
 
 class LimitExceeded(CommandError):

@@ -1,4 +1,4 @@
-"""A Lua interpreter for scripts: what Python does for them, and what bounds them. `sandbox.lua` is its other half."""
+"""The Python half of the Lua interpreter for scripts: host functions and limits. See also `sandbox.lua`."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from fastkv.api.redis.replies import CommandError, Reply, SimpleString
 log = logging.getLogger(__name__)
 
 MAX_SCRIPT_S = 0.05
-"""Processor time. A node that does nothing else for longer is taken for dead by the others."""
+"""The CPU time limit of a script. If a node blocks for longer, its peers consider it dead."""
 MEMORY_BYTES = 16 << 20
 REDIS_VERSION = "7.0.15"
 LEVELS: dict[float, int] = {0: logging.DEBUG, 1: logging.DEBUG, 2: logging.INFO, 3: logging.WARNING}
 
 Call = Callable[[Sequence[bytes]], Reply]
-"""Does a command for a script. Refused is what the script can catch; any other exception ends it."""
+"""Executes a command for a script. The script can catch CommandError; any other exception aborts it."""
 
 
 class Interpreter:
@@ -43,7 +43,7 @@ class Interpreter:
         self._fatal_error: BaseException | None = None
         self._until_s = 0.0
         self.out_of_memory = False
-        """Whether it has no memory left: another one has to take its place."""
+        """Whether the interpreter ran out of memory and must be replaced."""
         self._type_of = lua51.lua_type
         self._null = self._lua.eval("newproxy()")
         self._load = self._lua.eval("loadstring")
@@ -63,8 +63,8 @@ class Interpreter:
         self._run = self._load(source, b"@sandbox.lua")(self._lua.table_from(host_api))
 
     def compile(self, text: bytes) -> Any:
-        """What `run` takes. Refused if it is no Lua."""
-        if text.startswith(b"\x1b"):       # compiled code could do anything
+        """Compile a script for `run`. Raise CommandError if it is not valid Lua."""
+        if text.startswith(b"\x1b"):       # bytecode could escape the sandbox
             raise CommandError(
                 "ERR Error compiling script (new function): user_script:1: unexpected symbol near 'char(27)'"
             )
@@ -78,7 +78,7 @@ class Interpreter:
     def run(
         self, script: Any, keys: Sequence[bytes], arguments: Sequence[bytes], call: Call
     ) -> tuple[Reply, int | None]:
-        """A script's answer and None, or its error and the line where that was, 0 if it was in none."""
+        """Run a script. Return (reply, None), or (error, line number) with 0 for an unknown line."""
         self._call, self._fatal_error = call, None
         self._until_s = time.thread_time() + MAX_SCRIPT_S
         try:
@@ -89,13 +89,13 @@ class Interpreter:
             raise self._fatal_error
         if ok:
             return _to_reply(reply, ReplyBudget()), None
-        if isinstance(reply, bytes):       # then there was none left to say where
+        if isinstance(reply, bytes):       # out of memory, so the error handler could not run
             self.out_of_memory = True
             return CommandError(f"ERR {reply.decode()}"), 0
         return CommandError(reply[b"text"].decode(errors="surrogateescape")), int(reply[b"line"])
 
     def _call_command(self, *arguments: bytes) -> tuple[bytes | None, Any]:
-        """A command within a script: the field that its answer has in Lua, and the answer."""
+        """Execute `redis.call`. Return the Lua field for the reply (`ok`, `err` or None) and the reply."""
         if self._fatal_error is None:
             try:
                 match self._call(arguments):
@@ -114,7 +114,7 @@ class Interpreter:
             except CommandError as refusal:
                 return b"err", str(refusal).encode(errors="surrogateescape")
             except Exception as error:
-                self._fatal_error = error     # the script cannot catch this one, because all it does from now on is dropped
+                self._fatal_error = error     # the script cannot recover from this: all its later commands are dropped
         return b"err", b"ERR the script was aborted"
 
     # -- cjson -------------------------------------------------------------------------------------------------------
@@ -130,20 +130,20 @@ class Interpreter:
         return True, text.replace("/", "\\/").replace("\x7f", "\\u007f").encode(errors="surrogateescape")
 
     def _from_lua(self, value: Any, budget: ReplyBudget) -> Any:
-        """A Lua value as one of Python's, of which `json` makes the same text as cjson."""
+        """Convert a Lua value to a Python value that `json` encodes as cjson would."""
         if isinstance(value, bytes):
             return value.decode(errors="surrogateescape")
         if isinstance(value, float):
             return float(f"{value:.14g}")
         kind = self._type_of(value)
-        if kind in (None, "userdata"):      # of Lua's values, only tables and functions are still theirs here
+        if kind in (None, "userdata"):      # lupa has converted all other types except tables and functions
             return None if kind else value
         if kind != "table":
             raise ValueError(f"{kind}: type not supported")
         if time.thread_time() > self._until_s:      # tables that share tables can take exponential time
             raise ValueError("table: the script timed out")
         items = {}
-        for name, item in value.items():            # each use of a Lua string becomes a copy here
+        for name, item in value.items():            # each reference to a Lua string is copied here
             budget.spend(sum(len(part) for part in (name, item) if isinstance(part, bytes)))
             items[name] = item
         if items and all(isinstance(name, int) and name > 0 for name in items):
@@ -174,16 +174,16 @@ class Interpreter:
                 return self._lua.table_from({self._to_lua(name): self._to_lua(item) for name, item in value.items()})
             case bool():
                 return value
-        return float(value)     # all numbers are such
+        return float(value)     # all Lua 5.1 numbers are floats
 
 
 def _to_reply(value: Any, budget: ReplyBudget) -> Reply:
-    """What a script has answered, out of the plain tables that `sandbox.lua` makes."""
-    budget.spend(len(value) if isinstance(value, bytes) else 0)     # each use of a Lua string becomes a copy here
+    """Convert a script's result, as normalized by `sandbox.lua`, to a reply."""
+    budget.spend(len(value) if isinstance(value, bytes) else 0)     # each reference to a Lua string is copied here
     if value is False:
         return None
     if isinstance(value, float):
-        return int(value) if abs(value) < 1 << 63 else -(1 << 63)       # as C does it
+        return int(value) if abs(value) < 1 << 63 else -(1 << 63)       # as the cast in C does
     if isinstance(value, (int, bytes)):
         return value
     if (text := value[b"err"]) is not None:
@@ -204,7 +204,7 @@ def _no_call(arguments: Sequence[bytes]) -> Reply:
 
 
 def _log(level: float, text: bytes) -> bool:
-    """Write a line into the node's log. False if there is no such level."""
+    """Write a line to the node's log. Return False if the level is invalid."""
     if level not in LEVELS:
         return False
     log.log(LEVELS[level], "Lua script: %s", text.decode(errors="replace"))

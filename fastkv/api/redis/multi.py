@@ -1,11 +1,12 @@
-"""MULTI and what belongs to it: the commands of a connection from there to EXEC are one transaction.
+"""MULTI, EXEC, DISCARD, WATCH and UNWATCH.
 
-EXEC runs all functions about keys on one `TxnBuffer`, and `attempts` requires of the watched keys that they still have
-the revisions that WATCH saw. A key that was made and deleted again has no revision to show for it, so the history is
-asked about those that were not there, and the transaction requires that none was deleted since then (docs/adr/0043).
-Commands about the connection, such as PUBLISH, are done behind the transaction, if it was carried out.
+EXEC runs all queued key handlers on one `TxnBuffer`, and commits only if the watched keys still have the revisions that
+WATCH saw. A key that was created and deleted again has no revision to compare. So for keys that did not exist, EXEC
+checks the history, and the transaction requires that they were not deleted since (docs/adr/0043). Session commands,
+such as PUBLISH, run after the transaction has committed.
 
-Clients send a whole transaction before they read a reply. So whatever is refused from WATCH to EXEC makes EXEC fail.
+Clients send a whole transaction before they read a reply. So any command rejected between WATCH and EXEC makes EXEC
+fail.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from fastkv.api.redis.txn_buffer import StorageLimitError, TxnBuffer, WatchedKey
 
 QUEUED = SimpleString("QUEUED")
 UNKNOWN_KEY = b""
-"""Stands in `Session.failed_watches` for keys that are not remembered. No WATCH of it can succeed."""
+"""A placeholder in `Session.failed_watches` for keys that are not recorded. A WATCH of it can never succeed."""
 YIELD_AFTER_S = 0.01
 
 
@@ -38,7 +39,7 @@ async def begin(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def queue(session: Session, bound: BoundCommand, arguments: Sequence[bytes]) -> Reply:
-    """Take a command between MULTI and EXEC."""
+    """Queue a command between MULTI and EXEC."""
     assert session.queue is not None, "called only after MULTI"
     session.queued_bytes += sum(map(len, arguments))
     session.queued_arguments += len(arguments)
@@ -99,7 +100,7 @@ async def discard(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def watch(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """WATCH key …: EXEC does nothing if one of them has changed by then."""
+    """WATCH key …: make EXEC fail if one of the keys changes before it."""
     if session.queue is not None:
         raise CommandError("ERR WATCH inside MULTI is not allowed")
 
@@ -128,7 +129,7 @@ async def unwatch(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """EXEC: the answers of all commands, errors among them. Nil if a watched key has changed."""
+    """EXEC: return the replies of all queued commands, including errors, or nil if a watched key has changed."""
     queue, watched, absent = session.queue, session.watched, session.watched_absent
     transaction_failed = session.transaction_failed or bool(session.failed_watches)
     if queue is None:
@@ -170,7 +171,7 @@ async def execute(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _run_on_keys(keys: TxnBuffer, queue: Sequence[BoundCommand], budget: ReplyBudget) -> list[Reply]:
-    """Run the commands about keys, and return their replies, with None for the other commands."""
+    """Run the key handlers and return their replies, with None for session commands."""
     replies: list[Reply] = []
     until_s = time.thread_time() + limits.MAX_TRANSACTION_S
     for number, bound in enumerate(queue, 1):
@@ -190,7 +191,7 @@ def _run_on_keys(keys: TxnBuffer, queue: Sequence[BoundCommand], budget: ReplyBu
 
 
 async def _run_on_session(queue: Sequence[BoundCommand], replies: list[Reply], budget: ReplyBudget) -> None:
-    """Run the other commands, after the transaction has committed, and put their replies into `replies`."""
+    """Run the session commands after the transaction has committed, and store their results in `replies`."""
     yield_at_s = time.monotonic() + YIELD_AFTER_S
     dropped = CommandError("ERR the command was executed, but its reply exceeds the size limit of the EXEC reply")
     for index, bound in enumerate(queue):

@@ -1,8 +1,8 @@
-"""Makes one transaction of what a function did to a `TxnBuffer`.
+"""Commits the changes that a function made to a `TxnBuffer` as one optimistic transaction.
 
-The transaction holds only if all keys that the function looked at are still as it saw them. If not, the same
-transaction has read them anew, and the function runs again on that. So whatever runs in this way is atomic, and its
-effects have one revision, at the price of a second round where keys are contended.
+The transaction succeeds only if every key that the function read is unchanged. On a conflict, the same transaction
+rereads the keys and the function is retried. The function is therefore atomic and its writes share one revision, at the
+cost of extra round trips under contention.
 """
 
 from __future__ import annotations
@@ -30,32 +30,34 @@ from fastkv.wire.transactions import (
 T = TypeVar("T")
 
 RETRY_TIMEOUT_FRACTION = 0.6
-"""Of `limits.request_timeout_ms`: less than a client waits, so that it still hears that nothing was done."""
+"""The fraction of `limits.request_timeout_ms` spent on retries. The client must learn in time that nothing was done."""
 READ_AGAIN_BYTES = 1 << 20
-"""Where a transaction cannot be stored, it reads its keys anew, if they have held no more than this."""
+"""A conflicting transaction rereads its keys only if their values totalled at most this many bytes."""
 
 
 class OptimisticTxnRunner:
-    """Carries out functions for one caller, on any node."""
+    """Runs functions as optimistic transactions for one caller, on any node."""
 
     def __init__(self, service: Service, caller: Caller) -> None:
         self._service = service
         self.caller = caller
 
     async def execute(self, function: Callable[[TxnBuffer], T], keys: Iterable[bytes] = (), stale: bool = False) -> T:
-        """Call `function` until what it did could be stored, and answer what it answered then.
+        """Call `function` until its changes commit, and return the result of the last call.
 
-        What it did stays if it refuses in the end, as a script may; commands refuse before they do anything.
+        If the function raises CommandError, its changes are still committed, as scripts require. Ordinary commands
+        raise before they change anything.
 
-        `keys` are those that it is known to look at, which saves a round. Refused if the cluster does not carry it out,
-        or others were always quicker; nothing was done then, unless it says UNCERTAIN.
+        `keys` are the keys that the function is known to read. Loading them first saves a round trip. With `stale`, a
+        read-only function sees this node's local state, and expired keys are left for the log to delete.
 
-        With `stale`, a function that only reads sees what this node has, and keys that are due are left to the log.
+        Raise CommandError if the cluster rejects the transaction or every attempt conflicts. Nothing was done then,
+        unless the error is UNCERTAIN.
         """
         limits = self._service.config.limits
         until_s = time.monotonic() + RETRY_TIMEOUT_FRACTION * limits.request_timeout_ms / 1000
         write_limit_bytes = max(limits.client_frame_bytes, limits.peer_frame_bytes // 2)    # the entry must fit a frame
-        wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function refuses the others
+        wanted = {key for key in keys if 1 <= len(key) <= MAX_KEY_BYTES}    # the function rejects invalid keys
         found = await read(self._service, self.caller, wanted, stale=stale) if wanted else {}
         while True:
             buffer = TxnBuffer(found, self._service.time_ms, limits.value_bytes, write_limit_bytes)
@@ -64,7 +66,7 @@ class OptimisticTxnRunner:
                 reply = function(buffer)
             except KeysNotLoaded as missing:
                 wanted.update(missing.keys)
-                found = await read(self._service, self.caller, wanted, stale=stale)     # all, to be of one moment
+                found = await read(self._service, self.caller, wanted, stale=stale)     # all at one revision
                 continue
             except CommandError as error:
                 command_error = error
@@ -78,7 +80,7 @@ class OptimisticTxnRunner:
                 return reply
 
     async def _commit(self, buffer: TxnBuffer, found: Records) -> Records | None:
-        """Make it real, if all is still as it was found. If not: how it is now."""
+        """Commit the buffer if its reads are still valid, and return None. Otherwise return the current records."""
         compares = [
             Compare(key, CompareTarget.MOD_REVISION_OF, Relation.EQUAL, revision)
             for key, revision in buffer.read_revisions.items()
@@ -89,10 +91,10 @@ class OptimisticTxnRunner:
         ]
         steps = [_step(key, value) for key, value in buffer.changes.items()]
         small = sum(len(record.value) for record in found.values() if record is not None) <= READ_AGAIN_BYTES
-        # What was deleted meanwhile shows only in this node's history, which a read of its own brings up to date.
+        # Deletions appear only in this node's history, which needs a separate read to be brought up to date.
         reads_again = small and len(found) <= MAX_STEPS // 5 and not buffer.not_deleted
         otherwise = [get_step(key) for key in found] if reads_again else []
-        # A key that is due may be ended by whoever finds it so, also by somebody who may only read.
+        # Any caller that finds a key expired may delete it, even one with read-only permission.
         only_expired = all(value is None and key in buffer.expired for key, value in buffer.changes.items())
         caller = UNRESTRICTED if only_expired else self.caller
         transaction = encode_transaction(compares, steps, otherwise)

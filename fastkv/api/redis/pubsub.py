@@ -1,7 +1,7 @@
-"""PUBLISH, SUBSCRIBE and their kin.
+"""PUBLISH, SUBSCRIBE and related commands.
 
-A channel is open to whom a key of its name would be: whoever may write that may publish, and whoever may read it may
-listen. What happens to keys is said on the channels of `notices`.
+A channel has the permissions of the key with the same name: publishing requires write permission, and subscribing
+requires read permission. See `keyspace_notifications` for the channels that report changes to keys.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def _may_subscribe(session: Session, name: bytes, *, by_pattern: bool) -> bool:
 
 
 async def publish(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBLISH channel message: how many listeners of this node were told. Those of the others are told as well."""
+    """PUBLISH channel message: send a message to all nodes. Return the number of receivers on this node."""
     channel, message = arguments
     if not session.in_exec:     # EXEC confirms once for all its commands
         await session.confirm_permissions()
@@ -58,7 +58,7 @@ async def psubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def _prepare(session: Session, names: Iterable[bytes], *, by_pattern: bool) -> dict[bytes, KeyspaceSubscription]:
-    """Check the user's rights, and begin the watches that these names need. If one is refused, all end again."""
+    """Check permissions and start the watches that these names need. If one fails, cancel the others."""
     prepared: dict[bytes, KeyspaceSubscription] = {}
     with ExitStack() as undo:
         for name in names:
@@ -84,7 +84,7 @@ async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bo
     prepared = await _prepare(session, new, by_pattern=by_pattern)
     word = b"psubscribe" if by_pattern else b"subscribe"
     confirmed = []
-    for name in names:      # from here on without a pause: no message may come before its confirmation
+    for name in names:      # no await from here on: a message must not precede its confirmation
         if name not in subscribed:
             subscription = prepared.get(name)
             session.subscribe(name, by_pattern=by_pattern, end=subscription.activate() if subscription else None)
@@ -93,12 +93,12 @@ async def _subscribe(session: Session, names: Sequence[bytes], *, by_pattern: bo
 
 
 async def unsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """UNSUBSCRIBE [channel …]: from all where none is named."""
+    """UNSUBSCRIBE [channel …]: unsubscribe from the given channels, or from all."""
     return ReplySequence(_unsubscribe(session, arguments, by_pattern=False))
 
 
 async def punsubscribe(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUNSUBSCRIBE [pattern …]: from all where none is named."""
+    """PUNSUBSCRIBE [pattern …]: unsubscribe from the given patterns, or from all."""
     return ReplySequence(_unsubscribe(session, arguments, by_pattern=True))
 
 
@@ -113,7 +113,7 @@ def _unsubscribe(session: Session, names: Sequence[bytes], *, by_pattern: bool) 
 
 
 async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBSUB CHANNELS [pattern]: those that somebody on this node listens to."""
+    """PUBSUB CHANNELS [pattern]: list the channels that have a subscriber on this node."""
     if len(arguments) > 1:
         raise CommandError("ERR unknown subcommand or wrong number of arguments for 'channels'. Try PUBSUB HELP.")
     matches = glob(arguments[0] if arguments else b"*").fullmatch
@@ -122,14 +122,14 @@ async def channels(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def numsub(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBSUB NUMSUB [channel …]: how many on this node listen to each."""
+    """PUBSUB NUMSUB [channel …]: count the subscribers of each channel on this node."""
     subscriber_count = session.clients.channels.subscriber_count
     counts = (subscriber_count(name) if _may_subscribe(session, name, by_pattern=False) else 0 for name in arguments)
     return [part for pair in zip(arguments, counts, strict=True) for part in pair]
 
 
 async def patterns(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """PUBSUB NUMPAT: to how many patterns somebody on this node listens."""
+    """PUBSUB NUMPAT: count the patterns that have a subscriber on this node."""
     return sum(_may_subscribe(session, name, by_pattern=True) for name in session.clients.channels.patterns)
 
 

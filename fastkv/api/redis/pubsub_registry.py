@@ -1,7 +1,7 @@
-"""Who listens to which channels on this node.
+"""The pub/sub subscriptions of this node.
 
-A message goes to the listeners here and, through the links between nodes, to those on all others. Nobody keeps it: who
-does not listen just then, or whose node cannot be reached, never gets it. So it is with Redis.
+A message goes to local subscribers and, over the peer links, to those on all other nodes. As in Redis, messages are not
+stored: a client that is not subscribed at the time, or whose node is unreachable, never receives them.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from fastkv.service.principal import Caller
 
 
 class Subscriber(Protocol):
-    """A connection that listens."""
+    """A connection with subscriptions."""
 
     protocol: int
     caller: Caller
 
     def push_message(self, message: bytes) -> None:
-        """Get a message in the bytes of its protocol."""
+        """Send a message that is already encoded in the subscriber's protocol."""
 
 
 Subscribers = dict[Subscriber, None]
 
 
 class PubSubRegistry:
-    """The channels and patterns that somebody on this node listens to."""
+    """The channels and patterns that have subscribers on this node."""
 
     def __init__(self, broadcast: Callable[[bytes, bytes], object]) -> None:
         self._broadcast = broadcast
@@ -38,26 +38,26 @@ class PubSubRegistry:
         self._by_pattern: dict[bytes, tuple[re.Pattern[bytes], Subscribers]] = {}
 
     def subscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
-        """Tell this one what is said on a channel, or on all channels that are like a pattern."""
+        """Add a subscription to a channel or a pattern."""
         if by_pattern:
             self._by_pattern.setdefault(name, (glob(name), {}))[1][subscriber] = None
         else:
             self._by_channel.setdefault(name, {})[subscriber] = None
 
     def unsubscribe(self, subscriber: Subscriber, name: bytes, *, by_pattern: bool) -> None:
-        """Tell it no more of that."""
+        """Remove a subscription."""
         subscribers = self._by_pattern[name][1] if by_pattern else self._by_channel[name]
         del subscribers[subscriber]
         if not subscribers:
             del (self._by_pattern if by_pattern else self._by_channel)[name]
 
     def publish(self, channel: bytes, message: bytes) -> int:
-        """Tell everybody on all nodes. How many listeners there were on this one, as Redis answers it in a cluster."""
+        """Send a message to all nodes. Return the number of local receivers, as Redis Cluster does."""
         self._broadcast(channel, message)
         return self.deliver_local(channel, message)
 
     def deliver_local(self, channel: bytes, message: bytes) -> int:
-        """Tell those on this node, and count them."""
+        """Send a message to the subscribers on this node, and return their number."""
         count = _deliver(self._by_channel.get(channel, {}), channel, Push((b"message", channel, message)))
         for pattern, (expression, subscribers) in list(self._by_pattern.items()):
             if expression.fullmatch(channel):
@@ -65,12 +65,12 @@ class PubSubRegistry:
         return count
 
     def subscriber_count(self, channel: bytes) -> int:
-        """How many listen to a channel by its name."""
+        """Return the number of subscribers of a channel, excluding pattern subscriptions."""
         return len(self._by_channel.get(channel, {}))
 
     @property
     def names(self) -> list[bytes]:
-        """The channels that somebody listens to by their names."""
+        """The channels that have a subscriber, excluding pattern subscriptions."""
         return list(self._by_channel)
 
     @property
@@ -80,7 +80,7 @@ class PubSubRegistry:
 
 
 def _may_receive(subscriber: Subscriber, channel: bytes) -> bool:
-    """Whether it still may: the rules can have changed since it began to listen."""
+    """Return whether the subscriber may read the channel. Permissions may have changed since it subscribed."""
     grants = subscriber.caller.grants
     return grants is None or grants.covers(KeyAccess.READS, channel, channel + b"\0")
 

@@ -1,4 +1,4 @@
-"""What a Redis client is answered, and its bytes in RESP2 and RESP3."""
+"""Redis reply types and their encoding in RESP2 and RESP3."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ Reply = Union[
     Sequence["Reply"],
     Mapping[bytes, "Reply"],
 ]
-"""None is Redis' nil, a mapping an array of keys and values in turn in RESP2. A Refused may stand within an array."""
+"""None is nil. In RESP2, a mapping is a flat array of keys and values. An array may contain a CommandError."""
 
 
 class SimpleString(str):
-    """A word that is no data: `+OK`."""
+    """A RESP simple string, such as `+OK`."""
 
     __slots__ = ()
 
@@ -31,36 +31,35 @@ OK = SimpleString("OK")
 
 
 class ReplySequence(tuple["Reply", ...]):
-    """Answers one after the other, which have nothing around them."""
+    """Consecutive replies without an enclosing array."""
 
     __slots__ = ()
 
 
 NO_REPLY = ReplySequence()
-"""No answer at all."""
 
 
 class EncodedReply(bytes):
-    """An answer in the bytes that RESP2 and RESP3 have for it: made in pieces, because it is long."""
+    """A long reply that was encoded in chunks. Its bytes must be valid in both RESP2 and RESP3."""
 
     __slots__ = ()
 
 
 class NullArray:
-    """Redis' nil where an array was expected: RESP2 knows two."""
+    """The null array, which RESP2 distinguishes from the null bulk string."""
 
 
 NULL_ARRAY = NullArray()
 
 
 class Push(tuple["Reply", ...]):
-    """What a client is told without having asked, or beside its answers: in RESP2 an array like any other."""
+    """An out-of-band message. In RESP2 it is an ordinary array."""
 
     __slots__ = ()
 
 
 class CommandError(Exception):
-    """An error as Redis words it, its code first: `ERR syntax error`. `code` is what the metrics call it."""
+    """A Redis error reply, starting with its prefix: `ERR syntax error`. `code` is the label for the metrics."""
 
     def __init__(self, text: str, code: str = "INVALID_REQUEST") -> None:
         super().__init__(text)
@@ -74,7 +73,7 @@ COPIED_BYTES = 1024
 
 
 def encode(reply: Reply, protocol: int) -> bytes:
-    """The answer's bytes. `protocol` is 2 or 3."""
+    """Encode a reply. `protocol` is 2 or 3."""
     parts: list[bytes] = []
     _write(reply, protocol, parts)
     return b"".join(parts)
@@ -123,5 +122,5 @@ def _one_line(text: str) -> bytes:
 
 
 def printable(argument: bytes, max_bytes: int = 128) -> str:
-    """What an error shows of an argument: as much as C does, which ends a text with a zero byte."""
+    """Return an argument for use in an error message. As in Redis, it is truncated at the first NUL byte."""
     return argument.partition(b"\0")[0][:max_bytes].decode(errors="surrogateescape")

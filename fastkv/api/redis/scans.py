@@ -1,10 +1,10 @@
-"""The commands that go through many keys: SCAN, KEYS and RANDOMKEY.
+"""SCAN, KEYS and RANDOMKEY.
 
-A user needs the right to read every key that the pattern can match.
+A user needs read permission for every key that the pattern can match.
 
-Keys are in order here, so that a scan goes on behind the last key that it has shown: a key that is there throughout is
-seen once. Redis' clients know the place as a number of at most 53 bits, which is a hash of that key. The node that gave
-it out remembers the key. Any other one, and one that was started anew, has to look for it.
+Keys are ordered, so a scan resumes after the last key that it returned, and a key that exists throughout is returned
+exactly once. Redis clients expect the cursor to be a number of at most 53 bits, so it is a hash of that last key. The
+node that issued the cursor remembers the key. Another node, or a restarted one, has to search for it.
 """
 
 from __future__ import annotations
@@ -27,39 +27,39 @@ from fastkv.api.redis.session import Session
 from fastkv.wire.client import ScanRequest
 
 EXACT_BITS = 53
-"""Some clients keep numbers as floating point, which are exact up to here."""
+"""Some clients store numbers as doubles, which are exact up to this many bits."""
 DEFAULT_COUNT = 10
-"""How many keys a SCAN looks at if it does not say."""
+"""The number of keys that SCAN examines without COUNT."""
 RANDOMKEY_SAMPLE = 100
-"""How many keys RANDOMKEY chooses from."""
+"""The number of keys that RANDOMKEY chooses from."""
 MAX_CURSOR = (1 << 64) - 1
 
 
 def cursor_for(key: bytes) -> int:
-    """The number for the place behind a key. Never 0, which is the beginning and the end."""
+    """Return the cursor for the position after `key`. It is never 0, which marks the start and the end of a scan."""
     digest = hashlib.blake2b(key, digest_size=8).digest()
     return int.from_bytes(digest, "little") >> (64 - EXACT_BITS) or 1
 
 
 def _range_of(pattern: bytes) -> ScanRequest:
-    """The keys that a pattern can name, which are often few: `user:*`."""
+    """Return a request for the key range that a pattern can match. The range is often small, as for `user:*`."""
     prefix = literal_prefix(pattern)
     return ScanRequest(prefix or FIRST_KEY, prefix_end(prefix) if prefix else b"", keys_only=True)
 
 
 async def _pages(session: Session, request: ScanRequest) -> AsyncIterator[Sequence[bytes]]:
-    """The keys of a range as of one moment, a page at a time."""
+    """Yield the keys of a range from one consistent view, a page at a time."""
     while True:
         page = await read_page(session, request)
         yield [key for key, _ in page.items]
         if not page.cursor:
             return
         request = replace(request, cursor=page.cursor)
-        await asyncio.sleep(0)      # there may be millions, and all others get their turn in between
+        await asyncio.sleep(0)      # there may be millions of keys, so let other clients run
 
 
 async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: where to go on, and some keys."""
+    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]: return the next cursor and a batch of keys."""
     cursor = int(arguments[0]) if arguments[0].isdigit() else -1
     if not 0 <= cursor <= MAX_CURSOR:
         raise CommandError("ERR invalid cursor")
@@ -70,7 +70,7 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
         after = cursors.get(cursor)
         if after is None:
             after = await _find(session, request, cursor)
-        else:       # this node has shown what is before, so that it knows all that was there then
+        else:       # this node served the previous page, so its state is at least as recent as that page
             request = replace(request, consistency=Consistency.STALE_READ)
         request = replace(request, start=max(request.start, after + b"\0"))
     if request.end and request.start >= request.end:
@@ -86,7 +86,7 @@ async def scan(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
-    """The pattern, how many keys to look at, and whether keys of the type that is asked for can be found at all."""
+    """Return the pattern, the count, and whether any key can have the requested type."""
     pattern, count, is_of_type = b"*", DEFAULT_COUNT, True
     if len(options) % 2:
         raise CommandError(SYNTAX_ERROR)
@@ -106,7 +106,7 @@ def _scan_options(options: Sequence[bytes]) -> tuple[bytes, int, bool]:
 
 
 async def _find(session: Session, request: ScanRequest, cursor: int) -> bytes:
-    """The key of a cursor that another node gave out. The beginning if that key is gone: so nothing is left out."""
+    """Find the key of a cursor that this node does not know. If the key is gone, restart so that none is missed."""
     async for keys in _pages(session, replace(request, limit=0)):
         for key in keys:
             if cursor_for(key) == cursor:
@@ -115,7 +115,7 @@ async def _find(session: Session, request: ScanRequest, cursor: int) -> bytes:
 
 
 async def keys(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """KEYS pattern: all keys that are like it, as of one moment."""
+    """KEYS pattern: return all matching keys at one revision."""
     matches: Callable[[bytes], object] = glob(arguments[0]).fullmatch
     found, count = [b""], 0
     budget = ReplyBudget()
@@ -129,7 +129,7 @@ async def keys(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def random_key(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """RANDOMKEY: any key. Where there are many, it is one of those behind a place that is drawn."""
+    """RANDOMKEY: return a random key. If there are many, choose among those after a random position."""
     everything = ScanRequest(FIRST_KEY, limit=RANDOMKEY_SAMPLE, keys_only=True)
     page = await read_page(session, everything)
     if page.cursor:
@@ -140,7 +140,7 @@ async def random_key(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def _random_position(some: Sequence[bytes]) -> bytes:
-    """A place between the first and the last of some keys, in the letters that they are written in."""
+    """Return a random position between the first and last of these keys, built from bytes that occur in them."""
     first, last = some[0], some[-1]
     shared = next((at for at, (a, b) in enumerate(zip(first, last, strict=False)) if a != b), len(first))
     letters = sorted({letter for key in some for letter in key[shared:]})

@@ -1,7 +1,7 @@
-"""EVAL and the other commands about scripts. A script is a function on the keyspace like any command: one transaction.
+"""EVAL, EVALSHA and SCRIPT. Like any key handler, a script runs on a `TxnBuffer` as one transaction.
 
-A node knows the scripts that it was given since it started, and those that SCRIPT LOAD brought to the others. To
-EVALSHA with any other it answers NOSCRIPT, as Redis does after a restart, and clients then send the text.
+A node caches the scripts that it has received since it started, including those that SCRIPT LOAD sent to other nodes.
+For any other script, EVALSHA returns NOSCRIPT, as Redis does after a restart, and the client then sends the source.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from fastkv.api.redis.txn_buffer import TxnBuffer
 
 MAX_SCRIPTS = 10_000
 MAX_SCRIPT_BYTES = 32 << 20
-"""Of their texts. Beyond either, the one unused longest is forgotten."""
+"""The limit on the total source size. Beyond either limit, the least recently used script is evicted."""
 CHANNEL = b"\0scripts"
-"""On which nodes tell each other of scripts."""
+"""The internal channel on which nodes share loaded scripts."""
 
 _SHEBANG = re.compile(rb"#!([^ \n]*)([^\n]*)")
 
 
 class _NumKeysSpec(KeySpec):
-    """Keys behind their number, which is the third word."""
+    """The key spec of EVAL: argument 2 is the number of keys, and the keys follow it."""
 
     def of(self, arguments: Sequence[bytes]) -> Sequence[bytes]:
-        """The keys among the arguments; none where their number is wrong."""
+        """Return the keys among `arguments`, or none if the number of keys is invalid."""
         try:
             return arguments[3 : 3 + max(0, parse_int64(arguments[2]))]
         except CommandError:
@@ -45,18 +45,18 @@ NUMKEYS = _NumKeysSpec()
 
 
 class ScriptCache:
-    """The scripts that this process knows. `table` has the commands that they may call."""
+    """The script cache of this process. `table` holds the commands that scripts may call."""
 
     def __init__(self, table: Mapping[bytes, Command]) -> None:
         self._table = table
         self._texts: OrderedDict[bytes, bytes] = OrderedDict()
-        """By the SHA-1 of the text, in hexadecimal digits."""
+        """Script sources by their SHA-1 in hexadecimal."""
         self._nbytes = 0
         self._interpreter: Interpreter | None = None
         self._compiled: dict[bytes, Any] = {}
 
     def load(self, text: bytes) -> bytes:
-        """Take a script: its name. Refused if it is no Lua."""
+        """Compile and cache a script, and return its SHA-1. Raise CommandError if it is not valid Lua."""
         name = hashlib.sha1(text).hexdigest().encode()
         if name not in self._texts:
             self._compile(name, text)
@@ -64,7 +64,7 @@ class ScriptCache:
         return name
 
     def add(self, text: bytes) -> None:
-        """Keep a script that somebody has loaded."""
+        """Cache a script without compiling it."""
         name = hashlib.sha1(text).hexdigest().encode()
         self._nbytes += len(text) - len(self._texts.get(name, b""))
         self._texts[name] = text
@@ -74,11 +74,11 @@ class ScriptCache:
             self._compiled.pop(oldest, None)
 
     def contains(self, name: bytes) -> bool:
-        """Whether EVALSHA finds it."""
+        """Return whether the script with this SHA-1 is cached."""
         return name.lower() in self._texts
 
     def flush(self) -> None:
-        """Forget all of them."""
+        """Evict all scripts."""
         self._texts.clear()
         self._compiled.clear()
         self._nbytes = 0
@@ -96,7 +96,7 @@ class ScriptCache:
         return compiled
 
     def run(self, name: bytes, keys: TxnBuffer, arguments: Sequence[bytes], *, may_write: bool) -> Reply:
-        """Run a script on the keyspace. What it did before an error stays, as in Redis."""
+        """Run a cached script. As in Redis, writes made before an error are kept."""
         count = _parse_numkeys(arguments)
         name = name.lower()
         text = self._texts.get(name)
@@ -121,7 +121,7 @@ class ScriptCache:
         raise CommandError(f"{reply} script: {name.decode()}, on @user_script:{line}.")
 
     def _call(self, keys: TxnBuffer, words: Sequence[bytes], *, may_write: bool) -> Reply:
-        """Do a command for a script."""
+        """Execute a command for a script."""
         try:
             command = find(self._table, words)
         except CommandError as error:
@@ -140,7 +140,7 @@ class ScriptCache:
 
 
 def _parse_numkeys(arguments: Sequence[bytes]) -> int:
-    """How many keys a script is given."""
+    """Validate and return the number of keys passed to a script."""
     count = parse_int64(arguments[0])
     if count > len(arguments) - 1:
         raise CommandError("ERR Number of keys can't be greater than number of args")
@@ -150,7 +150,7 @@ def _parse_numkeys(arguments: Sequence[bytes]) -> int:
 
 
 def build_commands(scripts: ScriptCache) -> Sequence[Command]:
-    """The rows of EVAL and SCRIPT."""
+    """Return the descriptors of the EVAL and SCRIPT commands."""
 
     def evaluate(name: str, *, may_write: bool) -> KeyHandler:
         def run(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
@@ -168,13 +168,13 @@ def build_commands(scripts: ScriptCache) -> Sequence[Command]:
         return run
 
     async def load(session: Session, arguments: Sequence[bytes]) -> Reply:
-        """SCRIPT LOAD script: its SHA-1."""
+        """SCRIPT LOAD script: cache a script on all nodes and return its SHA-1."""
         name = scripts.load(arguments[0])
         session.service.publish(CHANNEL, arguments[0])
         return name
 
     async def exists(session: Session, arguments: Sequence[bytes]) -> Reply:
-        """SCRIPT EXISTS sha1 …: 1 for each that is known."""
+        """SCRIPT EXISTS sha1 …: return 1 for each script that is cached, otherwise 0."""
         return [int(scripts.contains(name)) for name in arguments]
 
     async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -185,7 +185,7 @@ def build_commands(scripts: ScriptCache) -> Sequence[Command]:
         return OK
 
     async def kill(session: Session, arguments: Sequence[bytes]) -> Reply:
-        """SCRIPT KILL: none runs for long."""
+        """SCRIPT KILL: return NOTBUSY, because scripts have a short time limit."""
         raise CommandError("NOTBUSY No scripts in execution right now.")
 
     return (

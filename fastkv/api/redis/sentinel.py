@@ -1,8 +1,8 @@
-"""SENTINEL: how clients find a node that is up.
+"""The SENTINEL command, which lets clients fail over to a live node.
 
-Redis' clients ask a list of sentinels where the master of a name is, and ask again when it is lost. Here every node
-takes writes. So each is a sentinel that names itself, and a client that is given all of them goes on at the next one.
-The name is the cluster's.
+Redis clients query a list of sentinels for the address of a named master, and query again when they lose it. In fastkv
+every node accepts writes, so each node is a sentinel that reports itself as the master. A client configured with all
+nodes fails over to the next one. The master's name is the cluster name.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from fastkv.api.redis.session import Session
 
 
 def _addresses(session: Session) -> Mapping[str, tuple[bytes, bytes]]:
-    """Host and port of each member, as the cluster knows them."""
+    """Return the host and port of each member, as recorded in the membership."""
     nodes = session.service.cluster_status()["nodes"]
     split = {node_id: node["address"].rpartition(":") for node_id, node in nodes.items()}
     return {node_id: (host.strip("[]").encode(), port.encode()) for node_id, (host, _, port) in split.items()}
@@ -61,14 +61,14 @@ async def address(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def sentinels(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SENTINEL SENTINELS name: the other nodes."""
+    """SENTINEL SENTINELS name: list the other nodes."""
     _check(session, arguments[0])
     others = {name: where for name, where in _addresses(session).items() if name != session.service.config.node_id}
     return [_instance_info(name.encode(), where, b"sentinel", len(others)) for name, where in others.items()]
 
 
 async def replicas(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """SENTINEL REPLICAS name: none, because every node is a master."""
+    """SENTINEL REPLICAS name: return an empty list, because every node is a master."""
     _check(session, arguments[0])
     return []
 

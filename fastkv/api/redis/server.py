@@ -1,4 +1,4 @@
-"""The connections of Redis clients: on the raw port, where the first bytes say who speaks, and on one of their own."""
+"""Accepts Redis connections on the binary protocol port, detected by their first bytes, and on a dedicated port."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from fastkv.service.request_metrics import OTHER, RequestMetrics
 log = logging.getLogger(__name__)
 
 AUTH_TIMEOUT_S = 5.0
-"""How long a connection may be open without having signed in, where that is asked for."""
+"""How long a connection may stay unauthenticated if authentication is required."""
 MAX_CLIENTS_ERROR = "ERR max number of clients reached"
 NO_CERTIFICATE = "NOAUTH client certificate required"
 INTERNAL_ERROR = "UNCERTAIN internal error; the command may or may not have been executed"
@@ -41,7 +41,7 @@ WRITE_OPS = frozenset(op for name, op in OPS.items() if COMMANDS[name].writes or
 
 
 class RedisServer:
-    """The Redis face of one node. `others()` is how many connections count to the same limit beside these."""
+    """The Redis server of one node. `others()` returns how many other connections count towards the same limit."""
 
     def __init__(
         self,
@@ -65,11 +65,11 @@ class RedisServer:
         self._auth_timers: dict[RedisConnection, asyncio.TimerHandle] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self.requests = RequestMetrics()
-        """The commands that compiled connections do not do, and so do not count."""
+        """Metrics of slow-path commands. The compiled connections count fast-path commands themselves."""
         self.connections: dict[RedisConnection, Session] = {}
 
     async def start(self, host: str, port: int) -> None:
-        """Listen on a port of its own. OSError where it is taken."""
+        """Listen on a dedicated port. Raise OSError if it is in use."""
         encryption = self._encryption
         self._listening = await listen(
             self._create_connection, bind_addresses(host), port, certificates=encryption.ports if encryption else None,
@@ -78,7 +78,7 @@ class RedisServer:
         )  # fmt: skip
 
     def adopt(self, transport: asyncio.Transport, received: bytes) -> None:
-        """Go on with a connection that turned out to be a Redis client's; `received` is what it has said."""
+        """Take over a connection from the binary protocol port. `received` is the data read from it so far."""
         connection = self._create_connection()
         transport.set_protocol(connection)
         connection.connection_made(transport)
@@ -91,12 +91,12 @@ class RedisServer:
             self._listening.close()
 
     def stop_reading(self) -> None:
-        """Take no more commands. A connection is closed once those that were taken are answered."""
+        """Stop accepting commands. Each connection closes after the replies to its accepted commands."""
         for connection in list(self.connections):
             connection.finish()
 
     async def close(self) -> None:
-        """Stop listening, let the last answers out, and close every connection."""
+        """Stop listening, send the remaining replies, and close every connection."""
         self.stop_accepting()
         self.stop_reading()
         if self._tasks:
@@ -119,10 +119,10 @@ class RedisServer:
             pipeline_limit_bytes=limits.pipeline_bytes,
         )
 
-    # -- what a connection tells its owner ---------------------------------------------------------------------------
+    # -- connection callbacks ----------------------------------------------------------------------------------------
 
     def connection_made(self, connection: RedisConnection) -> None:
-        """A new connection: find out whose it is, as far as that is known without a password."""
+        """Register a new connection, and authenticate it if that needs no password."""
         session = self.connections[connection] = self._clients.add_session(connection)
         if not self._ticking:
             self._tick()
@@ -143,7 +143,7 @@ class RedisServer:
             session.identify("", on_result)
 
     def connection_lost(self, connection: RedisConnection) -> None:
-        """The connection is closed, from whichever side."""
+        """Release the session of a closed connection."""
         self._clients.remove_session(self.connections.pop(connection))
         self._cancel_auth_timer(connection)
 
@@ -162,11 +162,11 @@ class RedisServer:
         self._sync_session(connection, session)
 
     def encode_error(self, status: int, text: bytes) -> bytes:
-        """The error for a status of the cluster's."""
+        """Encode the error reply for a cluster status."""
         return encode(error_for_status(status, text), 2)
 
     def protocol_error(self, connection: RedisConnection, text: str) -> bytes:
-        """The last answer to whoever has sent what is no request."""
+        """Return the final reply to a client that sent an invalid request."""
         log.info("closing a Redis connection after a protocol error: %s", text)
         self.requests.observe(OTHER, "INVALID_REQUEST", 0.0)
         if text == HTTP_NOT_SUPPORTED:
@@ -194,7 +194,7 @@ class RedisServer:
         connection.finish_command(reply, session.close_after_reply)
 
     def _tick(self) -> None:
-        """Have the connections count how long their commands take, for as long as there are any."""
+        """Advance the command timeouts of all connections. The timer runs only while there are connections."""
         self._ticking = bool(self.connections)
         if self._ticking:
             tick_s = self._config.limits.request_timeout_ms / 1000 / TIMEOUT_TICKS
@@ -223,6 +223,6 @@ class RedisServer:
 
 
 def _bad_request(text: str) -> bytes:
-    """An error in HTTP, which a browser or curl shows."""
+    """Return an HTTP 400 response that a browser or curl can display."""
     head = f"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: {len(text)}\r\nConnection: close"
     return f"{head}\r\n\r\n{text}".encode()

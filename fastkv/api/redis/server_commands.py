@@ -1,4 +1,4 @@
-"""The commands about all keys together, and about how this server keeps them."""
+"""Server commands: DBSIZE, FLUSHDB, TIME, WAIT, OBJECT, MEMORY and others."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from fastkv.wire.client import ScanPage, ScanRequest, decode_scan_page, encode_s
 
 SECOND_ARGUMENT = KeySpec(2, 2, 1)
 FIRST_KEY = b"\0"
-"""No key stands before it."""
+"""The smallest possible key."""
 EMBEDDED_BYTES = 44
-"""Longer values are `raw` in Redis."""
+"""Redis reports longer values as `raw`."""
 
 
 async def size(session: Session, arguments: Sequence[bytes]) -> Reply:
@@ -28,7 +28,7 @@ async def size(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """FLUSHDB and FLUSHALL [ASYNC|SYNC]: deletes all keys, at one revision where they are few enough."""
+    """FLUSHDB and FLUSHALL [ASYNC|SYNC]: delete all keys, atomically if they fit into one log entry."""
     if not is_flush_mode(arguments):
         raise CommandError(SYNTAX_ERROR)
     session.connection.wrote = True
@@ -42,7 +42,7 @@ async def flush(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def is_flush_mode(arguments: Sequence[bytes]) -> bool:
-    """Whether these are what may follow a FLUSH: nothing, ASYNC or SYNC."""
+    """Return whether the arguments are valid for a FLUSH command: none, ASYNC or SYNC."""
     return [argument.lower() for argument in arguments] in ([], [b"async"], [b"sync"])
 
 
@@ -57,7 +57,7 @@ async def _delete_atomically(session: Session, start: bytes, end: bytes) -> bool
 
 
 async def _delete_in_batches(session: Session, start: bytes, end: bytes, batch_size: int) -> None:
-    """Delete the keys from `start` up to `end`, at most `batch_size` with each entry."""
+    """Delete the keys from `start` up to `end`, at most `batch_size` per log entry."""
     cursor = b""
     while True:
         request = ScanRequest(start, end, limit=batch_size, keys_only=True, cursor=cursor)
@@ -71,7 +71,7 @@ async def _delete_in_batches(session: Session, start: bytes, end: bytes, batch_s
 
 
 async def read_page(session: Session, request: ScanRequest) -> ScanPage:
-    """A page of a listing."""
+    """Read one page of a scan."""
     body = encode_scan_request(request)
     async with session.timeout(Status.TIMEOUT):
         reply = await call_service(lambda deliver: session.service.scan(session.caller, body, deliver))
@@ -79,19 +79,19 @@ async def read_page(session: Session, request: ScanRequest) -> ScanPage:
 
 
 async def flush_functions(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """FUNCTION FLUSH [ASYNC|SYNC]: there are none."""
+    """FUNCTION FLUSH [ASYNC|SYNC]: do nothing, because functions are not supported."""
     if not is_flush_mode(arguments):
         raise CommandError("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
     return OK
 
 
 def now(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """TIME: the cluster's, by which keys end, in seconds and microseconds."""
+    """TIME: return the cluster time, which governs expiry, as seconds and microseconds."""
     return [b"%d" % (keys.now_ms // 1000), b"%d" % (keys.now_ms % 1000 * 1000)]
 
 
 async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """WAIT replicas timeout: how many nodes, beside one, have every write of this connection on disk at least."""
+    """WAIT replicas timeout: return the minimum number of replicas that have this connection's writes on disk."""
     parse_int64(arguments[0])
     if parse_int64(arguments[1], "ERR timeout is not an integer or out of range") < 0:
         raise CommandError("ERR timeout is negative")
@@ -99,12 +99,12 @@ async def wait(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 async def role(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """ROLE: clients may write to every node."""
+    """ROLE: report master, because every node accepts writes."""
     return [b"master", 0, []]
 
 
 async def no_cluster(session: Session, arguments: Sequence[bytes]) -> Reply:
-    """CLUSTER: Redis means keys spread over nodes."""
+    """CLUSTER: return an error, because fastkv does not shard keys."""
     raise CommandError("ERR This instance has cluster support disabled")
 
 
@@ -118,7 +118,7 @@ async def debug(session: Session, arguments: Sequence[bytes]) -> Reply:
 
 
 def encoding(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """OBJECT ENCODING key: as Redis would keep it."""
+    """OBJECT ENCODING key: return the encoding that Redis would use."""
     value = keys.get(arguments[0])
     if value is None:
         return None
@@ -135,7 +135,7 @@ def references(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def memory(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """MEMORY USAGE key [SAMPLES count]: the bytes of its record, which every node keeps."""
+    """MEMORY USAGE key [SAMPLES count]: return the size of the key's record, which every node stores."""
     if len(arguments) > 1 and (
         len(arguments) != 3 or arguments[1].lower() != b"samples" or parse_int64(arguments[2]) < 0
     ):

@@ -1,4 +1,4 @@
-"""One request to the node, awaited."""
+"""Awaits a callback-style request to the `Service`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fastkv.service.interface import Deliver
 
 
 class ServiceReply(NamedTuple):
-    """What the node answered."""
+    """The result of a service request."""
 
     status: int
     revision: int
@@ -22,9 +22,9 @@ class ServiceReply(NamedTuple):
 async def call_service(
     begin: Callable[[Deliver], None], *, accept: frozenset[int] = frozenset({Status.OK})
 ) -> ServiceReply:
-    """Begin a request, which is given where to deliver to, and wait for its answer.
+    """Start a request by calling `begin(deliver)`, and return its result.
 
-    Refused if its status is none that is `accept`. Nothing was done then, unless it says UNCERTAIN.
+    Raise CommandError if the status is not in `accept`. Nothing was done then, unless the error is UNCERTAIN.
     """
     future: asyncio.Future[ServiceReply] = asyncio.get_running_loop().create_future()
 

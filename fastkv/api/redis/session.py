@@ -1,4 +1,4 @@
-"""The connections of Redis clients to this node, and what each has said of itself."""
+"""The per-connection state of Redis clients, and the state that they share."""
 
 from __future__ import annotations
 
@@ -30,30 +30,31 @@ Cleanup = Callable[[], None] | None
 
 
 class Connection(Protocol):
-    """The connection itself, as far as commands are about it."""
+    """The part of a connection that commands use."""
 
     wrote: bool
-    """Whether it has written something that this node may not have applied yet. Its reads are not stale then."""
+    """Whether the connection made a write that this node may not have applied. A stale read must then catch up first.
+    """
 
     def get_extra_info(self, name: str) -> Any:
-        """What the transport's `get_extra_info` knows; None once the connection is closed."""
+        """Return the transport's `get_extra_info(name)`, or None once the connection is closed."""
 
     @property
     def unread(self) -> int:
-        """How much the client was told that it has not taken yet, in bytes."""
+        """The number of output bytes that the client has not read yet."""
 
     def push(self, message: bytes) -> None:
-        """Tell the client something that it has not asked for just now. At any time."""
+        """Send an out-of-band message. May be called at any time."""
 
     def close(self) -> None:
-        """Close the connection, with what it has sent."""
+        """Close the connection after flushing its output."""
 
     def abort(self) -> None:
-        """Close it at once."""
+        """Close the connection immediately."""
 
 
 class ScanCursors:
-    """Where scans go on: the keys that cursors stand for, as many as there may be scans under way."""
+    """A bounded map from SCAN cursors to the keys after which the scans resume."""
 
     LIMIT = 10_000
 
@@ -61,29 +62,29 @@ class ScanCursors:
         self._keys: OrderedDict[int, bytes] = OrderedDict()
 
     def put(self, cursor: int, key: bytes) -> None:
-        """Remember one, and forget the oldest where there are too many."""
+        """Store a cursor, evicting the oldest if the map is full."""
         self._keys[cursor] = key
         self._keys.move_to_end(cursor)
         if len(self._keys) > self.LIMIT:
             self._keys.popitem(last=False)
 
     def get(self, cursor: int) -> bytes | None:
-        """The key; None if this node has not given the cursor out, or has forgotten it."""
+        """Return the cursor's key, or None if this node did not issue the cursor or has evicted it."""
         return self._keys.get(cursor)
 
 
 class BoundCommand(NamedTuple):
-    """A command with its arguments, which only has to be done: either to keys, or by the connection."""
+    """A command bound to its arguments, with either a key handler or a session handler."""
 
     on_keys: Callable[[TxnBuffer], Reply] | None = None
     on_session: Callable[[], Awaitable[Reply]] | None = None
     keys: Sequence[bytes] = ()
-    """What it is known to look at."""
+    """The keys that the command is known to read."""
     writes: bool = False
 
 
 class ClientRegistry:
-    """All Redis clients of a node, and what they share."""
+    """All Redis sessions of a node, and their shared state."""
 
     def __init__(self, service: Service) -> None:
         self.service = service
@@ -92,14 +93,13 @@ class ClientRegistry:
         self.scan_cursors = ScanCursors()
         self.channels = PubSubRegistry(service.publish)
         self.internal_channels: dict[bytes, Callable[[bytes], object]] = {}
-        """What takes the messages on channels that only nodes use."""
+        """The handlers of channels that only nodes use."""
         service.on_published = self._on_published
         self.total_connections = 0
-        """How many there have been."""
         self.coalescer = WriteCoalescer()
 
     def _on_published(self, channel: bytes, message: bytes) -> None:
-        """Another node has published something."""
+        """Handle a message published on another node."""
         handler = self.internal_channels.get(channel)
         if handler is not None:
             handler(message)
@@ -107,19 +107,19 @@ class ClientRegistry:
             self.channels.deliver_local(channel, message)
 
     def add_session(self, connection: Connection) -> Session:
-        """A client has connected."""
+        """Create the session of a new connection."""
         self.total_connections += 1
         session = self.sessions[self.total_connections] = Session(self, self.total_connections, connection)
         return session
 
     def remove_session(self, session: Session) -> None:
-        """Its connection is closed."""
+        """Remove the session of a closed connection."""
         del self.sessions[session.id]
         session.unsubscribe_all()
 
 
 class Session:
-    """One connection. Its commands are done one after the other, by `commands.answer`."""
+    """The state of one connection. `dispatch.dispatch` executes its commands in order."""
 
     def __init__(self, clients: ClientRegistry, session_id: int, connection: Connection) -> None:
         self.clients = clients
@@ -127,42 +127,41 @@ class Session:
         self.id = session_id
         self.connection = connection
         self.address = self.service.addresses.of(network_of(connection.get_extra_info))
-        """What may be asked for from where the client is."""
+        """The rate limiter for the client's address."""
         self.started_at = time.monotonic()
         self.close_after_reply = False
-        """Whether the connection is closed once this command is answered."""
         self.in_exec = False
-        """Whether EXEC is running the queued commands that are not about keys."""
+        """Whether EXEC is running the queued session commands."""
         self.library = self.library_version = b""
-        """What the client library says of itself."""
+        """Set by CLIENT SETINFO."""
         self.channels: dict[bytes, Cleanup] = {}
         self.patterns: dict[bytes, Cleanup] = {}
-        """What it listens to, by name and by pattern; see `channels` and `notices`."""
+        """The subscriptions, each with its cleanup function; see `pubsub_registry` and `keyspace_notifications`."""
         self._subscribed_bytes = {False: 0, True: 0}
-        """What its channels (False) and its patterns (True) count towards their limits."""
+        """The bytes that channels (False) and patterns (True) count towards their limits."""
         self.reset()
 
     def reset(self) -> None:
-        """Know nothing of the client but its connection: it has just connected, or says RESET."""
+        """Set the initial state, on connect and on RESET."""
         self.unsubscribe_all()
         self.protocol = 2
         self.name = b""
         self.stale = self.service.config.server.redis_reads == "stale"
-        """Whether its reads may be answered from what this node has."""
+        """Whether reads may be served from this node's local state."""
         self.replies_off = False
-        """Whether the client wants no answers."""
+        """Set by CLIENT REPLY OFF."""
         self.skip_next_reply = False
-        """Whether it wants none to the next command."""
+        """Set by CLIENT REPLY SKIP."""
         self.reset_transaction()
         self.set_caller(ANONYMOUS if self.service.auth_required else UNRESTRICTED)
 
     def set_caller(self, caller: Caller) -> None:
-        """Do commands for somebody else from now on; STRANGER has not signed in."""
+        """Execute later commands as `caller`. ANONYMOUS means not authenticated."""
         self.caller = caller
         self.runner = OptimisticTxnRunner(self.service, caller)
 
     async def execute(self, function: Callable[[TxnBuffer], T], keys: Sequence[bytes], *, writes: bool) -> T:
-        """Do something to keys: see `OptimisticTxnRunner.execute`."""
+        """Run a key handler as a transaction; see `OptimisticTxnRunner.execute`."""
         self.connection.wrote |= writes
         async with self.timeout(Status.OUTCOME_UNKNOWN if writes else Status.TIMEOUT):
             if writes and keys:
@@ -170,7 +169,7 @@ class Session:
             return await self.runner.execute(function, keys)
 
     async def execute_read(self, function: Callable[[TxnBuffer], T], keys: Sequence[bytes]) -> T:
-        """Carry out a command that only reads, as strictly as the client has chosen."""
+        """Run a read-only key handler with the consistency that the client chose."""
         async with self.timeout(Status.TIMEOUT):
             if self.stale and self.connection.wrote:
                 await call_service(self.service.confirm)
@@ -185,7 +184,7 @@ class Session:
 
     @asynccontextmanager
     async def timeout(self, status: int) -> AsyncIterator[None]:
-        """Refuse with this status before the client would send the command again: see `refusals`."""
+        """Raise the error for `status` if the block takes so long that the client would soon resend; see `errors`."""
         timeout_s = self.service.config.limits.request_timeout_ms / 1000
         try:
             async with asyncio.timeout(timeout_s * COMMAND_TIMEOUT_TICKS / TIMEOUT_TICKS):
@@ -194,38 +193,38 @@ class Session:
             raise error_for_status(status) from None
 
     def reset_transaction(self) -> None:
-        """Begin without MULTI and WATCH."""
+        """Clear the MULTI and WATCH state."""
         self.queue: list[BoundCommand] | None = None
-        """The commands since MULTI."""
+        """The commands queued since MULTI, or None outside MULTI."""
         self.queued_bytes = self.queued_arguments = 0
         self.transaction_failed = False
-        """Whether one of them was refused, so that EXEC does nothing."""
+        """Whether a command was rejected after MULTI, so that EXEC must fail."""
         self.watched: dict[bytes, int] = {}
-        """The keys that must not change until EXEC, with the revisions that WATCH has seen."""
+        """The keys that must not change before EXEC, with the revisions that WATCH saw."""
         self.watched_absent: dict[bytes, int] = {}
-        """Those of them that were not there, with the revision of the cluster at that time."""
+        """The watched keys that did not exist, with the cluster revision at that time."""
         self.failed_watches: set[bytes] = set()
         """Keys whose WATCH failed and has not succeeded since. EXEC does nothing while there are any."""
 
     @property
     def fast_path_allowed(self) -> bool:
-        """Whether nothing changes what the plainest commands mean, so that the connection may do them by itself.
+        """Whether the session's state lets the compiled connection execute fast-path commands itself.
 
-        It has to be asked after every answer.
+        It must be checked again after every reply.
         """
         unusual = self.replies_off or self.skip_next_reply or self.subscriber_mode or self.queue is not None
         return self.caller is not ANONYMOUS and not unusual
 
-    # -- listening ---------------------------------------------------------------------------------------------------
+    # -- subscriptions -----------------------------------------------------------------------------------------------
 
     @property
     def subscription_count(self) -> int:
-        """How many channels and patterns."""
+        """The number of subscribed channels and patterns."""
         return len(self.channels) + len(self.patterns)
 
     @property
     def subscriber_mode(self) -> bool:
-        """Whether it may do nothing else: in RESP2, nobody could tell answers from messages."""
+        """Whether only pub/sub commands are allowed, because RESP2 cannot distinguish replies from messages."""
         return self.protocol == 2 and self.subscription_count > 0
 
     def check_subscription_limit(self, names: Sequence[bytes], *, by_pattern: bool) -> None:
@@ -241,13 +240,13 @@ class Session:
                 check_pattern(name)
 
     def subscribe(self, name: bytes, *, by_pattern: bool, end: Cleanup = None) -> None:
-        """Hear what is said on a channel, or on all that are like a pattern. `end` is called when it no longer does."""
+        """Subscribe to a channel or a pattern. `end` is called on unsubscribe."""
         (self.patterns if by_pattern else self.channels)[name] = end
         self._subscribed_bytes[by_pattern] += len(name) + SUBSCRIPTION_BYTES
         self.clients.channels.subscribe(self, name, by_pattern=by_pattern)
 
     def unsubscribe(self, name: bytes, *, by_pattern: bool) -> None:
-        """Hear no more of that. Nothing happens if it did not listen to it."""
+        """Unsubscribe from a channel or a pattern. Do nothing if not subscribed."""
         subscribed = self.patterns if by_pattern else self.channels
         if name in subscribed:
             self._subscribed_bytes[by_pattern] -= len(name) + SUBSCRIPTION_BYTES
@@ -256,35 +255,36 @@ class Session:
                 end()
 
     def unsubscribe_all(self) -> None:
-        """Listen to nothing any more."""
+        """Unsubscribe from all channels and patterns."""
         for name in list(self.channels):
             self.unsubscribe(name, by_pattern=False)
         for name in list(self.patterns):
             self.unsubscribe(name, by_pattern=True)
 
     def push_message(self, message: bytes) -> None:
-        """Pass a message on. A client that does not read is disconnected, as by Redis, before it fills the memory."""
+        """Send a pub/sub message. As in Redis, disconnect a slow client before its output exhausts the memory."""
         if self.connection.unread > self.service.config.limits.watch_bytes:
             self.connection.abort()
         else:
             self.connection.push(message)
 
-    # -- who it is ---------------------------------------------------------------------------------------------------
+    # -- authentication ----------------------------------------------------------------------------------------------
 
     @property
     def certificate(self) -> Any:
-        """The client's, as `ssl` describes it; None without one."""
+        """The client certificate as `ssl` describes it, or None."""
         secured = self.connection.get_extra_info("ssl_object")
         return secured.getpeercert() if secured else None
 
     def identify(self, credentials: str, on_result: AuthCallback) -> None:
-        """Tell `on_result` whom the credentials name, as HTTP has them in `Authorization`, or else the certificate."""
+        """Pass `on_result` the caller named by `credentials` (as in HTTP `Authorization`) or by the certificate."""
         certificate_name = common_name(self.certificate) if self.certificate else ""
         is_local = is_local_client(self.connection.get_extra_info)
         self.service.authenticate(credentials, certificate_name, on_result, is_local=is_local)
 
     async def authenticate(self, credentials: str = "") -> str:
-        """Speak for whom `identify` finds. If that is nobody, nothing changes, and the answer says why."""
+        """Switch to the caller that `identify` finds and return "". On failure, keep the caller and return the reason.
+        """
         found: asyncio.Future[tuple[Caller | None, str]] = asyncio.get_running_loop().create_future()
 
         def on_result(caller: Caller | None, reason: str) -> None:

@@ -1,4 +1,4 @@
-"""Reads keys, all as of one moment, however much they hold together."""
+"""Reads many keys at one revision, even if their values do not fit into one response."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from fastkv.wire.transactions import Outcome, decode_outcome, encode_reads
 
 MAX_READ_BYTES = 64 << 20
 MAX_CONCURRENT_READS = 64
-"""Keys that are read next to each other where they do not fit into one answer."""
+"""The number of concurrent single-key reads if the keys do not fit into one response."""
 MAX_ATTEMPTS = 10
 
 Records = dict[bytes, Record | None]
 
 
 async def read(service: Service, caller: Caller, keys: Iterable[bytes], *, stale: bool = False) -> Records:
-    """The records of these keys, None for those that are not there. `stale` counts where one answer holds them all."""
+    """Return the records of `keys`, with None for missing keys. `stale` applies only if they fit into one response."""
     keys = list(keys)
 
     def begin(deliver: Deliver) -> None:
@@ -43,7 +43,7 @@ async def read(service: Service, caller: Caller, keys: Iterable[bytes], *, stale
 
 
 def records(keys: Iterable[bytes], outcome: Outcome) -> Records:
-    """What a transaction has answered that has read these keys."""
+    """Return the records from the outcome of a transaction that read `keys`."""
     return {
         key: decode_record(result.answer) if result.answer else None
         for key, result in zip(keys, outcome.results, strict=True)
@@ -51,7 +51,7 @@ def records(keys: Iterable[bytes], outcome: Outcome) -> Records:
 
 
 async def _read_individually(service: Service, caller: Caller, keys: Sequence[bytes]) -> Records | None:
-    """Read them one by one, as of the revision that there is now. None if the history does not go back to it."""
+    """Read the keys one by one at the current revision. Return None if that revision is compacted meanwhile."""
     now = await call_service(lambda deliver: service.write(caller, Opcode.TXN, b"", encode_reads([]), deliver))
     found: Records = {}
     nbytes = 0

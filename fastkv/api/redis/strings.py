@@ -1,4 +1,4 @@
-"""The commands that store and read strings."""
+"""String commands: GET, SET and their variants."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fastkv.api.redis.txn_buffer import TOO_LONG, StorageLimitError, TxnBuffer, 
 REDIS_VALUE_BYTES = 512 << 20
 """Redis' own limit. Exceeding it is an ordinary error, which does not abort a transaction."""
 
-# -- one string --------------------------------------------------------------------------------------------------------
+# -- whole values ------------------------------------------------------------------------------------------------------
 
 
 def get(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
@@ -23,7 +23,7 @@ def get(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def _options(arguments: Sequence[bytes], exclusive: Sequence[set[bytes]]) -> dict[bytes, bytes]:
-    """Options by their name in small letters, each with its argument, if it has one. No two of a set go together."""
+    """Return the options by lower-case name, with their arguments. Each set in `exclusive` allows only one option."""
     found: dict[bytes, bytes] = {}
     rest = iter(arguments)
     for option in rest:
@@ -56,7 +56,7 @@ def store(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def setnx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """SETNX key value: 1 if there was none."""
+    """SETNX key value: set the key and return 1, or return 0 if it exists."""
     return int(store(keys, (*arguments, b"nx")) is not None)
 
 
@@ -70,19 +70,19 @@ def _setex_command(name: str, option: bytes) -> KeyHandler:
 
 
 def getset(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """GETSET key value: the former value."""
+    """GETSET key value: set the key and return its previous value."""
     return store(keys, (*arguments, b"get"))
 
 
 def getdel(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """GETDEL key: its value."""
+    """GETDEL key: delete the key and return its value."""
     value = keys.get(arguments[0])
     keys.delete(arguments[0])
     return value.data if value else None
 
 
 def getex(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: its value, whose deadline is then another one."""
+    """GETEX key [EX s|PX ms|EXAT s|PXAT ms|PERSIST]: return the value and change its expiry."""
     key, *rest = arguments
     options = _options(rest, ({*UNITS, b"persist"},))
     value = keys.get(key)
@@ -96,7 +96,7 @@ def getex(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     return value.data
 
 
-# -- parts of one ------------------------------------------------------------------------------------------------------
+# -- substrings --------------------------------------------------------------------------------------------------------
 
 
 def strlen(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
@@ -106,7 +106,7 @@ def strlen(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def append(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """APPEND key value: how long it is then."""
+    """APPEND key value: append to the value and return its new length."""
     key, more = arguments
     value = keys.get(key) or Value(b"")
     keys.put(key, value.data + more, value.lease)
@@ -114,7 +114,7 @@ def append(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def getrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """GETRANGE key start end: both included, and from the end where they are negative."""
+    """GETRANGE key start end: return a substring. Bounds are inclusive; negative ones count from the end."""
     key, *bounds = arguments
     start, end = (parse_int64(bound) for bound in bounds)
     value = keys.get(key)
@@ -126,7 +126,7 @@ def getrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def setrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """SETRANGE key offset value: how long it is then. What is missing before the offset is filled with zero bytes."""
+    """SETRANGE key offset value: overwrite part of the value, padding with zero bytes. Return the new length."""
     key, text, part = arguments
     offset = parse_int64(text)
     if offset < 0:
@@ -143,7 +143,7 @@ def setrange(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
     return len(data)
 
 
-# -- several -----------------------------------------------------------------------------------------------------------
+# -- multiple keys -----------------------------------------------------------------------------------------------------
 
 
 def mget(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
@@ -164,7 +164,7 @@ def mset(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
 
 
 def msetnx(keys: TxnBuffer, arguments: Sequence[bytes]) -> Reply:
-    """MSETNX key value …: 1, or 0 and nothing done if one of them is there."""
+    """MSETNX key value …: set all keys and return 1, or set none and return 0 if any exists."""
     values = _pairs(arguments, "msetnx")
     if any(keys.get_many(values)):
         return 0

@@ -1,7 +1,8 @@
-"""What commands about keys see and change: the keys as of one revision, and on top what was done to them since.
+"""The read set and write set of one attempt at a Redis transaction.
 
-A function on a `TxnBuffer` is plain code that reads and writes at once. Nothing of it is real before `attempts` has made
-one transaction of it, so the function may run several times, and must do nothing else.
+A key handler is synchronous code that sees the keys at one revision, plus its own buffered writes. Nothing takes effect
+until `optimistic_txn` commits the buffer. A handler may therefore run several times, and must have no other side
+effects.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ TOO_LONG = "ERR string exceeds maximum allowed size (proto-max-bulk-len)"
 
 
 class KeysNotLoaded(Exception):
-    """The function needs keys that were not read yet. `attempts` reads them, and calls it again."""
+    """The handler needs keys that are not loaded. `OptimisticTxnRunner` reads them and calls the handler again."""
 
     def __init__(self, keys: Iterable[bytes]) -> None:
         super().__init__()
@@ -28,7 +29,7 @@ class KeysNotLoaded(Exception):
 
 
 class WatchedKeyChanged(Exception):
-    """A key that had to have a certain revision has another one."""
+    """A watched key no longer has the required revision."""
 
 
 class StorageLimitError(CommandError):
@@ -36,31 +37,31 @@ class StorageLimitError(CommandError):
 
 
 class Value(NamedTuple):
-    """What a key holds."""
+    """The value of a key, with its expiry."""
 
     data: bytes
     lease: int = 0
-    """When it ends, as requests say it: 0 for never, the id of a lease, or what `encode_ttl` and `encode_deadline` make."""
+    """The expiry as encoded in requests: 0 for none, a lease ID, or the result of `encode_ttl` or `encode_deadline`."""
 
 
 def encode_ttl(ttl_ms: int, now_ms: int) -> int:
-    """The lease of a key that ends so long from now. The leader counts it from its own now: so it is never early."""
+    """Encode a TTL as a lease value. The leader counts it from its own time, so the key never expires early."""
     return TTL_FLAG | ttl_ms if ttl_ms <= LONGEST_TTL_MS else encode_deadline(now_ms + ttl_ms)
 
 
 def encode_deadline(deadline_ms: int) -> int:
-    """The lease of a key that ends at a time: milliseconds since 1970. Beyond the year 9999 it ends with that."""
+    """Encode a deadline, in milliseconds since the Unix epoch, as a lease value. It is capped at the year 9999."""
     return TTL_FLAG | ABSOLUTE_FLAG | min(deadline_ms, LAST_DEADLINE_MS)
 
 
 def check_key(key: bytes) -> None:
-    """Refused if no key can be called so."""
+    """Raise StorageLimitError if the key's length is invalid."""
     if not 1 <= len(key) <= MAX_KEY_BYTES:
         raise StorageLimitError(f"ERR key length must be 1 to {MAX_KEY_BYTES} bytes, got {len(key)}")
 
 
 class TxnBuffer:
-    """One attempt. `found` has the records that were read, None for keys that are not there."""
+    """The buffer of one attempt. `found` holds the loaded records, with None for keys that do not exist."""
 
     def __init__(
         self,
@@ -70,26 +71,26 @@ class TxnBuffer:
         write_limit_bytes: int = 32 << 20,
     ) -> None:
         self.now_ms = now_ms
-        """The cluster's time."""
+        """The cluster time."""
         self.value_limit_bytes = value_limit_bytes
         self.read_revisions: dict[bytes, int] = {}
-        """The mod revisions of the keys that were looked at, 0 for those that are not there."""
+        """The mod revision of each key that was read, or 0 if it does not exist."""
         self.not_deleted: dict[bytes, int] = {}
-        """Keys that must not have been deleted behind a revision."""
+        """Keys that must not have been deleted after the given revision."""
         self.changes: dict[bytes, Value | None] = {}
-        """What becomes of keys; None for those that are deleted."""
+        """The buffered writes. None is a deletion."""
         self.expired: set[bytes] = set()
-        """The keys among them whose time had come, and that the log had not ended yet."""
+        """The keys in `changes` that have expired but that the log has not deleted yet."""
         self.written_bytes = 0
-        """The keys and values that `changes` stores."""
+        """The total size of the keys and values in `changes`."""
         self._write_limit_bytes = write_limit_bytes
         self._found = found
         self._guarded = False
 
     @contextmanager
     def rolled_back_if_too_large(self) -> Iterator[None]:
-        """Undo the changes made in the block if it raises LimitExceeded. Other commands may share this keyspace."""
-        if self._guarded:       # a script within a transaction: the outer block undoes both
+        """Roll back the block's changes if it raises LimitExceeded. Other commands may share this buffer."""
+        if self._guarded:       # a script within a transaction: the outer block rolls back both
             yield
             return
         before, self._guarded = (dict(self.changes), self.written_bytes), True
@@ -102,11 +103,11 @@ class TxnBuffer:
             self._guarded = False
 
     def get(self, key: bytes) -> Value | None:
-        """What a key holds now, behind all that was done before."""
+        """Return the value of a key, including buffered writes."""
         return self.get_many([key])[0]
 
     def get_many(self, keys: Iterable[bytes]) -> list[Value | None]:
-        """What several keys hold; all that are missing are read together."""
+        """Return the values of several keys. Raise KeysNotLoaded with all keys that still have to be read."""
         keys = list(keys)
         missing = [key for key in keys if key not in self.changes and key not in self._found]
         if missing:
@@ -124,19 +125,19 @@ class TxnBuffer:
             return None
         if record.lease & TTL_FLAG and record.lease ^ TTL_FLAG <= self.now_ms:
             self.expired.add(key)
-            self.changes[key] = None        # for everybody: what one has seen gone, no later read shows
+            self.changes[key] = None        # delete it, so that no later read by any client returns it
             return None
         return Value(record.value, record.lease | ABSOLUTE_FLAG if record.lease & TTL_FLAG else record.lease)
 
     def require(self, revisions: Mapping[bytes, int]) -> None:
-        """Changed if one of these keys has another mod revision now."""
+        """Raise WatchedKeyChanged if one of these keys no longer has the given mod revision."""
         self.get_many(revisions)
         for key, revision in revisions.items():
             if key in self.changes or self.read_revisions[key] != revision:
                 raise WatchedKeyChanged
 
     def deadline_ms(self, value: Value) -> int | None:
-        """When a value ends by its own deadline. None if it has none, or shares a lease."""
+        """Return the value's own deadline, or None if it has none or is attached to a lease."""
         if not value.lease & TTL_FLAG:
             return None
         if value.lease & ABSOLUTE_FLAG:
@@ -144,11 +145,11 @@ class TxnBuffer:
         return self.now_ms + (value.lease ^ TTL_FLAG)
 
     def put(self, key: bytes, data: bytes, lease: int = 0) -> None:
-        """Store a value. `lease` as in `Value`: that of the former value keeps its deadline to the millisecond."""
+        """Buffer a write. Passing the previous `Value.lease` keeps the deadline to the millisecond."""
         self.put_all({key: Value(data, lease)})
 
     def put_all(self, values: Mapping[bytes, Value]) -> None:
-        """Store several values, or none if one is refused."""
+        """Buffer several writes, or none if one exceeds a limit."""
         written_bytes = self.written_bytes
         for key, value in values.items():
             check_key(key)
@@ -165,7 +166,7 @@ class TxnBuffer:
         return 0 if value is None else len(key) + len(value.data)
 
     def delete(self, key: bytes) -> bool:
-        """Delete a key. False if there was none."""
+        """Buffer a deletion. Return False if the key does not exist."""
         exists = self.get(key) is not None
         if exists:
             self.written_bytes -= self._written_to(key)

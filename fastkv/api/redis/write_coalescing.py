@@ -1,8 +1,8 @@
-"""Lines of commands that change the same keys at the same time, and share a transaction.
+"""Merges concurrent commands that write the same keys into one transaction.
 
-While a transaction that changes some keys is under way on this node, others that want the same keys could only fail and
-try again, one more succeeding in each round. So they wait, and share the next transaction: each function sees what
-those before it did, and all are stored at one revision.
+While a transaction on some keys is in flight on this node, other transactions on those keys would conflict and retry,
+and only one would succeed per round. So they wait and share the next transaction: each function sees the writes of the
+earlier ones, and all commit at one revision.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from fastkv.service.principal import Caller
 T = TypeVar("T")
 
 MAX_BATCH_COMMANDS = 1000
-"""Functions that share a transaction."""
+"""The maximum number of commands that share a transaction."""
 MAX_BATCH_S = 0.02
-"""Processor time after which no further one is begun: scripts can take long."""
+"""The CPU time after which no more commands join a batch, because scripts can be slow."""
 MAX_BATCH_BYTES = 1 << 20
-"""Likewise for written bytes, so that no function reaches the limit of a transaction because of the others."""
+"""Likewise for written bytes, so that no command exceeds the transaction limit because of the others."""
 
 
 class QueuedCommand(NamedTuple):
-    """A command that waits, and where its answer goes."""
+    """A waiting command and the future for its result."""
 
     function: Callable[[TxnBuffer], Any]
     future: asyncio.Future[Any]
 
 
 class WriteCoalescer:
-    """All lines of a node."""
+    """The command queues of a node, one for each caller and set of keys."""
 
     def __init__(self) -> None:
         self._waiting: dict[tuple[Caller, frozenset[bytes]], list[QueuedCommand]] = {}
@@ -45,7 +45,7 @@ class WriteCoalescer:
     async def execute(
         self, runner: OptimisticTxnRunner, function: Callable[[TxnBuffer], T], keys: Iterable[bytes]
     ) -> T:
-        """The same as `OptimisticTxnRunner.execute`, in line with all of the same caller that name the same keys."""
+        """Run `function` like `OptimisticTxnRunner.execute`, batched with others of the same caller and keys."""
         loop = asyncio.get_running_loop()
         command = QueuedCommand(function, loop.create_future())
         name = runner.caller, frozenset(keys)
@@ -70,7 +70,7 @@ class WriteCoalescer:
 async def _run_batch(
     runner: OptimisticTxnRunner, commands: list[QueuedCommand], keys: frozenset[bytes]
 ) -> list[QueuedCommand]:
-    """Do these, and answer them. Those for which there was no time are left."""
+    """Run commands in one transaction and resolve their futures. Return those that did not fit into the batch."""
 
     def run_all(buffer: TxnBuffer) -> list[Any]:
         replies: list[Any] = []
@@ -85,13 +85,13 @@ async def _run_batch(
         replies = await runner.execute(run_all, keys)
     except Exception as error:
         if len(commands) > 1 and not str(error).startswith(CLUSTER_ERROR_CODES):
-            for command in commands:      # only one of them may be to blame
+            for command in commands:      # retry separately, because one command may have caused the error
                 await _run_batch(runner, [command], keys)
             return []
         replies = [error] * len(commands)
     for command, reply in zip(commands, replies, strict=False):
         if command.future.done():
-            continue                # the client no longer waits
+            continue                # the client has stopped waiting
         if isinstance(reply, Exception):
             command.future.set_exception(reply)
         else:
