@@ -221,11 +221,11 @@ class Authenticator:
             retry()
             return
 
-        def done(status: int, answer: dict[str, Any]) -> None:
+        def done(status: int, response: dict[str, Any]) -> None:
             if status == Status.OK:
                 log.info("created the initial administrator from %s", path)
             elif status == Status.INVALID_REQUEST:
-                log.error("auth.admin_file %s: cannot create the user: %s", path, answer["error"])
+                log.error("auth.admin_file %s: cannot create the user: %s", path, response["error"])
             else:
                 retry()
 

@@ -12,7 +12,9 @@ CHUNK_ITEMS = 2000
 """The number of items per iteration: a few milliseconds of work."""
 
 
-def map_in_chunks(items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]) -> None:
+def map_in_chunks(
+    items: Sequence[T], encode: Callable[[Sequence[T]], bytes], done: Callable[[list[bytes]], None]
+) -> None:
     """Call `encode` on each chunk of `items`, then `done` with the results. A single chunk is handled immediately."""
     chunks: list[bytes] = []
 

@@ -98,7 +98,12 @@ class Service(Protocol):
         """Send a pub/sub message to all other nodes. It may be lost if a link is down or congested."""
 
     def watch(
-        self, caller: Caller, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
+        self,
+        caller: Caller,
+        watch_filter: WatchFilter,
+        after: int | None,
+        notify: WatchCallback,
+        unread: Callable[[], int],
     ) -> Callable[[], None]:
         """Watch for changes after revision `after`, or from now on. Return a function that cancels the watch.
 

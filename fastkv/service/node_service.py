@@ -135,14 +135,19 @@ class NodeService:
             self.on_published(channel, message)
 
     def watch(
-        self, caller: Caller, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
+        self,
+        caller: Caller,
+        watch_filter: WatchFilter,
+        after: int | None,
+        notify: WatchCallback,
+        unread: Callable[[], int],
     ) -> Callable[[], None]:
         """Watch for changes; see `Service.watch`."""
         watch: Watch | None = None
         ended = False
-        keys = wanted.start, wanted.start + b"\0" if wanted.end is None else wanted.end
+        keys = watch_filter.start, watch_filter.start + b"\0" if watch_filter.end is None else watch_filter.end
         if not _may_read(caller, *keys):
-            tell(Status.PERMISSION_DENIED, 0, b"")
+            notify(Status.PERMISSION_DENIED, 0, b"")
             return lambda: None
 
         def begin() -> None:
@@ -150,9 +155,9 @@ class NodeService:
             if ended:
                 return
             if _may_read(caller, *keys):        # the caller's token may have expired meanwhile
-                watch = self._node.watches.open(wanted, after, tell, unread)
+                watch = self._node.watches.open(watch_filter, after, notify, unread)
             else:
-                tell(Status.PERMISSION_DENIED, 0, b"")
+                notify(Status.PERMISSION_DENIED, 0, b"")
 
         def end() -> None:
             nonlocal ended
@@ -162,9 +167,9 @@ class NodeService:
 
         ingress = self._node.ingress
         if ingress.refuse_reads:
-            tell(ingress.refuse_reads, 0, b"")
+            notify(ingress.refuse_reads, 0, b"")
         else:       # without a read round, a lagging node could start before changes that the caller has seen
-            ingress.add_read_task(begin, lambda status: None if ended else tell(status, 0, b""))
+            ingress.add_read_task(begin, lambda status: None if ended else notify(status, 0, b""))
         return end
 
     def leases(self, caller: Caller, lease_id: int, deliver: Deliver) -> None:
@@ -234,7 +239,7 @@ class NodeService:
         if not all(_may_read(caller, key, key + b"\0") for key in keys):
             status = Status.PERMISSION_DENIED
         if status == Status.OK:
-            self._node.machine.read_txn(encode_reads(keys), lambda status, answer: deliver(status, 0, 0, answer))
+            self._node.machine.read_txn(encode_reads(keys), lambda status, response: deliver(status, 0, 0, response))
         else:
             deliver(status, 0, 0, b"")
 

@@ -49,8 +49,8 @@ class Interpreter:
         self._load = self._lua.eval("loadstring")
         host_api = {
             b"call": self._call_command,
-            b"is_late": lambda: time.thread_time() > self._until_s,
-            b"too_long": f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms and was aborted".encode(),
+            b"timed_out": lambda: time.thread_time() > self._until_s,
+            b"timeout_error": f"ERR the script ran for more than {MAX_SCRIPT_S * 1000:.0f} ms and was aborted".encode(),
             b"max_arguments_bytes": 2 * MEMORY_BYTES,
             b"sha1hex": lambda text: hashlib.sha1(text).hexdigest().encode(),
             b"log": _log,
@@ -111,8 +111,8 @@ class Interpreter:
                         )
             except LimitExceeded as error:
                 self._fatal_error = error
-            except CommandError as refusal:
-                return b"err", str(refusal).encode(errors="surrogateescape")
+            except CommandError as error:
+                return b"err", str(error).encode(errors="surrogateescape")
             except Exception as error:
                 self._fatal_error = error     # the script cannot recover from this: all its later commands are dropped
         return b"err", b"ERR the script was aborted"

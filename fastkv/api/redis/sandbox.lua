@@ -1,13 +1,13 @@
--- What scripts see, and how one is run. This is loaded once into a new interpreter, with the functions that Python
--- gives it, and answers `run`. Everything that could leave the sandbox stays in the local variables here: files, the
--- debug library, compiled code, and other scripts' variables.
+-- The sandbox for scripts. This chunk is loaded once into each new interpreter, receives the host functions from
+-- Python, and returns the function that runs a script. Scripts cannot reach anything that could escape the sandbox:
+-- files, the debug library, bytecode, or other scripts' variables.
 local python = ...
 local getinfo, sethook, setfenv, gc = debug.getinfo, debug.sethook, setfenv, collectgarbage
 local real_pcall, xpcall, format = pcall, xpcall, string.format
 
-local INSTRUCTIONS_BETWEEN_LOOKS = 10000
-local KEPT_KIB = 4096       -- garbage beyond this is collected at once
-local DEEPEST = 100         -- tables within tables in an answer
+local TIMEOUT_CHECK_INSTRUCTIONS = 10000
+local GC_THRESHOLD_KIB = 4096   -- above this, garbage is collected right after a script
+local MAX_REPLY_DEPTH = 100
 
 local function refuse_write()
     error("Attempt to modify a readonly table", 2)
@@ -17,12 +17,12 @@ local function readonly(fields)
     return setmetatable({}, {__index = fields, __newindex = refuse_write, __metatable = false})
 end
 
--- Errors of commands are tables with a field `err`. Whoever catches one gets its text.
-local function caught(fine, problem, ...)
-    if not fine and type(problem) == "table" and type(rawget(problem, "err")) == "string" then
+-- A command error is a table with an `err` field. pcall returns its text.
+local function caught(ok, problem, ...)
+    if not ok and type(problem) == "table" and type(rawget(problem, "err")) == "string" then
         return false, rawget(problem, "err")
     end
-    return fine, problem, ...
+    return ok, problem, ...
 end
 
 local function command(...)
@@ -42,16 +42,16 @@ local function command(...)
     if bytes > python.max_arguments_bytes then      -- Python copies a string each time that it is passed
         return {err = format("ERR the arguments of a command exceed %d bytes", python.max_arguments_bytes)}
     end
-    local kind, answer = python.call(unpack(arguments, 1, count))
-    return kind and {[kind] = answer} or answer
+    local kind, result = python.call(unpack(arguments, 1, count))
+    return kind and {[kind] = result} or result
 end
 
 local function call(...)
-    local answer = command(...)
-    if type(answer) == "table" and answer.err then
-        error(answer, 2)
+    local result = command(...)
+    if type(result) == "table" and result.err then
+        error(result, 2)
     end
-    return answer
+    return result
 end
 
 local function sha1hex(...)
@@ -74,7 +74,7 @@ local function log(...)
     end
 end
 
--- An answer of one field; an error without a code of its own gets ERR.
+-- Build redis.error_reply or redis.status_reply. An error without a prefix gets ERR.
 local function reply(field)
     return function(text, ...)
         if type(text) ~= "string" or select("#", ...) > 0 then
@@ -88,13 +88,13 @@ local function reply(field)
 end
 
 local function encode_json(value)
-    local fine, text = python.encode_json(value)
-    return fine and text or error(text, 2)
+    local ok, text = python.encode_json(value)
+    return ok and text or error(text, 2)
 end
 
 local function decode_json(text)
-    local fine, value = python.decode_json(text)
-    if not fine then
+    local ok, value = python.decode_json(text)
+    if not ok then
         error(value, 2)
     end
     return value
@@ -141,13 +141,13 @@ local environment = {
     __metatable = false,
 }
 
--- An answer as Python reads it, in tables without anything of the script's own: false is nil.
-local function plain(value, depth)
+-- Copy a script's result into fresh tables, without metatables, for Python to read. false stands for nil.
+local function normalize(value, depth)
     if type(value) == "boolean" then
         return value and 1
     elseif type(value) ~= "table" then
         return (type(value) == "number" or type(value) == "string") and value
-    elseif depth == DEEPEST then
+    elseif depth == MAX_REPLY_DEPTH then
         error({err = "ERR reached lua stack limit"})
     end
     for _, name in ipairs({"err", "ok"}) do
@@ -157,19 +157,19 @@ local function plain(value, depth)
     end
     local items = {}
     while rawget(value, #items + 1) ~= nil do
-        items[#items + 1] = plain(rawget(value, #items + 1), depth + 1)
+        items[#items + 1] = normalize(rawget(value, #items + 1), depth + 1)
     end
     return items
 end
 
-local running       -- the script, while there is one
+local running       -- the script that is running, or nil
 
--- Called again and again while a script runs. Once its time is over it fails at each instruction, so that it cannot go
--- on by catching the error.
-local function look()
-    if running and python.is_late() then
-        sethook(look, "", 1)
-        error({err = python.too_long})
+-- The debug hook that enforces the time limit. After a timeout it fails on every instruction, so that the script
+-- cannot continue by catching the error.
+local function check_timeout()
+    if running and python.timed_out() then
+        sethook(check_timeout, "", 1)
+        error({err = python.timeout_error})
     end
 end
 
@@ -185,24 +185,24 @@ local function explain(problem)
         level = level + 1
         info = getinfo(level, "Sl")
     end
-    local line = 0      -- `return f()` leaves no trace of where it stands, mostly at the end
+    local line = 0      -- a tail call leaves no stack frame, so report the last line, where it usually is
     for active in pairs(getinfo(script, "L").activelines) do
         line = math.max(line, active)
     end
     return {text = text, line = line}
 end
 
--- Run a compiled script: true and its answer, or false and the error with the line where it was.
+-- Run a compiled script. Return true and its result, or false and the error with its line number.
 return function(script, keys, arguments)
     setfenv(script, setmetatable({KEYS = keys, ARGV = arguments}, environment))
-    math.randomseed(0)      -- it may have to run again, and has to do the same
+    math.randomseed(0)      -- a retried script must behave the same
     running = script
-    sethook(look, "", INSTRUCTIONS_BETWEEN_LOOKS)
-    local fine, answer = xpcall(function() return plain(script(), 0) end, explain)
+    sethook(check_timeout, "", TIMEOUT_CHECK_INSTRUCTIONS)
+    local ok, result = xpcall(function() return normalize(script(), 0) end, explain)
     running = nil
     sethook()
-    if gc("count") > KEPT_KIB then
+    if gc("count") > GC_THRESHOLD_KIB then
         gc()
     end
-    return fine, answer
+    return ok, result
 end

@@ -204,12 +204,12 @@ class RedisServer:
 
     def _sync_session(self, connection: RedisConnection, session: Session) -> None:
         """Pass the session's caller, protocol and modes on to the compiled connection."""
-        stranger = session.caller is ANONYMOUS
+        anonymous = session.caller is ANONYMOUS
         connection.configure(
             session.caller, session.protocol, session.address,
-            fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=stranger,
+            fast_path=session.fast_path_allowed, stale=session.stale, unauthenticated=anonymous,
         )  # fmt: skip
-        if not stranger:
+        if not anonymous:
             self._cancel_auth_timer(connection)
 
     def _reject(self, connection: RedisConnection, text: str) -> None:
