@@ -48,7 +48,7 @@ def test_an_invalid_stream_leaves_no_file(tmp_path: Path, sent: Sent) -> None:
         (info, content[:8192].ljust(len(content), b"\0"), "cannot read its meta record"),
         (info, content.replace(counters, bytes(16)), "wrong checksum"),
         (replace(info, state_hash=1), content, "does not match the announced"),
-        (replace(info, kind="other"), content, "snapshots of kind 'other'"),
+        (replace(info, kind="other"), content, "unsupported kind 'other'"),
     ):
         with pytest.raises(BadBackup, match=message):
             save_portably(tmp_path, announced, received)
