@@ -35,7 +35,8 @@ def started(directory_factory: pytest.TempPathFactory, version: int, users: str 
     directory = directory_factory.mktemp("followers")
     (directory / "admin").write_text(f"admin:{PASSWORD}\n")
     certs = directory / "certs"
-    CertificateAuthority.create(certs, "tests", days=1).node(f"test-{directory.name}", WILDCARD_NODE, ["127.0.0.1"], days=1)
+    authority = CertificateAuthority.create(certs, "tests", days=1)
+    authority.node(f"test-{directory.name}", WILDCARD_NODE, ["127.0.0.1"], days=1)
     extra = settings(certs, "") + f'auth: {{enabled: true, admin_file: "{directory / "admin"}"}}\n'
     with closing(Cluster(directory, 3, extra=extra)) as cluster:
         for node in cluster:
