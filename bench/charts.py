@@ -1,9 +1,9 @@
-"""Charts of what was measured, as SVG: from the JSON that `bench.compare` and `bench.cluster.growth` write.
+"""Charts of what was measured, as SVG: from the JSON that `bench.compare` and `bench.cluster.scaling` write.
 
     python -m bench.charts --rivals rivals.json --growth growth.json --output docs/images
 
-`throughput.svg` and `latency.svg` compare the rivals under each load; `trade.svg` draws throughput against latency, a
-point for each load of an operation; `growth.svg` has a panel for each curve.
+`throughput.svg` and `latency.svg` compare the systems under each load. `throughput-latency.svg` plots throughput
+against latency, with one point per load of an operation. `scaling.svg` has one panel per curve.
 """
 
 from __future__ import annotations
@@ -158,7 +158,7 @@ def main(arguments: Sequence[str]) -> int:
     """Write the charts for the files that were given."""
     parser = argparse.ArgumentParser(prog="python -m bench.charts", description=__doc__)
     parser.add_argument("--rivals", type=Path, help="what `python -m bench.compare --output` wrote")
-    parser.add_argument("--growth", type=Path, help="what `python -m bench.cluster.growth --output` wrote")
+    parser.add_argument("--growth", type=Path, help="what `python -m bench.cluster.scaling --output` wrote")
     parser.add_argument("--output", type=Path, required=True, help="a directory")
     options = parser.parse_args(arguments)
     if not options.rivals and not options.growth:
@@ -168,9 +168,9 @@ def main(arguments: Sequence[str]) -> int:
         rows = json.loads(options.rivals.read_text())["rows"]
         save(throughput(rows), options.output / "throughput.svg")
         save(latency(rows), options.output / "latency.svg")
-        save(trade(rows), options.output / "trade.svg")
+        save(trade(rows), options.output / "throughput-latency.svg")
     if options.growth:
-        save(growth(json.loads(options.growth.read_text())["points"]), options.output / "growth.svg")
+        save(growth(json.loads(options.growth.read_text())["points"]), options.output / "scaling.svg")
     return 0
 
 

@@ -21,8 +21,8 @@ from collections.abc import Generator
 from pathlib import Path
 from typing import Any
 
-from bench.cluster import program
-from bench.cluster.beside_writes import Load, Round, table
+from bench.cluster import common
+from bench.cluster.background_writes import Load, Round, table
 from bench.cluster.nodes import CHECKOUT, Nodes, running
 
 RESTORED = "restored"
@@ -32,14 +32,14 @@ PATIENT = {"raft": {"election_timeout_ms": 1000, "heartbeat_timeout_ms": 100}}
 
 def main() -> int:
     """The table of all rounds, their medians, and how long a restore takes."""
-    parser = program.options_of("backup", __doc__, rounds=3)
+    parser = common.options_of("backup", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
     parser.add_argument("--quiet-seconds", type=float, default=10.0, help="of undisturbed writes in each round")
     parser.add_argument("--settle-seconds", type=float, default=30.0, help="of writes behind the fill, not measured")
     options = parser.parse_args()
     with (
-        program.measured(options) as said,
+        common.measured(options) as said,
         tempfile.TemporaryDirectory(prefix="backup-", dir=options.data_dir.resolve()) as directory,
     ):
         file = Path(directory) / "round.fkvbackup"

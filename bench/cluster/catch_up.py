@@ -15,8 +15,8 @@ import sys
 import time
 from typing import Any
 
-from bench.cluster import program
-from bench.cluster.beside_writes import Load, Round, table
+from bench.cluster import common
+from bench.cluster.background_writes import Load, Round, table
 from bench.cluster.nodes import Nodes, running
 
 PATIENCE_S = 300.0
@@ -24,20 +24,20 @@ PATIENCE_S = 300.0
 
 def main() -> int:
     """The table of all rounds, and their medians."""
-    parser = program.options_of("catch_up", __doc__, rounds=3)
+    parser = common.options_of("catch_up", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
     parser.add_argument("--quiet-seconds", type=float, default=10.0, help="of undisturbed writes in each round")
-    program.offer_postgres(parser)
+    common.offer_postgres(parser)
     options = parser.parse_args()
-    with program.measured(options) as said:
+    with common.measured(options) as said:
         said["rounds"] = table("snapshot", (measure(options) for _ in range(options.rounds)))
     return 0
 
 
 def measure(options: argparse.Namespace) -> Round:
     """One round."""
-    with running("catch-up", options.data_dir, settings=program.storage_of(options)) as nodes:
+    with running("catch-up", options.data_dir, settings=common.storage_of(options)) as nodes:
         nodes.fill(options.keys, options.value_bytes, connections=8, depth=32)
         leader = nodes.wait_for_leader()
         quiet = Load(nodes.address(leader))

@@ -19,7 +19,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes, running
 
 LOADS = (
@@ -52,7 +52,7 @@ class Run:
 
 def main() -> int:
     """A row for each load."""
-    parser = program.options_of("client", __doc__, rounds=3)
+    parser = common.options_of("client", __doc__, rounds=3)
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--seconds", type=float, default=3.0, help="of put and get (default: %(default)s)")
@@ -62,7 +62,7 @@ def main() -> int:
     if unknown := set(loads) - set(LOADS):
         parser.error(f"there is no load {', '.join(sorted(unknown))}")
     runs = []
-    with program.measured(options) as said, running("client", options.data_dir) as nodes:
+    with common.measured(options) as said, running("client", options.data_dir) as nodes:
         nodes.fill(options.keys)
         for load in loads * options.rounds:
             for client in filter(None, (options.beside, CHECKOUT)):

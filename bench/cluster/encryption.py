@@ -21,7 +21,7 @@ from operator import truediv
 from pathlib import Path
 from typing import Any
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
 from fastkv.client.tls import encode_credentials
@@ -40,11 +40,11 @@ RATIOS = (("signed in", "linked"), ("encrypted", "open"))
 
 def main() -> int:
     """A line for each load."""
-    parser = program.options_of("encryption", __doc__, rounds=12)
+    parser = common.options_of("encryption", __doc__, rounds=12)
     parser.add_argument("--seconds", type=float, default=0.3, help="of each load (default: %(default)s)")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="(default: both)")
     options = parser.parse_args()
-    with program.measured(options) as said, ExitStack() as stack:
+    with common.measured(options) as said, ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         authority = CertificateAuthority.create(directory, "benchmark", days=1)
         authority.node("bench", WILDCARD_NODE, [], days=1)

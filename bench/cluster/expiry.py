@@ -11,8 +11,8 @@ import time
 from dataclasses import dataclass
 
 import fastkv
-from bench.cluster import program
-from bench.cluster.beside_writes import Load
+from bench.cluster import common
+from bench.cluster.background_writes import Load
 from bench.cluster.nodes import Nodes, running
 
 TOGETHER = 10_000
@@ -66,12 +66,12 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
 
 def main() -> int:
     """A line for each round, and the median ratio."""
-    parser = program.options_of("expiry", __doc__, rounds=3)
+    parser = common.options_of("expiry", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000, help="that end (default: %(default)s)")
     parser.add_argument("--quiet-seconds", type=float, default=5.0, help="writes before that (default: %(default)s)")
     options = parser.parse_args()
     found = []
-    with program.measured(options) as said, running("expiry", options.data_dir) as nodes:
+    with common.measured(options) as said, running("expiry", options.data_dir) as nodes:
         print("| s until all are gone | p99 µs before | meanwhile | ratio | max µs | changes of leaders |")
         print("|---:" * 6 + "|")
         for _ in range(options.rounds):

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 import uvloop
 
 import fastkv
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from bench.cluster.writers import Writers
 
@@ -37,10 +37,10 @@ class Round:
 
 def main() -> int:
     """The table of all rounds; 1 where a write failed."""
-    parser = program.options_of("failover", __doc__, rounds=20)
+    parser = common.options_of("failover", __doc__, rounds=20)
     parser.add_argument("--writers", type=int, default=8)
     options = parser.parse_args()
-    with program.measured(options) as said, running("failover", options.data_dir) as nodes:
+    with common.measured(options) as said, running("failover", options.data_dir) as nodes:
         rounds = said["rounds"] = uvloop.run(measure_all(nodes, options))
     failed = sum(found.failed for found in rounds)
     gaps = [found.gap_ms for found in rounds]

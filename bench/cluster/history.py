@@ -5,7 +5,7 @@ from __future__ import annotations
 import statistics
 import sys
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
 from fastkv.loadgen import runner
@@ -27,12 +27,12 @@ def puts(nodes: Nodes, seconds: float, seed: int) -> float:
 
 def main() -> int:
     """The ratio of each pair, and their median."""
-    parser = program.options_of("history", __doc__, rounds=15)
+    parser = common.options_of("history", __doc__, rounds=15)
     parser.add_argument("--seconds", type=float, default=1.0, help="of each load (default: %(default)s)")
     options = parser.parse_args()
     ratios = []
     with (
-        program.measured(options) as said,
+        common.measured(options) as said,
         running("history", options.data_dir) as nodes,
         running("no-history", options.data_dir, settings=WITHOUT) as others,
     ):

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, running
 from bench.compare.etcd import Etcd
 from bench.processes import Servers
@@ -27,10 +27,10 @@ ETCD_TIMEOUTS = {"heartbeat-interval": "25", "election-timeout": "125"}
 
 def main() -> int:
     """A line for each node."""
-    parser = program.options_of("idle", __doc__)
+    parser = common.options_of("idle", __doc__)
     parser.add_argument("--seconds", type=float, default=20.0, help="(default: %(default)s)")
     options = parser.parse_args()
-    with program.measured(options) as said:
+    with common.measured(options) as said:
         print("| | % of a core |\n|---|---:|")
         for cluster, found in in_turn(options.data_dir, options.seconds):
             said[cluster] = found

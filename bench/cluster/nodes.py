@@ -78,7 +78,7 @@ class Nodes:
         """Start all of them, and wait for a leader. TimeoutError, with their logs, where none comes."""
         if self._delay_ms:
             ports = [f"{name}={self._link_ports[name]}:{self.raft_ports[name]}" for name in self.names]
-            command = [sys.executable, "-m", "bench.cluster.links", "--delay-ms", str(self._delay_ms), *ports]
+            command = [sys.executable, "-m", "bench.cluster.delay_proxy", "--delay-ms", str(self._delay_ms), *ports]
             self.servers.start("links", command, {"PYTHONPATH": str(CHECKOUT)})
         for name in self.names:
             self.start_one(name)

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import CHECKOUT, Nodes, running
 from fastkv.loadgen import runner
 from fastkv.loadgen.runner import Workload
@@ -41,7 +41,7 @@ class Served:
 
 def main() -> int:
     """Measure, and print a line for each load."""
-    parser = program.options_of("releases", __doc__, rounds=10)
+    parser = common.options_of("releases", __doc__, rounds=10)
     parser.add_argument("other", type=Path, help="the other checkout, with its compiled modules beside their sources")
     parser.add_argument("--seconds", type=float, default=2.0, help="of each load in each round (default: %(default)s)")
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
@@ -49,10 +49,10 @@ def main() -> int:
         "--settings", type=json.loads, default={}, metavar="JSON",
         help="of this checkout's nodes, to leave out what the other knows nothing of: '{\"history\": {\"bytes\": 0}}'",
     )  # fmt: skip
-    program.offer_postgres(parser)
+    common.offer_postgres(parser)
     options = parser.parse_args()
-    options.settings |= program.storage_of(options)
-    with program.measured(options) as said:
+    options.settings |= common.storage_of(options)
+    with common.measured(options) as said:
         found: dict[str, list[dict[str, Served]]] = {name: [] for name in options.loads.split(",")}
         said["rounds"] = found
         for half in range(2):

@@ -17,7 +17,7 @@ import urllib.error
 import urllib.request
 from dataclasses import dataclass
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
 from fastkv.loadgen import runner
@@ -39,16 +39,16 @@ class Round:
 
 def main() -> int:
     """The table of all rounds, and the medians."""
-    parser = program.options_of("restart", __doc__, rounds=3)
+    parser = common.options_of("restart", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=128)
     parser.add_argument("--overwrites", type=int, default=1_000_000, help="after the fill, so that the log is full")
-    program.offer_postgres(parser)
+    common.offer_postgres(parser)
     options = parser.parse_args()
     rounds = []
     with (
-        program.measured(options) as said,
-        running("restart", options.data_dir, settings=program.storage_of(options)) as nodes,
+        common.measured(options) as said,
+        running("restart", options.data_dir, settings=common.storage_of(options)) as nodes,
     ):
         nodes.fill(options.keys, options.value_bytes)
         print("| | log MB | s until ready | until a read |\n|---|---:|---:|---:|")

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 import uvloop
 
 import fastkv
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from bench.cluster.writers import Writers
 
@@ -40,11 +40,11 @@ class Round:
 
 def main() -> int:
     """The table of all rounds; 1 where a write failed."""
-    parser = program.options_of("rolling_restart", __doc__, rounds=5)
+    parser = common.options_of("rolling_restart", __doc__, rounds=5)
     parser.add_argument("--writers", type=int, default=64)
     parser.add_argument("--no-sessions", action="store_true", help="writers without a session for exactly-once retries")
     options = parser.parse_args()
-    with program.measured(options) as said, running("rolling-restart", options.data_dir) as nodes:
+    with common.measured(options) as said, running("rolling-restart", options.data_dir) as nodes:
         rounds = said["rounds"] = uvloop.run(measure_all(nodes, options))
     failed = sum(found.failed for found in rounds)
     longest = [found.longest_gap_ms for found in rounds]

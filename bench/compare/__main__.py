@@ -13,13 +13,13 @@ from typing import Any
 
 from bench import machine
 from bench.compare import h2load, report, wrk
+from bench.compare.baseline import Floor, FloorResp
 from bench.compare.etcd import Etcd
 from bench.compare.fastkv import FastKV
 from bench.compare.fastkv_resp import FastKVResp
-from bench.compare.floor import Floor, FloorResp
 from bench.compare.loads import Data, Load
 from bench.compare.redis import Redis
-from bench.compare.rival import Measurement, Rival, RivalError
+from bench.compare.system import Measurement, Rival, RivalError
 from bench.processes import Servers
 
 RIVALS: dict[str, type[Rival]] = {rival.name: rival for rival in (Etcd, Redis, Floor, FloorResp, FastKV, FastKVResp)}

@@ -17,7 +17,7 @@ from typing import Any
 from bench.compare import h2load, wrk
 from bench.compare.grpc import field, framed
 from bench.compare.loads import TRANSACTION_KEYS, Data, Load
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 from bench.processes import Servers
 from fastkv.chaos.ports import free_ports
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from bench.cluster.nodes import Nodes
 from bench.compare import wrk
 from bench.compare.loads import Data, Load
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 from bench.processes import Servers
 
 NODES = 3

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bench.compare import redis_benchmark
 from bench.compare.fastkv import FastKV
 from bench.compare.loads import Data, Load
-from bench.compare.rival import Measurement
+from bench.compare.system import Measurement
 
 
 class FastKVResp(FastKV):

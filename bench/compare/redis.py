@@ -9,7 +9,7 @@ from pathlib import Path
 
 from bench.compare import redis_benchmark
 from bench.compare.loads import Data, Load
-from bench.compare.rival import Measurement
+from bench.compare.system import Measurement
 from bench.processes import Servers
 from fastkv.chaos.ports import free_ports
 

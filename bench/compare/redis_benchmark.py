@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 
 from bench.compare.loads import TRANSACTION_KEYS, Data, Load
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 from bench.processes import Servers
 
 FILL_BATCH = 1000

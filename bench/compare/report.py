@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from statistics import median
 
-from bench.compare.rival import Measurement
+from bench.compare.system import Measurement
 
 OURS = ("fastkv", "fastkv-resp")
 """What the others are compared with: the first of these that was measured."""

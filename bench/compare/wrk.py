@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.compare.loads import Load
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 
 _SCRIPT = """
 wrk.method = %(method)s

@@ -23,9 +23,9 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.compare.loads import Data, Load
-from bench.features.busy import Busy, EndingKeys, KeptLeases, Watchers
+from bench.features.background import Busy, EndingKeys, KeptLeases, Watchers
 from bench.features.etcd import FeaturedEtcd
 from bench.features.fastkv import FeaturedFastKV
 from bench.features.redis import FeaturedRedis
@@ -102,7 +102,7 @@ def table(rounds: list[Round]) -> str:
 
 def main() -> int:
     """0: all was measured; 2: something is missing."""
-    parser = program.options_of("features", __doc__, rounds=5)
+    parser = common.options_of("features", __doc__, rounds=5)
     parser.prog = "python -m bench.features"
     parser.add_argument("--features", default=",".join(FEATURES), help="(default: %(default)s)")
     parser.add_argument("--stores", default=",".join(STORES), help="(default: %(default)s)")
@@ -115,7 +115,7 @@ def main() -> int:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))        # a watcher is a connection
     found: list[Round] = []
-    with program.measured(options) as said:
+    with common.measured(options) as said:
         said["rounds"] = found
         for feature in features:
             for name in stores:

@@ -12,7 +12,7 @@ from bench.compare import h2load
 from bench.compare.etcd import GRPC_HEADERS, Etcd, encoded, post
 from bench.compare.grpc import framed, number_field
 from bench.compare.loads import Load
-from bench.compare.rival import RivalError
+from bench.compare.system import RivalError
 from bench.features.grpc_stream import Stream
 
 TIMEOUT_S = 30.0

@@ -8,7 +8,7 @@ from functools import cached_property
 
 import fastkv
 from bench.compare.fastkv import FastKV
-from bench.compare.rival import RivalError
+from bench.compare.system import RivalError
 from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end

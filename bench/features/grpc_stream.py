@@ -7,7 +7,7 @@ import struct
 from collections.abc import Sequence
 
 from bench.compare.grpc import framed
-from bench.compare.rival import RivalError
+from bench.compare.system import RivalError
 
 TIMEOUT_S = 30.0
 STREAM = 1

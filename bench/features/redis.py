@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import cached_property
 
 from bench.compare.redis import Redis
-from bench.compare.rival import RivalError
+from bench.compare.system import RivalError
 
 TIMEOUT_S = 30.0
 

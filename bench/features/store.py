@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from bench.compare.loads import Data, Load
-from bench.compare.rival import Measurement
+from bench.compare.system import Measurement
 from bench.processes import Servers
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from bench.micro.data import batch_of, numbers
-from bench.micro.door import LIMIT_BYTES, SHAPES, Door, get_stream, put_stream
+from bench.micro.frontend import LIMIT_BYTES, SHAPES, Door, get_stream, put_stream
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.binary_connection import Role

@@ -8,7 +8,7 @@ from itertools import cycle, islice
 import pytest
 
 from bench.micro.data import KEYS, SIZES, endless_puts, numbers
-from bench.micro.door import Door, get_body
+from bench.micro.frontend import Door, get_body
 from bench.micro.measure import Measure
 from fastkv._core.codes import Consistency, Opcode
 from fastkv._core.frontend.ingress import Ingress

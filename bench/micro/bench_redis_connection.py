@@ -9,7 +9,7 @@ import pytest
 
 from bench.micro.bench_resp import request
 from bench.micro.data import key, value
-from bench.micro.door import LIMIT_BYTES, Door, SocketTransport
+from bench.micro.frontend import LIMIT_BYTES, Door, SocketTransport
 from bench.micro.measure import Measure
 from fastkv._core.frontend.redis_connection import RedisConnection
 

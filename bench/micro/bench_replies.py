@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from bench.micro.data import SIZES, results_of
-from bench.micro.door import SHAPES, Door
+from bench.micro.frontend import SHAPES, Door
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox, Waiters

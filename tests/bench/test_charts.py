@@ -69,7 +69,7 @@ def test_the_program_writes_files_that_are_the_same_each_time(tmp_path: Path) ->
         assert charts.main(["--rivals", str(rivals), "--growth", str(growth), "--output", str(output)]) == 0
         written.append({path.name: path.read_bytes() for path in output.iterdir()})
     assert written[0] == written[1]
-    assert set(written[0]) == {"throughput.svg", "latency.svg", "trade.svg", "growth.svg"}
+    assert set(written[0]) == {"throughput.svg", "latency.svg", "throughput-latency.svg", "scaling.svg"}
 
 
 def test_something_has_to_be_drawn(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import growth, idle, program, steady
-from bench.cluster.beside_writes import Round
+from bench.cluster import common, idle, scaling, stability
+from bench.cluster.background_writes import Round
 
 ROOT = Path(__file__).parents[2]
 
@@ -52,23 +52,23 @@ def test_the_figures_of_a_round() -> None:
 
 
 def test_a_point_of_a_curve(tmp_path: Path) -> None:
-    loads = (growth.Load("put", 2, 2), growth.Load("get", 1, 1))
-    points = growth.measure("nodes", 1, growth.Shape(nodes=1, keys=500), loads, 0.3, tmp_path)
+    loads = (scaling.Load("put", 2, 2), scaling.Load("get", 1, 1))
+    points = scaling.measure("nodes", 1, scaling.Shape(nodes=1, keys=500), loads, 0.3, tmp_path)
     assert [(point.x, point.load) for point in points] == [(1, "put c2x2"), (1, "get c1")]
     assert all(point.throughput > 0 and 0 < point.p50_us <= point.p99_us for point in points)
-    assert "put c2x2" in growth.table(points)
+    assert "put c2x2" in scaling.table(points)
     assert list(tmp_path.iterdir()) == []
 
 
 def test_nodes_may_be_far_apart(tmp_path: Path) -> None:
-    far = growth.Shape(keys=100, delay_ms=10)
-    (point,) = growth.measure("delay", 10, far, (growth.Load("put", 1, 1),), 0.5, tmp_path)
+    far = scaling.Shape(keys=100, delay_ms=10)
+    (point,) = scaling.measure("delay", 10, far, (scaling.Load("put", 1, 1),), 0.5, tmp_path)
     assert point.p50_us >= 20_000       # there and back
 
 
-@pytest.mark.parametrize("name", growth.CURVES)
+@pytest.mark.parametrize("name", scaling.CURVES)
 def test_the_curves_are_what_a_generator_can_do(name: str) -> None:
-    for _, shape, loads in growth.curve(name):
+    for _, shape, loads in scaling.curve(name):
         for each in loads:
             assert each.connections * each.depth * (shape.value_bytes + 64) <= 1 << 30
             assert shape.keys * shape.value_bytes <= 2 << 30
@@ -82,14 +82,14 @@ def test_idle_nodes_are_measured_beside_bare_loops(tmp_path: Path, monkeypatch: 
 
 
 def test_idle_connections_are_counted(tmp_path: Path) -> None:
-    assert growth.idle_connection_bytes(tmp_path, connections=200) < 1 << 20
+    assert scaling.idle_connection_bytes(tmp_path, connections=200) < 1 << 20
 
 
 @pytest.mark.parametrize("what", ["checkpoints", "overload"])
 def test_steadiness_is_measured(tmp_path: Path, what: str) -> None:
     output = tmp_path / "result.json"
     done = subprocess.run(
-        [sys.executable, "-m", "bench.cluster.steady", what, "--rounds", "1", "--seconds", "2", "--rate", "2000",
+        [sys.executable, "-m", "bench.cluster.stability", what, "--rounds", "1", "--seconds", "2", "--rate", "2000",
          "--data-dir", str(tmp_path), "--output", str(output)],
         cwd=ROOT, capture_output=True, text=True, timeout=200, check=False,
     )  # fmt: skip
@@ -104,8 +104,8 @@ def test_steadiness_is_measured(tmp_path: Path, what: str) -> None:
 
 
 def test_a_load_is_measured_minute_by_minute(tmp_path: Path) -> None:
-    few = replace(steady.LOADS["documents"], keys=20)
-    found = steady.minutes_of(few, tmp_path, minutes=0.02)
+    few = replace(stability.LOADS["documents"], keys=20)
+    found = stability.minutes_of(few, tmp_path, minutes=0.02)
     (minute,) = found["minutes"]
     assert minute["operations"]["put"]["count"] > 0
     assert found["unknown"] + found["refused"] == sum(minute["errors"].values()) + minute["lost"] + minute["unanswered"]
@@ -137,8 +137,8 @@ def test_nodes_find_the_password_of_postgres_from_their_own_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    parser = program.options_of("any", None)
-    program.offer_postgres(parser)
-    settings = program.storage_of(parser.parse_args(["--postgres", "postgresql://me:word@127.0.0.1/db"]))
+    parser = common.options_of("any", None)
+    common.offer_postgres(parser)
+    settings = common.storage_of(parser.parse_args(["--postgres", "postgresql://me:word@127.0.0.1/db"]))
     monkeypatch.chdir(tmp_path.parent)
     assert Path(settings["storage"]["postgres"]["password_file"]).read_text() == "word"

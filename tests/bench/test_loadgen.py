@@ -157,7 +157,7 @@ def test_progress_is_told_and_an_exception_of_it_ends_the_run(node: FakeNode) ->
 
 
 def test_progress_may_say_that_it_is_enough(node: FakeNode) -> None:
-    result = runner.run(node.address, puts(), count=10**9, max_seconds=NEVER_S, on_progress=lambda answers: answers > 100)
+    result = runner.run(node.address, puts(), count=10**9, max_seconds=NEVER_S, on_progress=lambda done: done > 100)
     assert result["count"] == result["ok"] > 100
     assert result["unanswered"] == 0
 

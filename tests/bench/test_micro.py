@@ -22,7 +22,7 @@ MICRO = ROOT / "bench" / "micro"
 NOT_MEASURED = {
     "as_redis": "it measures, as loadgen does: `fastkv bench --redis` reports its CPU time",
     "arena": "it is the memory of a memtable: bench_memtable fills one",
-    "bursts": "it sorts what a checkpoint writes into two lists: bench.cluster.growth measures checkpoints",
+    "bursts": "it sorts what a checkpoint writes into two lists: bench.cluster.scaling measures checkpoints",
     "codes": "constants",
     "finder": "it is what a store's search has to look like: bench_lmdb_search measures the one there is",
     "keys": "bench_apply measures what a command does to a key",

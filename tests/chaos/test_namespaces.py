@@ -34,7 +34,7 @@ WHY_NOT = _why_not()
 @pytest.mark.skipif(bool(WHY_NOT), reason=f"network namespaces are NOT tested: {WHY_NOT}")
 def test_each_direction_is_cut_by_itself_and_nothing_is_left_behind(tmp_path: Path) -> None:
     ran = subprocess.run(
-        [sys.executable, "-m", "tests.chaos.namespaced", str(tmp_path)],
+        [sys.executable, "-m", "tests.chaos.namespace_probe", str(tmp_path)],
         cwd=ROOT, capture_output=True, text=True, timeout=LIMIT_S, check=False,
     )  # fmt: skip
     assert ran.returncode == 0, ran.stderr

@@ -1,6 +1,6 @@
 """What `test_namespaces` runs in a process of its own, which leaves the machine's network for an empty one.
 
-`python -m tests.chaos.namespaced DIRECTORY` prints, as JSON, who heard whom under which rules.
+`python -m tests.chaos.namespace_probe DIRECTORY` prints, as JSON, who heard whom under which rules.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
 #include <pthread.h>
 #include <sys/eventfd.h>
 
-#include "floor.h"
+#include "baseline.h"
 
 static size_t request_bytes;
 static int log_fd, synced_fd;

@@ -1,6 +1,6 @@
 """A network with a delay between nodes, as a process of its own: `fastkv.chaos.proxy` with one rule for all.
 
-    python -m bench.cluster.links --delay-ms 5 node-1=9101:9001 node-2=9102:9002
+    python -m bench.cluster.delay_proxy --delay-ms 5 node-1=9101:9001 node-2=9102:9002
 
 Each node is reached at the first port, and listens on the second one.
 """
@@ -17,7 +17,7 @@ from fastkv.chaos.proxy import Links, Rule, precise_loop
 
 def main() -> int:
     """Until SIGTERM."""
-    parser = argparse.ArgumentParser(prog="python -m bench.cluster.links", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m bench.cluster.delay_proxy", description=__doc__)
     parser.add_argument("--delay-ms", type=float, required=True, help="one way, between any two nodes")
     parser.add_argument("nodes", nargs="+", type=_node, metavar="NODE=PORT:PORT")
     options = parser.parse_args()

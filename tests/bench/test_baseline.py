@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.compare.floor import Floor, FloorResp
+from bench.compare.baseline import Floor, FloorResp
 from bench.compare.loads import Data, Load
 from bench.processes import Servers
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from bench.compare.rival import RivalError
+from bench.compare.system import RivalError
 
 Result = TypeVar("Result")
 

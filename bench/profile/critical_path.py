@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from itertools import pairwise
 from statistics import median
 
-from bench.account.perf import Call
+from bench.profile.perf import Call
 
 LEGS = (
     "the leader reads the request, and proposes it",

@@ -1,11 +1,11 @@
 """Steady under load: leaders that stay, latency while checkpoints run, memory and goodput under too much load.
 
-    python -m bench.cluster.steady full --minutes 10
-    python -m bench.cluster.steady first-load --minutes 10
-    python -m bench.cluster.steady documents --minutes 10
-    python -m bench.cluster.steady large-values --minutes 10
-    python -m bench.cluster.steady checkpoints --rounds 3
-    python -m bench.cluster.steady overload --rounds 3
+    python -m bench.cluster.stability full --minutes 10
+    python -m bench.cluster.stability first-load --minutes 10
+    python -m bench.cluster.stability documents --minutes 10
+    python -m bench.cluster.stability large-values --minutes 10
+    python -m bench.cluster.stability checkpoints --rounds 3
+    python -m bench.cluster.stability overload --rounds 3
 
 The first four are closed loads, as fast as the cluster goes, with a line for each minute: how often leadership moved,
 how many writes had an unknown outcome, how many requests were refused, and how many syncs of the logs were slow.
@@ -29,7 +29,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.codes import Status
 from fastkv._core.loadgen.workload import Workload
@@ -78,7 +78,7 @@ def minutes_of(asked: Load, directory: Path, minutes: float) -> dict[str, Any]:
     found = []
     print("| minute | ops/s | p50 µs | p99 µs | max µs | changes | unknown | refused | syncs > 100 ms | MB a node |")
     print("|---:" * 10 + "|")
-    with running("steady", directory) as nodes:
+    with running("stability", directory) as nodes:
         if asked.filled:
             nodes.fill(asked.filled)
         for minute in range(math.ceil(minutes)):
@@ -127,7 +127,7 @@ def checkpoints(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     found: dict[str, list[dict[str, Any]]] = {"none": [], "many": []}
     for _ in range(options.rounds):
         for name, settings in (("none", NO_CHECKPOINTS), ("many", MANY_CHECKPOINTS)):
-            with running("steady", directory, settings=settings) as nodes:
+            with running("stability", directory, settings=settings) as nodes:
                 nodes.fill(KEYS)
                 before = _sum(nodes, CHECKPOINTS)
                 result = runner.run(
@@ -153,7 +153,7 @@ def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     print("|---|" + "---:|" * 7)
     found = []
     for _ in range(options.rounds):
-        with running("steady", directory) as nodes:
+        with running("stability", directory) as nodes:
             nodes.fill(KEYS)
             leader = nodes.leader_address()
             peak = runner.run(
@@ -181,7 +181,7 @@ def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
 
 
 def _half_of_peak(directory: Path) -> float:
-    with running("steady", directory, settings=NO_CHECKPOINTS) as nodes:
+    with running("stability", directory, settings=NO_CHECKPOINTS) as nodes:
         nodes.fill(KEYS)
         peak = runner.run(
             nodes.leader_address(), puts(), connections=64, depth=16, count=runner.UNLIMITED_COUNT,
@@ -200,7 +200,7 @@ def _sum(nodes: Nodes, metric: str) -> float:
 
 def main() -> int:
     """The table of what was asked for."""
-    parser = program.options_of("steady", __doc__, rounds=3)
+    parser = common.options_of("stability", __doc__, rounds=3)
     parser.add_argument("what", choices=(*LOADS, "checkpoints", "overload"))
     parser.add_argument("--minutes", type=float, default=10, help="of a closed load (default: %(default)g)")
     parser.add_argument("--seconds", type=float, default=15.0, help="of each of the others (default: %(default)s)")
@@ -211,7 +211,7 @@ def main() -> int:
     others: dict[str, Callable[[Path, argparse.Namespace], dict[str, Any]]] = {
         "checkpoints": checkpoints, "overload": overload,
     }  # fmt: skip
-    with program.measured(options) as said:
+    with common.measured(options) as said:
         if options.what in LOADS:
             asked = LOADS[options.what]
             if options.value_bytes is not None:

@@ -17,7 +17,7 @@ from bench.compare.etcd import Etcd
 from bench.compare.grpc import field, framed, number_field
 from bench.compare.loads import Data, Load
 from bench.compare.redis_benchmark import _set_batches
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 from bench.processes import Servers
 
 pytestmark = pytest.mark.long

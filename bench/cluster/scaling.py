@@ -1,7 +1,7 @@
 """How cost grows: with the number of keys, the size of values, connections, nodes, and the distance between nodes.
 
-    python -m bench.cluster.growth --curves keys,values,connections,nodes,delay --seconds 5 --output growth.json
-    python -m bench.cluster.growth --curves keys --keys 100000,10000000 --seconds 20
+    python -m bench.cluster.scaling --curves keys,values,connections,nodes,delay --seconds 5 --output growth.json
+    python -m bench.cluster.scaling --curves keys --keys 100000,10000000 --seconds 20
 
 Each point is a cluster of its own: started, filled, loaded, stopped. What is not the curve's own matter is 3 nodes,
 100,000 keys of 16 bytes, values of 128, 64 connections with 16 requests in flight each. Reads are linearizable, at the
@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bench.cluster import program
+from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address
@@ -113,7 +113,7 @@ def measure(name: str, x: float, shape: Shape, loads: tuple[Load, ...], seconds:
     """One cluster, and what its loads came to. RuntimeError where it could not be filled, or nothing was done."""
     points = []
     settings = {**(shape.settings or {}), **(PATIENT if shape.delay_ms >= FAR_MS else {})}
-    with running("growth", parent, count=shape.nodes, settings=settings, delay_ms=shape.delay_ms) as nodes:
+    with running("scaling", parent, count=shape.nodes, settings=settings, delay_ms=shape.delay_ms) as nodes:
         if FIRST not in loads:
             depth = min(64, max(1, IN_FLIGHT_BYTES // 64 // shape.value_bytes))
             nodes.fill(shape.keys, shape.value_bytes, depth=depth)
@@ -184,24 +184,24 @@ def table(points: list[Point]) -> str:
 
 def main() -> int:
     """The table of all curves; 1 where a point could not be measured."""
-    parser = program.options_of("growth", __doc__)
+    parser = common.options_of("scaling", __doc__)
     parser.add_argument("--curves", default=",".join(CURVES), help="of %(default)s, and idle")
     parser.add_argument("--seconds", type=float, default=5.0, help="of each load (default: %(default)s)")
     parser.add_argument("--keys", default=",".join(map(str, KEYS)), help="the points of that curve: %(default)s")
-    program.offer_postgres(parser)
+    common.offer_postgres(parser)
     options = parser.parse_args()
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     points: list[Point] = []
     status = 0
-    with program.measured(options) as said:
+    with common.measured(options) as said:
         for name in options.curves.split(","):
             if name == "idle":
                 said["idle_connection_bytes"] = idle_connection_bytes(options.data_dir)
                 print(f"an idle connection takes {said['idle_connection_bytes']:,.0f} bytes", file=sys.stderr)
                 continue
             for x, shape, loads in curve(name, [int(keys) for keys in options.keys.split(",")]):
-                stored = replace(shape, settings=program.storage_of(options))
+                stored = replace(shape, settings=common.storage_of(options))
                 try:
                     points += measure(name, x, stored, loads, options.seconds, options.data_dir)
                 except RuntimeError as error:  # the other points are worth having

@@ -4,7 +4,7 @@
 
 #include <time.h>
 
-#include "floor.h"
+#include "baseline.h"
 
 enum { SLOWEST_US = 1000000 };
 static uint32_t took[SLOWEST_US + 1];       /* how many answers took so many microseconds */

@@ -1,4 +1,4 @@
-"""The floor: the programs of `bench/floor/`, which do the least there is to do for a replicated, synced write."""
+"""The floor: the programs of `bench/baseline/`, which do the least there is to do for a replicated, synced write."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from pathlib import Path
 
 from bench.compare import redis_benchmark
 from bench.compare.loads import Data, Load
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 from bench.processes import Servers
 from fastkv.chaos.ports import free_ports
 
-SOURCES = Path(__file__).parents[1] / "floor"
+SOURCES = Path(__file__).parents[1] / "baseline"
 
 
 class Floor:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from bench.account import perf, way
-from bench.account.perf import Call
+from bench.profile import critical_path, perf
+from bench.profile.perf import Call
 
 pytestmark = pytest.mark.long
 
@@ -40,4 +40,4 @@ def test_the_way_follows_the_follower_that_syncs_first():
         (280, 281, LEADER, True, "send", CLIENT),
     ]  # fmt: skip
     calls = [Call(start + began, start + ended, *rest) for start in (0, 360, 720) for began, ended, *rest in one]
-    assert way.legs_us(calls, LEADER) == [10, 20, 30, 40, 50, 60, 70, 80]
+    assert critical_path.legs_us(calls, LEADER) == [10, 20, 30, 40, 50, 60, 70, 80]

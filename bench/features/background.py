@@ -10,7 +10,7 @@ from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import Self
 
-from bench.compare.rival import RivalError
+from bench.compare.system import RivalError
 from bench.features.store import Store
 
 ENDING_S = 3600

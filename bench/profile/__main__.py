@@ -1,4 +1,4 @@
-"""`python -m bench.account`: see the package's docstring."""
+"""`python -m bench.profile`: see the package's docstring."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from bench import account
-from bench.account import perf, threads, way
+from bench import profile
 from bench.cluster.idle import REST_S
+from bench.compare.baseline import Floor
 from bench.compare.fastkv import FastKV
-from bench.compare.floor import Floor
 from bench.compare.loads import Data, Load
-from bench.compare.rival import Measurement, RivalError
+from bench.compare.system import Measurement, RivalError
 from bench.processes import Servers
+from bench.profile import critical_path, perf, schedstat
 from fastkv.config.settings import RaftSettings
 
 RIVALS = {rival.name: rival for rival in (FastKV, Floor)}
@@ -29,7 +29,7 @@ TRACED_S = 0.5
 def main() -> int:
     """A table for each rival and load."""
     parser = argparse.ArgumentParser(
-        "python -m bench.account", description=account.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        "python -m bench.profile", description=profile.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--rivals", default=",".join(RIVALS), help="(default: %(default)s)")
     parser.add_argument("--loads", default="put-c1,put-c64,get-c1", help="(default: %(default)s)")
@@ -77,9 +77,9 @@ def show(
 ) -> None:
     """Measure one load, which `run` makes for so many seconds, and print its account."""
     leader = pids[rival.leader()]
-    before = {pid: threads.counted(pid) for pid in pids.values()}
+    before = {pid: schedstat.counted(pid) for pid in pids.values()}
     measured = run(seconds)
-    counts = {pid: threads.counted(pid) - before[pid] for pid in before}
+    counts = {pid: schedstat.counted(pid) - before[pid] for pid in before}
     perf.record(perf.SAMPLES, counts, recorded, partial(run, seconds))
     samples = perf.samples(perf.lines_of(recorded, "pid,ip,dso"))
     traced = perf.record(perf.CALLS, counts, recorded, partial(run, TRACED_S))
@@ -110,7 +110,7 @@ def show(
         print(f"| {name} |", *(f"{each[name]:,.2f} |" for each in columns))
     if load == "put-c1":
         print(f"\n| its way, traced: {traced.p50_us:,.0f} µs | µs |\n|---|---:|")
-        for leg, took_us in zip(way.LEGS, way.legs_us(calls, leader), strict=True):
+        for leg, took_us in zip(critical_path.LEGS, critical_path.legs_us(calls, leader), strict=True):
             print(f"| {leg} | {took_us:,.0f} |")
 
 

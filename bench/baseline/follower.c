@@ -1,6 +1,6 @@
 /* follower PORT LOG: takes all that has arrived, syncs it, and acknowledges it. */
 
-#include "floor.h"
+#include "baseline.h"
 
 int main(int count, char **arguments) {
     static char batch[BATCH_LIMIT];
