@@ -1,1 +1,1 @@
-"""What works on the data of a node that does not run: looking, checking, repairing, restoring; and on backups."""
+"""Tools for the data of a stopped node (inspect, check, repair and restore), and for backup files."""

@@ -1,4 +1,4 @@
-"""Backup files: receive one, verify one, and keep only the newest ones of a directory.
+"""Receives and verifies backup files, and applies a retention limit to a directory of them.
 
 Receiving and retention work in a client-only installation. `status` and `prune_archive` need the server.
 """
@@ -25,17 +25,17 @@ else:
 
 SUFFIX = ".fkvbackup"
 GetBuffer = Callable[[], memoryview]
-"""Gives memory for what comes next."""
+"""Returns a buffer for the next bytes."""
 _NAME = re.compile(r".+-\d{8}T\d{6}Z-\d+\.fkvbackup")
 
 
 def describe(path: Path, backup: Backup) -> dict[str, Any]:
-    """A backup as plain values."""
+    """Return a backup's description as JSON-compatible values."""
     return {"file": str(path), "bytes": backup.file_bytes, **asdict(backup)}
 
 
 def status(path: Path, progress: Progress = no_progress) -> dict[str, Any]:
-    """Verify a file down to the last byte, and describe it. BadBackup, OSError."""
+    """Verify a whole backup file and describe it. Raises BadBackup or OSError."""
     from fastkv.storage.backup_file import verify_backup
 
     return describe(path, verify_backup(path, progress))
@@ -49,10 +49,10 @@ def receive_backup(
     progress: Progress = no_progress,
     time_lag_ms: int = 0,
 ) -> dict[str, Any]:
-    """Receive a backup piece by piece into a file of `directory`, verify it, and give it its name.
+    """Receive a backup into a file in `directory`, verify it, and rename it to `name(backup)`.
 
-    `chunks` puts each into the room that it is given, and yields its length. BadBackup, BackupExists and NoSpace leave
-    nothing, as does whatever ends the pieces.
+    `chunks` reads each chunk into the buffer that its argument returns, and yields the chunk's length. Raises
+    BadBackup, BackupExists or NoSpace. No file is left after any error, including one from `chunks`.
     """
     info = StreamInfo(offer.index, offer.term, offer.nbytes, offer.state_hash, offer.kind, time_lag_ms)
     made_at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -67,17 +67,17 @@ def receive_backup(
 
 
 def timestamped_path(directory: Path, backup: Backup) -> Path:
-    """The name of a backup among others in a directory."""
+    """Return the path for a backup in `directory`, named by its cluster, time and index."""
     when = re.sub(r"[-:]", "", backup.made_at)
     cluster = re.sub(r"[^A-Za-z0-9._-]", "_", backup.cluster)
     return directory / f"{cluster}-{when}-{backup.index}{SUFFIX}"
 
 
 def retain(directory: Path, keep: int, newest: Path) -> list[Path]:
-    """Remove all but the newest `keep` of a cluster's backups in the directory. What was removed.
+    """Remove all but the newest `keep` backups of a cluster from the directory, and return the removed paths.
 
-    The newest are those with the highest revision, whatever a clock said when they were made. Only files that have such
-    a name and are of the same cluster as `newest`, which stays in any case.
+    Backups are ordered by revision, not by timestamp. Only files that have a timestamped name and belong to the same
+    cluster as `newest` are considered. `newest` is always kept.
     """
     others = _backups_of(read_backup(newest).cluster, directory)
     others.pop(newest, None)
@@ -89,7 +89,7 @@ def retain(directory: Path, keep: int, newest: Path) -> list[Path]:
 
 
 def prune_archive(directory: Path, archive: Path, cluster: str) -> list[Path]:
-    """Remove the archived log that no backup of the cluster in `directory` needs any more. What was removed."""
+    """Remove the archived segments that no backup of the cluster in `directory` needs, and return their paths."""
     from fastkv.storage.archive_read import prune
 
     indexes = [backup.index for backup in _backups_of(cluster, directory).values()]
@@ -97,7 +97,7 @@ def prune_archive(directory: Path, archive: Path, cluster: str) -> list[Path]:
 
 
 def _backups_of(cluster: str, directory: Path) -> dict[Path, Backup]:
-    """A cluster's backups among the files with such names. Files that cannot be read are left alone."""
+    """Return a cluster's backups that have timestamped names. Files with an invalid trailer are skipped."""
     found = {}
     for path in directory.glob(f"*{SUFFIX}"):
         if _NAME.fullmatch(path.name):

@@ -1,8 +1,8 @@
-"""A node's first start, told from one that does not find its data.
+"""Distinguishes a node's first start from a start that is looking for its data in the wrong place.
 
-Both see a directory with nothing in it. An empty store in the place of a full one answers "no such key" for everything,
-and a node that founds a cluster of its own beside the one it belongs to acknowledges writes that the others never see.
-So a first start says so, and there is none where the data lies next to where it was looked for.
+Both see an empty directory. But an empty store in place of a full one reports every key as missing, and a node that
+bootstraps a second cluster acknowledges writes that its real cluster never sees. So a first start is announced, and is
+refused if the data is found near the configured directory.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ PARTS = (IDENTITY_FILE, "wal", "store")
 
 
 class _NodeData(NamedTuple):
-    """Data of some node."""
+    """A data directory and its owner."""
 
     path: Path
     cluster: str
@@ -26,10 +26,10 @@ class _NodeData(NamedTuple):
 
 
 def check_first_start(config: NodeConfig) -> str:
-    """What to say about a node without data; empty where there is some.
+    """Return the message to log if the node has no data, or an empty string if it has.
 
-    DataElsewhere where data nearby shows that the directory, or the configuration, is the wrong one. OSError where it
-    may not be looked at.
+    Raises DataElsewhere if nearby data shows that the directory or the configuration is wrong, and OSError if the
+    directory is not accessible.
     """
     path, parent, cluster = config.data_dir, config.cluster.data_dir, config.cluster
     if _has_any_data(path):
@@ -55,7 +55,7 @@ def check_first_start(config: NodeConfig) -> str:
 
 
 def check_not_nested(path: Path) -> None:
-    """DataElsewhere where a directory without data, which is to be a node's, would lie within that of a node."""
+    """Raise DataElsewhere if a new data directory would be inside an existing one."""
     parent = path.parent
     if _is_data_directory(parent) and not _has_any_data(path):
         found = _identify(parent)
@@ -66,9 +66,10 @@ def check_not_nested(path: Path) -> None:
 
 
 def _check_no_other_cluster(config: NodeConfig) -> None:
-    """DataElsewhere where the other nodes' data here says that there is a cluster already, without this node.
+    """Raise DataElsewhere if sibling directories show that a cluster already exists without this node.
 
-    Nodes that are founders too are what a first start on one machine finds. A cluster of one has no other founders.
+    Data of other initial members is expected when a cluster first starts on one machine. A single-node cluster has no
+    other initial members.
     """
     cluster = config.cluster
     siblings = [_identify(path) for path in _directories(cluster.data_dir) if _is_data_directory(path)]
@@ -85,7 +86,7 @@ def _check_no_other_cluster(config: NodeConfig) -> None:
 
 
 def _find_nested_data(parent: Path, node_id: str) -> list[_NodeData]:
-    """Data under this node's name, one directory further down than expected."""
+    """Return the data directories with this node's ID that are one level deeper than expected."""
     return [_identify(path / node_id) for path in _directories(parent) if _is_data_directory(path / node_id)]
 
 
@@ -97,12 +98,12 @@ def _directories(path: Path) -> list[Path]:
 
 
 def _has_any_data(path: Path) -> bool:
-    """Whether there is any of a node's data. OSError where that cannot be said."""
+    """Return whether any part of a node's data exists. Raises OSError if that cannot be determined."""
     return any(_exists(path / name) for name in PARTS)
 
 
 def _is_data_directory(path: Path) -> bool:
-    """Whether it is a node's. One that is closed to us is not ours, such as the lost+found of a file system."""
+    """Return whether `path` is a data directory. An inaccessible one, such as lost+found, does not count."""
     try:
         return all(_exists(path / name) for name in PARTS)
     except PermissionError:
@@ -110,7 +111,7 @@ def _is_data_directory(path: Path) -> bool:
 
 
 def _exists(path: Path) -> bool:
-    """OSError where that cannot be said."""
+    """Return whether `path` exists. Raises OSError if that cannot be determined."""
     try:
         path.lstat()
     except (FileNotFoundError, NotADirectoryError):
@@ -122,5 +123,5 @@ def _identify(path: Path) -> _NodeData:
     try:
         identity = read_identity(path / IDENTITY_FILE)
     except (OSError, StorageError):
-        return _NodeData(path, "", path.name)      # whoever uses that directory will say what is wrong with it
+        return _NodeData(path, "", path.name)      # the node that uses that directory reports the error
     return _NodeData(path, str(identity["cluster"]), str(identity["node_id"]))

@@ -1,11 +1,11 @@
-"""What is in a stopped node's data directory, and whether all of it is whole. Changes nothing.
+"""Verifies a stopped node's data directory, without changing it.
 
-Everything is read: each record of the log, each page of the store and of the snapshots beside it, and their content,
-against the hash that was written with it. A damage says in which part it is, because that decides what can be done:
+Everything is read: each log record, each page of the store and its snapshots, and their content, which must match the
+stored hash. Each corruption names the affected part, because that determines the repair:
 
-* `identity`, `log`: what the node has promised. Without it the node is not the member that it was.
-* `store`: what the node has made of the log. Another member has the same.
-* `snapshot`: a snapshot on its way here, or to others. Nothing depends on it.
+* `identity`, `log`: the node's votes and acknowledged entries. Without them it cannot rejoin as the same member.
+* `store`: the state derived from the log. Other members have the same state.
+* `copy`: a snapshot that is being sent or received. Nothing depends on it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ IDENTITY, LOG, STORE, COPY = "identity", "log", "store", "copy"
 
 
 class Corruption(NamedTuple):
-    """One damage, and what it means."""
+    """One corruption: `what` describes it, and `means` gives its consequence."""
 
     part: str
     path: Path
@@ -42,22 +42,22 @@ class Corruption(NamedTuple):
 
 
 class SnapshotFile(NamedTuple):
-    """A snapshot beside the store: to be served, on its way here, or ready to be installed."""
+    """A snapshot next to the store: kept for serving, being received, or ready to install."""
 
     path: Path
     nbytes: int
     applied_index: int
-    """0 where it does not say, or is not whole yet."""
+    """0 if it is unknown or the file is incomplete."""
     state: str
 
 
 @dataclass(slots=True)
 class CheckReport:
-    """The findings of a check."""
+    """The result of checking a data directory."""
 
     path: Path
     identity: dict[str, object] = field(default_factory=dict)
-    """What identity.json says; empty where it cannot be read."""
+    """The content of identity.json; empty if it cannot be read."""
     log: LogReport = field(default_factory=LogReport)
     store: StoreReport = field(default_factory=StoreReport)
     awaits_snapshot: bool = False
@@ -66,21 +66,21 @@ class CheckReport:
 
     @property
     def corrupt_parts(self) -> set[str]:
-        """The parts that are damaged."""
+        """The parts that have at least one corruption."""
         return {corruption.part for corruption in self.corruptions}
 
     @property
     def membership(self) -> bytes:
-        """The newest membership in log or store; empty if neither has one."""
+        """The newest membership in the log or the store; empty if neither has one."""
         return self.log.membership or (self.store.meta.membership if self.store.meta else b"")
 
 
 @contextmanager
 def locked(path: Path) -> Iterator[None]:
-    """Lock a directory, so that nobody else uses it meanwhile.
+    """Lock a data directory for the duration of the block.
 
-    NoDataDirectory where it is none, DirectoryInUse where a node runs, NotReadable where a part of it is closed to this
-    user.
+    Raises NoDataDirectory if it is not a data directory, DirectoryInUse if a node is running on it, and NotReadable if
+    this user cannot access part of it.
     """
     check_readable(path)
     if not any((path / name).exists() for name in (IDENTITY_FILE, "wal", "store")):
@@ -105,7 +105,7 @@ def locked(path: Path) -> Iterator[None]:
 
 
 def check(path: Path) -> CheckReport:
-    """Look at everything in a data directory that is `locked`. NewerVersion for one of a newer release."""
+    """Check a data directory that is `locked`. Raises NewerVersion if a newer release wrote it."""
     check_format_versions(path)
     report = CheckReport(path)
     _check_identity(report)
@@ -137,7 +137,7 @@ def _check_identity(report: CheckReport) -> None:
 
 
 def _check_store_file(report: CheckReport, path: Path, part: str) -> StoreReport | None:
-    """Check a store's file; None if there is none, or it cannot be read."""
+    """Check a store or snapshot file. Return None if it is missing or unreadable."""
     if not path.exists():
         return None
     means = {
@@ -167,7 +167,7 @@ def _check_snapshots(report: CheckReport) -> None:
 
 
 def _check_log_matches_store(report: CheckReport) -> None:
-    """Check that log and store fit each other, if each of them is whole."""
+    """Check that the log and the store are consistent with each other, if both are intact."""
     if report.corrupt_parts & {LOG, STORE}:
         return
     log, path = report.log, report.path

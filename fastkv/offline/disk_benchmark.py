@@ -1,7 +1,7 @@
-"""How long a disk takes for the log's writes, alone and beside a checkpoint.
+"""Measures a disk's latency for log writes, alone and during a checkpoint.
 
-The log's own writer appends and syncs in a file that has its blocks already, as a segment has. What is written beside
-goes out as the store's pages do. From the slowest sync follows which timeouts suit the disk.
+The real log writer appends and syncs in a preallocated file, like a segment. The concurrent writes are flushed like the
+store's pages. The slowest sync determines the recommended Raft timeouts.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from fastkv.storage.write_back import CHUNK_BYTES, Throttle, write_back
 
 LOG_BYTES = 16 << 20
 CHECKPOINT_BYTES = 64 << 20
-"""As much as a memtable holds."""
+"""The size of a full memtable."""
 APPEND = bytes(4096)
 SYNCS_PER_TIMEOUT = 3
-"""An election timeout that is so many times the slowest sync leaves room for one that is slower still."""
+"""The election timeout is at least this many times the slowest sync, to allow for even slower ones."""
 TIMEOUTS_MS = (100, 150, 200, 300, 500, 750, 1000, 1500, 2000, 3000, 5000, 10_000)
 HEARTBEATS_PER_TIMEOUT = 4
 
 
 @dataclass(frozen=True, slots=True)
 class SyncLatency:
-    """How long appends and their syncs took, in milliseconds."""
+    """The latency of an append and its sync, in milliseconds."""
 
     count: int
     p50_ms: float
@@ -42,27 +42,27 @@ class SyncLatency:
 
 @dataclass(frozen=True, slots=True)
 class DiskBenchmark:
-    """The results of a trial."""
+    """The result of a disk benchmark."""
 
     alone: SyncLatency
     beside_writes: SyncLatency
     written_bytes_per_second: float
-    """What was written beside the log."""
+    """The throughput of the concurrent checkpoint writes."""
 
     @property
     def election_timeout_ms(self) -> int:
-        """The election timeout that suits this disk, at most ten seconds: a slower disk is too slow for any."""
+        """The recommended election timeout. At most ten seconds: a disk that needs more is too slow to use."""
         wanted = SYNCS_PER_TIMEOUT * max(self.alone.slowest_ms, self.beside_writes.slowest_ms)
         return next((each for each in TIMEOUTS_MS if each >= wanted), TIMEOUTS_MS[-1])
 
     @property
     def heartbeat_timeout_ms(self) -> int:
-        """The heartbeat timeout that suits the election timeout."""
+        """The recommended heartbeat timeout."""
         return self.election_timeout_ms // HEARTBEATS_PER_TIMEOUT
 
 
 def benchmark_disk(directory: Path, seconds: float) -> DiskBenchmark:
-    """Measure for so long, in files that are removed afterwards. OSError if the disk is full or fails."""
+    """Run the benchmark for `seconds`, using temporary files. Raises OSError if the disk is full or fails."""
     with tempfile.TemporaryDirectory(prefix="fastkv-disk-", dir=directory) as scratch:
         segment = Path(scratch) / "log"
         reserve_space(segment, LOG_BYTES)
@@ -99,7 +99,7 @@ def _append(log: WalWriter, fd: int, tickets: itertools.count[int], should_conti
 
 
 class _Checkpoints:
-    """Checkpoints one after the other, on a thread; a context manager that waits for the last one at its end."""
+    """A context manager that writes simulated checkpoints on a thread, and waits for the last one on exit."""
 
     def __init__(self, path: Path, log: WalWriter) -> None:
         self.nbytes = 0

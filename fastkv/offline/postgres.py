@@ -1,4 +1,4 @@
-"""The tables in PostgreSQL of a node that is stopped or starting: checks them, and rebuilds a lost store from them."""
+"""Checks the PostgreSQL tables of a stopped or starting node, and rebuilds a lost store from them."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def importing_psycopg() -> Iterator[None]:
 
 
 def create_mirror(config: NodeConfig, disk: int) -> PostgresMirror:
-    """The schema of a node with that data directory. ConfigError where psycopg is not installed."""
+    """Return the mirror for the data directory with ID `disk`. Raises ConfigError if psycopg is not installed."""
     with importing_psycopg():
         from fastkv.storage.postgres.mirror import PostgresMirror
     return PostgresMirror(config.storage.postgres, cluster=config.cluster.name, node_id=config.node_id, disk=disk)
@@ -77,7 +77,7 @@ def check_at_start(
     if not last_index and not directory.joins:
         if not must_join(config, mirror):
             return
-        directory.record_join()      # it must never bootstrap an empty cluster in the place of the old one
+        directory.record_join()      # it must never bootstrap an empty cluster in place of the old one
     joins = config.cluster.join or directory.joins
     mirror.check_at_start(meta, last_index=last_index, joins=joins, origin=read_origin(directory.path))
 
@@ -100,7 +100,7 @@ def discard(config: NodeConfig) -> bool:
 
 
 def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
-    """What the tables have, as plain values; `problem` is empty unless they are damaged, or cannot be read."""
+    """Describe the tables as JSON-compatible values. `problem` is empty unless they are corrupt or unreadable."""
     settings = config.storage.postgres
     schema = settings.schema_of(config.node_id)
     try:
@@ -118,7 +118,7 @@ def examine(config: NodeConfig, disk: int) -> dict[str, Any]:
 
 
 def rebuild_store_if_lost(store: LmdbStore, mirror: PostgresMirror, directory: DataDirectory) -> None:
-    """Give an empty store what the tables have, unless the log has it all. StorageError where that cannot be done."""
+    """Rebuild an empty store from the tables, unless the log is complete. Raises StorageError if that fails."""
     segments = find_segments(directory.wal_path)
     if store.meta.applied_index or directory.awaits_snapshot or not segments or segments[0][0] == 1:
         return

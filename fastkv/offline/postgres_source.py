@@ -46,7 +46,7 @@ class PostgresSource:
 
 
 def describe_source(config: NodeConfig, schema: str) -> str:
-    """Return how messages name the schema."""
+    """Return the schema's name and location, for messages."""
     return f"schema {schema} at {config.storage.postgres.location}"
 
 

@@ -1,15 +1,15 @@
-"""Setting damaged files aside, so that a node gets them back from the other members. Nothing is ever deleted.
+"""Quarantines corrupt files, so that the node recovers them from its log or its peers. Nothing is deleted.
 
-What may be given up is decided by what the node has promised with it (docs/adr/0010):
+What a node may lose depends on what it has promised to its peers (docs/adr/0010):
 
-| damaged | set aside | the node comes back as |
+| Corrupt | Quarantined | The node returns as |
 |---|---|---|
-| a snapshot on its way | that snapshot | itself; another one is made or fetched |
-| the store, and its log goes back to the beginning | the store | itself: it makes the state anew from its log |
-| the store, and its log has been cut | the store | itself: with its log, term and vote; it fetches a snapshot |
-| the log, or whose directory it is | everything | a new member: it has forgotten what it acknowledged and voted |
+| a snapshot in transit | that snapshot | itself; a new snapshot is created or fetched |
+| the store, with a complete log | the store | itself; it rebuilds the store from its log |
+| the store, with a compacted log | the store | itself, with its log, term and vote; it fetches a snapshot |
+| the log or the identity | everything | a new member, because it has lost its votes and acknowledged entries |
 
-Each step leaves a directory that a node refuses to start with, or may start with: also where a crash comes in between.
+After a crash at any step, the node either refuses the directory or can safely start with it.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ NOTHING, COPIES, REPLAY, FETCH, NEW_MEMBER = "nothing", "copies", "replay", "fet
 
 @dataclass(frozen=True, slots=True)
 class RepairPlan:
-    """What is to be done, and what the node will do then."""
+    """The files to quarantine, and what happens afterwards (`then`)."""
 
     kind: str
     quarantine: tuple[Path, ...]
-    """In the order in which they go."""
+    """In the order in which they are moved."""
     then: str
 
 
 def plan_repair(report: CheckReport) -> RepairPlan:
-    """What the damages of a directory ask for."""
+    """Return the repair plan for the corruptions in a report."""
     path, parts = report.path, report.corrupt_parts
     snapshots = tuple(sorted({_top_level_entry(path, found.path) for found in report.corruptions if found.part == COPY}))
     if parts & {LOG, IDENTITY}:
-        # First what says whose data it is: without that, a node refuses what is still there.
+        # The identity goes first: without it, a node refuses to start with the remaining files.
         names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
         existing = tuple(path / name for name in names if (path / name).exists())
         return RepairPlan(NEW_MEMBER, existing, "remove the node from the cluster, then add it as a new member")
@@ -58,12 +58,12 @@ def plan_repair(report: CheckReport) -> RepairPlan:
 
 
 def _top_level_entry(path: Path, corrupt: Path) -> Path:
-    """What is moved as a whole: a directory of the data directory."""
+    """Return the child of the data directory that contains `corrupt`. It is moved as a whole."""
     return path / corrupt.relative_to(path).parts[0]
 
 
 def execute_repair(report: CheckReport, plan: RepairPlan) -> Path | None:
-    """Set aside what the plan names, durably; where it is now. OSError where the disk fails or is full."""
+    """Durably quarantine the plan's files, and return their new directory. Raises OSError on a disk error."""
     path = report.path
     if plan.kind == NOTHING:
         return None
@@ -101,7 +101,7 @@ def _create_quarantine_directory(path: Path) -> Path:
 
 
 def _store_identity(report: CheckReport) -> dict[str, object]:
-    """Cluster and node as the store knows them; empty where it does not."""
+    """Return the cluster and node ID from the store; empty if it has none."""
     cluster, _, node_id = report.store.identity.decode(errors="replace").partition("\0")
     return {"cluster": cluster, "node_id": node_id} if node_id else {}
 

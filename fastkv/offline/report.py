@@ -1,4 +1,4 @@
-"""A description of a stopped node's data directory: its content, its damages, and what a repair would do."""
+"""Describes a stopped node's data directory for `check` and `repair`: its content, corruption and repair plan."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ Description = dict[str, Any]
 
 
 def examine(path: Path) -> Description:
-    """Everything that is in the directory, as plain values; `corruptions` is empty if all is whole.
+    """Check a data directory and describe it, without changing it. `damages` is empty if it is intact.
 
-    NoDataDirectory where it is none, DirectoryInUse where a node runs. Nothing is changed.
+    Raises NoDataDirectory if it is not a data directory, and DirectoryInUse if a node is running on it.
     """
     with locked(path):
         return describe(check(path))
 
 
 def repair(path: Path, decide: Callable[[Description], bool]) -> Description:
-    """Set damaged files aside, if `decide` agrees to the description; then this has `set_aside_in`.
+    """Quarantine corrupt files if `decide` approves the description. The result then includes `set_aside_in`.
 
-    Errors as of `examine`; OSError where the disk fails or is full.
+    Raises the same errors as `examine`, and OSError if the disk fails or is full.
     """
     with locked(path):
         report = check(path)
@@ -41,7 +41,7 @@ def repair(path: Path, decide: Callable[[Description], bool]) -> Description:
 
 
 def describe(report: CheckReport) -> Description:
-    """A report as plain values."""
+    """Return a report as JSON-compatible values."""
     plan = plan_repair(report)
     members = _members(report)
     return {
@@ -131,7 +131,7 @@ def _corruption(corruption: Corruption, path: Path) -> Description:
 
 
 def _repair(plan: RepairPlan, report: CheckReport, members: list[MemberOnDisk]) -> Description:
-    """What a repair would do, or why it cannot: no other member has the data."""
+    """Describe the repair plan. `refused` is set if it needs data that no other member has."""
     own = report.identity.get("node_id")
     alone = bool(members) and {member["id"] for member in members} == {own}
     from_others = plan.kind == NEW_MEMBER or (report.corrupt_parts & {STORE, LOG} and report.log.base_index > 0)

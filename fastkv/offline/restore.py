@@ -1,19 +1,19 @@
-"""Restoring: the data directory of a new cluster's node, from a backup, a stopped node or its PostgreSQL schema.
+"""Creates the data directory of a new cluster's node from a backup, a stopped node or a PostgreSQL schema.
 
-Every node of the new cluster is restored from the same file, in the same way, and so they agree before they have said
-a word. The new cluster has the old one's keys and a life of its own:
+All nodes of the new cluster are restored from the same source with the same options, so they start with identical
+state. The new cluster has the old cluster's keys, but is separate from it:
 
-* another name, unless that is asked for, so that nothing of the old one talks to it; data directories with numbers that
-  nobody has seen; the members that the configuration names. Nodes that were restored differently refuse each other;
-* log indexes and revisions that begin far behind all that the old one can have given out: a client never sees another
-  state under a revision that it has seen, and no session that the lost part of the old log opened is taken for a new
-  one. Sessions and idempotency keys that are in the backup are restored: a write that is in it is not carried out anew.
+* It has a different name unless the operator keeps the old one, so that old nodes cannot connect. It has new disk IDs,
+  and the members listed in the configuration. Nodes that were restored differently refuse each other.
+* Its log indexes and revisions start far above any that the old cluster can have issued. So a client never sees
+  different data under a revision that it knows, and a session from the lost part of the old log is never mistaken for a
+  new one. Sessions and idempotency keys in the backup are restored, so a write that it contains is not applied twice.
 
-With an archive of the log (`storage.archive`), committed entries are replayed over the backup by the state machine that
-every node has, up to an entry, a revision, or a time. Over a stopped node's store, so is all of its log (`survivor`).
+With a log archive (`storage.archive`), the regular state machine replays committed entries on top of the backup, up to
+an index, a revision or a time. For a stopped node, it replays that node's whole log (`surviving_node`).
 
-The directory is made under another name, and takes its own when all of it is durable: a restore that is cut short
-leaves nothing that a node would start from.
+The directory is built under a temporary name and renamed once it is durable, so an interrupted restore leaves nothing
+that a node would start from.
 """
 
 from __future__ import annotations
@@ -53,17 +53,17 @@ from fastkv.storage.time_lag import write_lag
 from fastkv.storage.wal.wal import Wal
 
 BUMP = 1_000_000_000
-"""More writes than any cluster makes between its last backup and its loss."""
+"""Added to the index and the revision: more writes than any cluster makes between its last backup and its loss."""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreTarget:
-    """How far to go: at most one of these; by default as far as what there is goes."""
+    """The point to restore to. Set at most one field; the default is the latest available state."""
 
     index: int | None = None
     revision: int | None = None
     time: float | None = None
-    """Seconds since 1970, by the clock of the node whose archive it is."""
+    """Unix time, by the clock of the node that wrote the archive."""
 
     def __str__(self) -> str:
         if self.index is not None:
@@ -105,12 +105,12 @@ def restore(
     progress: Progress = no_progress,
     confirm: Callable[[SurvivingNode], object] = lambda survivor: None,
 ) -> dict[str, Any]:
-    """Make the node's data directory; what is in it, as plain values.
+    """Create the node's data directory, and describe it as JSON-compatible values.
 
-    Before it is made of a stopped node's, `confirm` is shown that one, and may raise whatever ends it.
+    If the source is a stopped node, `confirm` is called with it first, and may raise an exception to cancel.
 
-    BadBackup, BadArchive; RestoreRefused where it is not to be done so; DirectoryInUse; NoSpace. Nothing is left then,
-    and nothing was changed. OSError where a disk fails.
+    Raises BadBackup or BadArchive for an invalid source, RestoreRefused for an unsafe or inconsistent plan,
+    DirectoryInUse or NoSpace. In these cases nothing is changed or left behind. Raises OSError if a disk fails.
     """
     if isinstance(plan.file, Schema):
         with open_source(plan.config, plan.file.name) as source:
@@ -135,11 +135,11 @@ def _restore(plan: RestorePlan, source: Source, progress: Progress) -> dict[str,
         _remove_leftover(unfinished)
         directory = DataDirectory.open(unfinished, cluster=plan.config.cluster.name, node_id=plan.config.node_id)
         try:
-            with directory:     # nobody else touches it until it has its name
+            with directory:     # stays locked until it has its final name
                 return _build_directory(plan, source, directory, target, progress)
         except lmdb.Error as error:
             if is_io_error(error) and not can_grow(directory.store_path / DATA_FILE):
-                raise StoreFull(f"no space left for the store: {error}") from error     # a write that fell short
+                raise StoreFull(f"no space left for the store: {error}") from error     # a short write
             raise
         finally:
             shutil.rmtree(unfinished, ignore_errors=True)
@@ -212,7 +212,7 @@ def _build_directory(
         directory.wal_path, cluster=cluster, node_id=node_id, segment_bytes=config.storage.segment_bytes,
         keep_above=meta.applied_index, restart_at=(meta.applied_index, meta.applied_term),
     ).close()  # fmt: skip
-    if source.time_lag_ms > LAG_MARGIN_MS:      # a node without a record assumes that much
+    if source.time_lag_ms > LAG_MARGIN_MS:      # a node without a lag file assumes this margin
         write_lag(directory.path, source.time_lag_ms)
     directory.record_restore(_fingerprint(cluster, meta))
     _check_empty(target)
@@ -236,14 +236,14 @@ def _build_directory(
 
 
 def _remove_leftover(unfinished: Path) -> None:
-    """Remove what a restore has left that was killed. RestoreRefused where one is under way."""
+    """Remove the directory that a killed restore left. Raises RestoreRefused if that restore is still running."""
     if unfinished.exists():
         _check_not_in_use(unfinished, "another restore is in progress")
         shutil.rmtree(unfinished)
 
 
 def _check_not_in_use(directory: Path, what: str) -> None:
-    """RestoreRefused where a process has the directory; one without even a lock is nobody's."""
+    """Raise RestoreRefused if a process has locked the data directory."""
     try:
         with locked(directory):
             pass
@@ -254,15 +254,15 @@ def _check_not_in_use(directory: Path, what: str) -> None:
 
 
 def _members(config: NodeConfig, previous: Membership) -> Membership:
-    """The configuration's nodes, all of which vote. Their disks become known when they meet.
+    """Return a membership in which all configured nodes are voters. Their disk IDs are learned when they connect.
 
-    Those of the old cluster's members are known as removed: also where it had the same name, nobody lets them in.
+    The old cluster's disk IDs are marked as removed, so its nodes are rejected even if the cluster keeps its name.
     """
     return replace(initial_membership(config.cluster), removed=previous.without(previous.members).removed)
 
 
 def _fingerprint(cluster: str, meta: StoreMeta) -> str:
-    """Equal for all nodes whose logs may go on from each other: nodes refuse one that has another."""
+    """Return a hash that is equal on identically restored nodes. Nodes refuse a peer with a different one."""
     ids = Membership.decode(meta.membership).voters
     fields = (cluster, ids, meta.applied_index, meta.applied_term, meta.revision, meta.state_hash)
     return f"{xxh3_64_intdigest(repr(fields).encode()):016x}"
@@ -279,11 +279,11 @@ def _copy_store(file: Path, backup: Backup, store: Path, progress: Progress) -> 
     verify_state(data, backup)
 
 
-# -- on to a later moment ------------------------------------------------------------------------------------------
+# -- point-in-time recovery --------------------------------------------------------------------------------------------
 
 
 def _replay(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: Path, progress: Progress) -> StoreMeta:
-    """Apply what the archive has behind the backup, up to the target; what the store has then."""
+    """Apply the archived entries after the backup, up to the target, and return the resulting meta record."""
     assert plan.archive is not None
     archive = _choose_archive(plan.archive, backup, plan.target)
     last = _last_index(archive, backup, plan.target)
@@ -293,7 +293,7 @@ def _replay(plan: RestorePlan, backup: Backup, meta: StoreMeta, store: Path, pro
 
 
 def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> ArchivedLog:
-    """The run that goes on where the backup ends, and farthest. BadArchive where there is none."""
+    """Return the run that continues the backup the furthest. Raises BadArchive if there is none."""
     runs = find_runs(directory)
     if not runs:
         raise BadArchive(f"{directory} is not a log archive")
@@ -322,7 +322,10 @@ def _choose_archive(directory: Path, backup: Backup, target: RestoreTarget) -> A
 
 
 def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> int:
-    """The entry to stop at. RestoreRefused for a target before the backup, BadArchive for one behind the archive."""
+    """Return the last entry to apply.
+
+    Raises RestoreRefused if the target is before the backup, and BadArchive if it is after the end of the archive.
+    """
     last = archive.last
     if target.index is not None:
         last = target.index
@@ -338,7 +341,7 @@ def _last_index(archive: ArchivedLog, backup: Backup, target: RestoreTarget) -> 
 
 
 class _Replay:
-    """The state machine over a store that nobody else has, without a loop: what others post to it waits in a queue."""
+    """Runs the state machine on a private store, without an event loop. Callbacks from threads wait in a queue."""
 
     def __init__(self, plan: RestorePlan, path: Path) -> None:
         config = plan.config
@@ -365,13 +368,13 @@ class _Replay:
     def run(
         self, log: ArchivedLog | SurvivingNode, first: int, last: int, revision: int | None, progress: Progress
     ) -> StoreMeta:
-        """Apply the entries, as far as the revision where one is given. BadArchive where they do not go so far."""
+        """Apply the entries, stopping at `revision` if it is given. Raises BadArchive if they end before it."""
         machine = self._machine
         try:
             for segment in log.entries(first, last):
                 at = segment.first_index
                 while at <= segment.last_index and machine.revision != revision:
-                    # No entry adds more than one to the revision: so many of them cannot go beyond it.
+                    # An entry adds at most one to the revision, so this many cannot overshoot it.
                     count = segment.last_index - at + 1 if revision is None else revision - machine.revision
                     stop = min(segment.last_index, at + count - 1)
                     at = machine.apply(segment, at, stop, None) + 1

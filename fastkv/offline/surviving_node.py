@@ -1,7 +1,7 @@
-"""The store and the whole log of one stopped node, from which a new cluster can go on.
+"""A stopped node's store and complete log, as the source of a restore.
 
-A backup has what was known to be committed. A follower hears of that late, and where no majority is left, never: its
-log has acknowledged writes of which it does not know that they were. So all of the log counts here.
+A backup has only the entries that were known to be committed. A follower learns of commits late, and never once the
+majority is lost, so its log can hold acknowledged writes after its commit index. The whole log is therefore restored.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from fastkv.storage.wal.recovery import scan
 
 
 class SurvivingNode:
-    """A data directory that is `locked`, whole, and left as it is. RestoreRefused for one that is not whole."""
+    """A `locked` data directory, used read-only. The constructor raises RestoreRefused if it is corrupt or incomplete.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -42,22 +43,22 @@ class SurvivingNode:
         self._index, self._salt = found.index, found.salt
         self.cluster, self.node = str(report.identity["cluster"]), str(report.identity["node_id"])
         self.index, self.revision = meta.applied_index, meta.revision
-        """How far its store goes."""
+        """The applied index and revision of its store."""
         self.time_lag_ms = read_lag(path) or 0
         self.last_index = report.log.last_index
         self.last_term = found.index.term_at(self.last_index)
         self.committed = max(report.log.hard_state.commit, meta.applied_index)
-        """The newest entry that the node knew to be committed, or a later one than it has noted."""
+        """The highest commit index on disk. The node may have known a later one."""
         self.others = Membership.decode(report.membership).peers_of(self.node)
-        """Who else belonged to the cluster."""
+        """The other members of its cluster."""
 
     def copy_store(self, store: Path) -> None:
-        """Put a copy of the store's file into a directory."""
+        """Copy the store's file into the directory `store`."""
         with (store / DATA_FILE).open("xb") as copy, (self.path / "store" / DATA_FILE).open("rb") as source:
             shutil.copyfileobj(source, copy, 1 << 20)
             copy.flush()
             sync_file(copy.fileno())
 
     def entries(self, first: int, last: int) -> Iterator[Segment]:
-        """The entries `first` to `last` of the log, in runs."""
+        """Return the log entries `first` to `last`, in runs."""
         return read_entries(self.path / "wal", self._index, self._salt, first, last)

@@ -1,4 +1,4 @@
-"""Pages of a stopped node's log, read from its files. Changes nothing."""
+"""Reads pages of a stopped node's log from its files, without changing them."""
 
 from __future__ import annotations
 
@@ -18,11 +18,12 @@ NO_LIMIT = 1 << 62
 
 
 def read_log(path: Path, first: int, limit: int) -> dict[str, Any]:
-    """At most `limit` entries from index `first` on (0: the newest), in the form in which a running node shows its log.
+    """Return up to `limit` entries from index `first` (0: the newest entries), in the format of a running node.
 
-    `commit_index` is what the node had written down of it, which may lag; `applied_index` is not known here.
-    NoDataDirectory where it is none, DirectoryInUse where a node runs, DamagedLog where the log is not whole,
-    NewerVersion for the data of a newer release.
+    `commit_index` is the last one that the node persisted, which may lag. `applied_index` is unknown.
+
+    Raises NoDataDirectory if `path` is not a data directory, DirectoryInUse if a node is running on it, DamagedLog if
+    the log is corrupt, and NewerVersion if a newer release wrote it.
     """
     with locked(path):
         check_format_versions(path)

@@ -1,18 +1,18 @@
-"""The archive of the log, from which a restore goes on after a backup.
+"""Log archiving, for point-in-time recovery after a backup.
 
-A thread copies the log, as far as it is durable, into a directory elsewhere: whole segments, and every few seconds what
-has been added to the newest one. A segment leaves the log only once all of it is in the archive (`Wal.first_retained_segment`).
-Copies have the names and the bytes of their segments, so that the same code reads and judges them (`archive_read`).
+A thread copies the durable part of the log to another directory: finished segments, and every few seconds the new bytes
+of the current one. The log keeps a segment until it is fully archived (`Wal.first_retained_segment`). Copies have the
+same names and bytes as their segments, so the same code reads and verifies both (`archive_read`).
 
 ```
-ARCHIVE/NODE_ID/DISK-FIRST/     a run: segments of one data directory without a gap, FIRST being the first one's number
-    archive.json                whose log it is
-    times                       a line for each look: `unix time, commit index`, by this node's clock
+ARCHIVE/NODE_ID/DISK-FIRST/     a run: consecutive segments of one data directory, starting with segment FIRST
+    archive.json                the cluster, node and disk ID of the log
+    times                       one line per pass: `unix time, commit index`, by this node's clock
     *.wal                       segments; the newest one grows
 ```
 
-A new data directory, and a log of which the archive has missed a part, begin a new run. Where the archive cannot be
-written the log is kept, and grows; `problem` says so.
+A new data directory starts a new run, and so does a gap between the archive and the log. If the archive cannot be
+written, the log grows and `LogArchive.problem` reports the error.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ RUN_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})")
 COPY_BYTES = 1 << 20
 WRITEBACK_BYTES = 8 << 20
 CLOSE_TIMEOUT_S = 20.0
-"""How long a stop waits for the last of the log to be archived. What is missing then comes after the next start."""
+"""How long shutdown waits for archiving to finish. Anything left is archived after the next start."""
 
 
 class _LogState(NamedTuple):
-    """How far the log was durable and committed, and when."""
+    """The log's durable position and commit index at a point in time."""
 
     position: int
     commit: int
@@ -49,7 +49,7 @@ class _LogState(NamedTuple):
 
 
 class LogArchive:
-    """Copies one node's log. The methods but `_run_worker`'s belong to the log's thread, and return at once."""
+    """Archives one node's log on a background thread. Call its methods from the thread that owns the log."""
 
     def __init__(self, directory: Path, *, cluster: str, node_id: str, disk: int, interval_s: float) -> None:
         self._root = directory / node_id
@@ -64,39 +64,40 @@ class LogArchive:
         self._copy: _SegmentCopy | None = None
         self._archived = _LogState(0, 0, 0.0)
         self.next_segment = 0
-        """Segments with a lower number are archived, whole."""
+        """Segments with a lower ID are fully archived."""
         self.problem = ""
-        """Why the archive cannot be written; empty while it can."""
+        """Why the archive cannot be written; empty if there is no error."""
         self._thread = threading.Thread(target=self._run_worker, name="fastkv-archive", daemon=True)
 
     def begin(self, log_directory: Path, first_segment: int) -> None:
-        """The log in that directory begins with this segment. OSError where the archive cannot be written."""
+        """Start archiving the log whose oldest segment is `first_segment`. Raises OSError if the run cannot be created.
+        """
         self._log = log_directory
         self._run, self.next_segment = self._find_run(first_segment)
         self._thread.start()
 
     def offer(self, position: int, commit: int) -> None:
-        """Offer the log for archiving: durable up to `position`, committed up to entry `commit`."""
+        """Report that the log is durable up to `position` and committed up to entry `commit`. Does not block."""
         before, self._offered = self._offered, _LogState(position, commit, time.time())
         if before.position >> 32 != position >> 32:
             with self._changed:
                 self._changed.notify_all()
 
     def close(self) -> None:
-        """Archive the last offer, and end."""
+        """Archive up to the last offered position, and stop the thread."""
         with self._changed:
             self._closing = True
             self._changed.notify_all()
         self._thread.join(CLOSE_TIMEOUT_S)
 
-    # -- where -------------------------------------------------------------------------------------------------------
+    # -- choosing a run ------------------------------------------------------------------------------------------------
 
     def _find_run(self, first_segment: int) -> tuple[Path, int]:
-        """The run that this log goes on with, and the segment to go on from; a new run where there is none."""
+        """Return the run to continue and the next segment to copy. Create a new run if none fits."""
         runs = sorted(path for path in self._root.glob(f"{self._disk:016x}-*") if RUN_NAME.fullmatch(path.name))
         if runs:
             segments = find_segments(runs[-1])
-            # The last one may not be whole, or have bytes that were not synced: it is copied again.
+            # The last segment may be incomplete or unsynced, so it is copied again.
             following = segments[-1][0] if segments else int(runs[-1].name[-16:], 16)
             if following >= first_segment or following + 1 == first_segment:
                 return runs[-1], max(following, first_segment)
@@ -106,7 +107,7 @@ class LogArchive:
         write_durably(metadata, json.dumps({**self._metadata, "first_segment": first_segment}).encode() + b"\n")
         return run, first_segment
 
-    # -- the thread --------------------------------------------------------------------------------------------------
+    # -- worker thread -------------------------------------------------------------------------------------------------
 
     def _run_worker(self) -> None:
         closing = False
@@ -140,7 +141,7 @@ class LogArchive:
             log.error("%s", problem)
         self.problem = problem
         if self._copy is not None:
-            self._copy.close()      # what failed is copied anew
+            self._copy.close()      # the next attempt copies the segment from its start
             self._copy = None
 
     def _archive(self, state: _LogState) -> None:
@@ -161,7 +162,7 @@ class LogArchive:
 
 
 class _SegmentCopy:
-    """A segment on its way into a run. Its file takes its name with the first bytes, and grows from then on."""
+    """A segment being copied into a run. The file gets its final name after the first sync, and then grows."""
 
     def __init__(self, source: Path, run: Path) -> None:
         self._run = run
@@ -174,13 +175,13 @@ class _SegmentCopy:
         try:
             self.capacity = os.fstat(self._source).st_size
             self._target = os.open(self._unfinished, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-            os.ftruncate(self._target, self.capacity)       # what is not there yet is a hole: zeros
+            os.ftruncate(self._target, self.capacity)       # the part not yet copied is a hole, and reads as zeros
         except OSError:
             self.close()
             raise
 
     def copy_up_to(self, stop: int) -> None:
-        """Have the segment's bytes up to `stop` in the archive, durably."""
+        """Copy the segment's bytes up to offset `stop`, and sync them."""
         unsynced = 0
         while self._offset < stop:
             data = os.pread(self._source, min(COPY_BYTES, stop - self._offset), self._offset)
@@ -188,7 +189,7 @@ class _SegmentCopy:
                 raise OSError(f"log segment {self._path.name} is shorter than expected")
             self._offset += os.pwrite(self._target, data, self._offset)
             unsynced += len(data)
-            if unsynced >= WRITEBACK_BYTES:     # little by little, so that the log's own syncs are not held up
+            if unsynced >= WRITEBACK_BYTES:     # small syncs do not delay the log's own syncs
                 sync_file(self._target, data_only=True)
                 unsynced = 0
         sync_file(self._target)
@@ -205,7 +206,7 @@ class _SegmentCopy:
 
 
 def _mkdir_durably(directory: Path) -> None:
-    """Make a directory and those above it, durably."""
+    """Create a directory and its parents durably."""
     if not directory.is_dir():
         _mkdir_durably(directory.parent)
         directory.mkdir(mode=0o700, exist_ok=True)

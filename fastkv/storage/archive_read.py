@@ -1,7 +1,6 @@
-"""Reading an archive of the log (`archive`): which entries it has, and those entries, each record checked again.
+"""Reads and prunes a log archive (see `archive`), verifying each record.
 
-An entry is used only where it is known to have been committed: records say how far that was known when they were
-written, and so do the lines of `times`.
+Only entries that are known to be committed are used. The commit index comes from the records and from the `times` file.
 """
 
 from __future__ import annotations
@@ -27,18 +26,18 @@ from fastkv.storage.wal.read import read_entries
 from fastkv.storage.wal.recovery import find_segments, scan, with_repair_hint
 
 HEAD_BYTES = SEGMENT_HEADER_BYTES + record_bytes(0x1_0100)
-"""Of a segment: its header and the record of the state, which is the first."""
+"""Enough to hold a segment's header and its first record, which is a state record."""
 
 
 def find_runs(directory: Path) -> list[Path]:
-    """Every run of segments in the directory, or the directory itself where it is one."""
+    """Return the runs under `directory`, or `directory` itself if it is a run."""
     if (directory / METADATA_FILE).exists():
         return [directory]
     return sorted(path.parent for pattern in ("*", "*/*") for path in directory.glob(f"{pattern}/{METADATA_FILE}"))
 
 
 def read_base_index(path: Path, segment_id: int) -> int:
-    """The entry before which a segment begins. BadArchive where it cannot be read."""
+    """Return the index of the last entry before a segment. Raises BadArchive if the segment is corrupt."""
     with path.open("rb") as file:
         head = file.read(HEAD_BYTES)
     header = parse_segment_header(head)
@@ -50,7 +49,7 @@ def read_base_index(path: Path, segment_id: int) -> int:
 
 
 def first_needed_segment(segments: list[tuple[int, Path]], index: int) -> int:
-    """The segment from which on everything behind entry `index` is there; the first one where that is too late."""
+    """Return the segment from which to read all entries after `index`, or the first one if all start too late."""
     for segment_id, path in reversed(segments):
         if read_base_index(path, segment_id) <= index:
             return segment_id
@@ -58,7 +57,7 @@ def first_needed_segment(segments: list[tuple[int, Path]], index: int) -> int:
 
 
 def prune(directory: Path, index: int) -> list[Path]:
-    """Remove segments that hold nothing behind entry `index` which a backup has: oldest first. What was removed."""
+    """Remove the segments that have no entries after `index`, oldest first, and return their paths."""
     removed = []
     for run in find_runs(directory):
         segments = find_segments(run)
@@ -71,7 +70,7 @@ def prune(directory: Path, index: int) -> list[Path]:
 
 
 class ArchivedLog:
-    """One run, as far as it goes behind entry `after`. BadArchive where it is not whole; OSError."""
+    """One run, from entry `after` on. The constructor raises BadArchive if the run is corrupt, or OSError."""
 
     def __init__(self, run: Path, after: int) -> None:
         self.path = run
@@ -93,16 +92,16 @@ class ArchivedLog:
         self._times = _read_times(run)
         known = max([found.hard_state.commit, *(index for _, index in self._times)])
         self.first = found.index.base_index + 1
-        """The oldest entry that is here."""
+        """The oldest available entry."""
         self.last = min(found.index.last_index, known)
-        """The newest that is here and was committed."""
+        """The newest available entry that is known to be committed."""
 
     def index_at(self, moment: float) -> int:
-        """The newest entry that this node knew to be committed at that time, by its clock; 0 where it does not say."""
+        """Return the commit index that the node had recorded at `moment`, by its own clock, or 0 if there is none."""
         return max((index for at, index in self._times if at <= moment), default=0)
 
     def entries(self, first: int, last: int) -> Iterator[Segment]:
-        """The committed entries `first` to `last`, in runs. BadArchive."""
+        """Yield the committed entries `first` to `last`. Raises BadArchive if they are missing or corrupt."""
         if not self.first <= first or last > self.last:
             available = f"entries {self.first} to {self.last}"
             raise BadArchive(f"the archive in {self.path} has {available}, not {first} to {last}")
@@ -112,7 +111,7 @@ class ArchivedLog:
             raise BadArchive(str(error).removesuffix(with_repair_hint(""))) from error
 
     def term_at(self, index: int) -> int:
-        """An entry's term."""
+        """Return the term of an entry."""
         return self._index.term_at(index)
 
 
@@ -125,7 +124,7 @@ def _read_metadata(run: Path) -> dict[str, str]:
 
 
 def _read_times(run: Path) -> list[tuple[float, int]]:
-    """The lines of `times` that are whole; a node's clock may have been set back between two."""
+    """Return the valid lines of `times`. They may be out of order if the node's clock was set back."""
     try:
         lines = (run / TIMES_FILE).read_text().split("\n")[:-1]
     except FileNotFoundError:
@@ -136,5 +135,5 @@ def _read_times(run: Path) -> list[tuple[float, int]]:
         try:
             times.append((float(at), int(index)))
         except ValueError:
-            continue        # a line that a power loss has torn; the ones around it are good
+            continue        # torn by a power loss; the other lines are still valid
     return times

@@ -1,11 +1,10 @@
-"""A backup: the whole state as a file to be kept elsewhere, which says of itself what it is and whether it is whole.
+"""Backup files: a complete, self-describing and checksummed copy of the state.
 
-It is the copy that nodes give each other, byte for byte (`lmdb.snapshot`), and behind it one page of 4096 bytes that
-describes it: `magic | u32 version | u32 length | JSON | u64 time lag | zeros | u64 xxh3 of all before`. The JSON has
-the checksum and the length of that copy, so that a file that was cut or altered anywhere is known as such without its
-cluster.
+A backup is byte for byte the snapshot that nodes exchange (`lmdb.snapshot`), followed by a trailer of 4096 bytes:
+`magic | u32 version | u32 length | JSON | u64 time lag | zeros | u64 xxh3 of the preceding trailer bytes`.
+The JSON has the snapshot's checksum and length, so truncation or corruption is detected without the cluster.
 
-A file takes its name only once all of it is here, verified and synced, and never that of another file.
+A file gets its final name only after it is complete, verified and synced. It never overwrites another file.
 """
 
 from __future__ import annotations
@@ -47,13 +46,13 @@ __all__ = [
 ]  # fmt: skip
 
 WRITEBACK_BYTES = 2 << 20
-"""A copy is synced every so often: one that has to be written all at once would delay the log's syncs."""
+"""Sync a copy at this interval: flushing all of it together would delay the log's syncs."""
 PART_SUFFIX = ".fkvpart"
-"""Of a backup that is not finished."""
+"""The suffix of an unfinished backup."""
 
 
 def verify_backup(path: Path, progress: Progress = no_progress) -> Backup:
-    """Read all of it: that it is what was written, and what was written is a whole state. BadBackup, OSError."""
+    """Verify a backup's checksum and content, and return its description. Raises BadBackup or OSError."""
     backup = read_backup(path)
     copy_state(path, -1, backup, progress)
     verify_state(path, backup)
@@ -61,7 +60,7 @@ def verify_backup(path: Path, progress: Progress = no_progress) -> Backup:
 
 
 def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_progress) -> None:
-    """Read the state, and write it to a descriptor where that is not -1. BadBackup, OSError."""
+    """Verify the snapshot's checksum while copying it to `target` (-1: do not copy). Raises BadBackup or OSError."""
     checksum, done = xxh3_64(), 0
     source = open_for_reading(path)
     try:
@@ -85,7 +84,7 @@ def copy_state(path: Path, target: int, backup: Backup, progress: Progress = no_
 
 
 def verify_state(path: Path, backup: Backup) -> None:
-    """Hold the state at the beginning of a file against what is said of it: pages, content, and how far it goes."""
+    """Verify the pages and content of the snapshot in `path`, and compare its meta record with `backup`."""
     meta, cluster, node = _verify_store(path)
     expected = (backup.index, backup.term, backup.revision, backup.keys, backup.state_hash, backup.cluster, backup.node)
     found = (meta.applied_index, meta.applied_term, meta.revision, meta.key_count, f"{meta.state_hash:016x}")
@@ -94,7 +93,7 @@ def verify_state(path: Path, backup: Backup) -> None:
 
 
 def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
-    """How far the state goes, the cluster, and the node that it is of; all of it is read. BadBackup, OSError."""
+    """Verify a whole snapshot, and return its meta record, cluster and node ID. Raises BadBackup or OSError."""
     try:
         found = verify(path, content_limit_bytes=NO_LIMIT, is_compacted=True)
     except StorageError as error:
@@ -106,7 +105,7 @@ def _verify_store(path: Path) -> tuple[StoreMeta, str, str]:
 
 
 def write_all(fd: int, data: bytes | memoryview) -> None:
-    """Write at the descriptor's place."""
+    """Write all of `data` at the current file position."""
     done = 0
     with memoryview(data) as left:
         while done < len(left):
@@ -114,7 +113,7 @@ def write_all(fd: int, data: bytes | memoryview) -> None:
 
 
 def remove_leftovers(directory: Path) -> None:
-    """Remove what backups that were killed have left: nobody holds a lock on it any more."""
+    """Remove the unfinished files of killed backups, which no process has locked."""
     for path in directory.glob(f".*{PART_SUFFIX}"):
         with path.open("rb") as file, contextlib.suppress(BlockingIOError):
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -122,9 +121,9 @@ def remove_leftovers(directory: Path) -> None:
 
 
 class BackupWriter:
-    """Takes in a stream (see `lmdb.stream`), under another name. `finish` makes a backup of it, `abort` leaves nothing.
+    """Receives a backup stream (see `lmdb.backup_stream`) into a temporary file, until `finish` or `abort`.
 
-    NoSpace where there is no room: then nothing is left, either. OSError where the disk fails.
+    Its methods raise NoSpace if the disk is full, after removing the file, and OSError if the disk fails.
     """
 
     def __init__(self, directory: Path, info: StreamInfo) -> None:
@@ -140,15 +139,15 @@ class BackupWriter:
 
     @property
     def nbytes(self) -> int:
-        """Bytes of the stream that are here."""
+        """The number of bytes received."""
         return self._writer.nbytes
 
     def get_buffer(self) -> memoryview:
-        """Memory for the next bytes: put some there, and say how many to `buffer_updated`."""
+        """Return a buffer for the next bytes. Fill part of it, then call `buffer_updated`."""
         return self._writer.get_buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
-        """So many bytes of `get_buffer` are the next ones."""
+        """Append the first `nbytes` of the buffer."""
         self._checksum.update(self._writer.get_buffer()[:nbytes])
         try:
             self._writer.buffer_updated(nbytes)
@@ -157,7 +156,7 @@ class BackupWriter:
             raise
 
     def finish(self, made_at: str, name: Callable[[Backup], Path]) -> tuple[Path, Backup]:
-        """All is here: verify it, and give it the name that is asked for. BadBackup; BackupExists."""
+        """Verify the snapshot, append the trailer and rename the file. Raises BadBackup or BackupExists."""
         info, path = self._info, self._unfinished
         try:
             self._writer.flush()

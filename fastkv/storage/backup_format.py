@@ -22,12 +22,12 @@ TRAILER_BYTES = 4096
 _HEAD = struct.Struct("<8sII")
 _CHECKSUM_BYTES = 8
 _LAG = struct.Struct("<Q")
-"""After the JSON, where older releases write zeros and read nothing: they refuse a field that they do not know."""
+"""Stored after the JSON, where older releases write zeros and read nothing. They would reject an unknown JSON field."""
 _NO_LINKS = (errno.EPERM, errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOSYS, errno.EINVAL)
 """What Linux, macOS and Windows report for a file system without hard links."""
 
 Progress = Callable[[int, int], None]
-"""Told bytes that are done, and bytes in all."""
+"""Called with the bytes done and the total bytes."""
 
 
 def no_progress(done: int, total: int) -> None:
@@ -36,36 +36,36 @@ def no_progress(done: int, total: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Backup:
-    """The description of a backup, which is at the end of its file."""
+    """The description of a backup, stored in its trailer."""
 
     cluster: str
     node: str
-    """Which node it was taken from."""
+    """The node that the backup was taken from."""
     index: int
-    """The last entry of the log that is in it."""
+    """The last log entry included."""
     term: int
-    """That entry's."""
+    """The term of that entry."""
     revision: int
     keys: int
     state_hash: str
-    """Equal to that of every node that had applied as much."""
+    """The same on every node at that index."""
     image_bytes: int
     image_checksum: str
-    """xxh3_64 of all of them."""
+    """The xxh3_64 of the image."""
     kind: str
     made_at: str
-    """UTC, by the clock of whoever asked for it."""
+    """In UTC, by the clock of the client that requested the backup."""
     time_lag_ms: int = 0
-    """How far the cluster's time lagged the wall clock at most; 0 if that is unknown."""
+    """The most that the cluster's time lagged the wall clock; 0 if unknown."""
 
     @property
     def file_bytes(self) -> int:
-        """The length of the whole file."""
+        """The size of the file, including the trailer."""
         return self.image_bytes + TRAILER_BYTES
 
 
 def encode_trailer(backup: Backup) -> bytes:
-    """The page behind the state."""
+    """Encode the trailer that follows the snapshot."""
     fields = asdict(backup)
     lag = _LAG.pack(fields.pop("time_lag_ms"))
     encoded = json.dumps(fields, sort_keys=True).encode()
@@ -75,7 +75,7 @@ def encode_trailer(backup: Backup) -> bytes:
 
 
 def read_backup(path: Path) -> Backup:
-    """What the file says of itself; only its end is read. BadBackup, OSError."""
+    """Read a backup's trailer, without verifying the snapshot. Raises BadBackup or OSError."""
     with path.open("rb") as file:
         nbytes = file.seek(0, os.SEEK_END)
         file.seek(max(0, nbytes - TRAILER_BYTES))
@@ -99,21 +99,21 @@ def read_backup(path: Path) -> Backup:
 
 @dataclass(frozen=True, slots=True)
 class StreamInfo:
-    """What a stream will bring: a copy of the store as of a checkpoint."""
+    """Describes a backup stream: a copy of the store at a checkpoint."""
 
     applied_index: int
     applied_term: int
     nbytes: int
     state_hash: int
-    """Of what is in it: the checksum of its bytes is known only once they are sent."""
+    """The hash of the content. A checksum of the bytes is not known until they are sent."""
     kind: str
-    """How it is laid out."""
+    """The storage format."""
     time_lag_ms: int = 0
     """See `Backup`."""
 
 
 def check_kind(info: StreamInfo) -> None:
-    """Raise BadBackup unless this release knows the layout of the stream."""
+    """Raise BadBackup unless this release supports the stream's storage format."""
     if info.kind != KIND:
         raise BadBackup(f"the node sent a snapshot of unsupported kind {info.kind!r}; this release supports {KIND!r}")
 
@@ -130,14 +130,14 @@ def describe_state(info: StreamInfo, meta: StoreMeta, cluster: str, node: str, c
 
 
 def rename_no_replace(unfinished: Path, final: Path) -> None:
-    """Give a file its name, where no other file has it. BackupExists."""
+    """Give a file its final name; the caller removes the old name. Raises BackupExists if the name is taken."""
     try:
-        os.link(unfinished, final)      # unlike a rename, it takes no other file's place
+        os.link(unfinished, final)      # unlike rename, link never replaces a file
     except FileExistsError:
         raise BackupExists(f"{final} already exists and was not overwritten") from None
     except OSError as error:
         if error.errno not in _NO_LINKS:
             raise
-        if final.exists():              # a file system without links
+        if final.exists():              # the file system has no hard links
             raise BackupExists(f"{final} already exists and was not overwritten") from None
         unfinished.rename(final)

@@ -1,10 +1,10 @@
-"""Large files that are written or read once, past the page cache (O_DIRECT).
+"""I/O for large files that are read or written once, mostly bypassing the page cache (O_DIRECT).
 
-What a backup writes and reads is of no further use in memory. Through the cache it would take the place of what is, and
-getting so much memory costs a busy machine more than the disk does: the nodes beside it wait for both.
+Backup data is not needed again. In the page cache it would evict useful data, and on a busy machine allocating that
+much memory costs more than the disk I/O. Both would delay nodes on the same machine.
 
-A file system that does without O_DIRECT is written through the cache, with a sync behind each piece: what is left in
-the cache goes out with the next sync of anybody, and a node's log would wait for all of it.
+On a file system without O_DIRECT, writes go through the cache with a sync after each chunk. Otherwise the next sync of
+any file would flush all dirty pages, and a node's log would wait for them.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from pathlib import Path
 from fastkv.storage.fsync import sync_file
 
 ALIGNMENT = 4096
-"""Of every read and write, in memory and in the file: at least what any disk has for a sector."""
+"""The alignment of buffers and file offsets; at least the sector size of any disk."""
 CHUNK_BYTES = 1 << 20
-"""What is written or read at a time."""
+"""The size of one read or write."""
 
 
 def open_for_reading(path: Path) -> int:
-    """A descriptor to read from in aligned pieces, past the cache where that can be done. OSError."""
+    """Open a file for aligned reads, with O_DIRECT if it is supported, and return the descriptor."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         _set_direct(fd, True)
@@ -41,10 +41,10 @@ def open_for_reading(path: Path) -> int:
 
 
 def read_into_memory(path: Path) -> memoryview:
-    """All bytes of a file that does not grow. OSError."""
+    """Read a file that is not growing into huge pages, which the kernel allocates faster than small ones."""
     with path.open("rb") as file:
         memory = mmap.mmap(-1, os.fstat(file.fileno()).st_size or 1, flags=mmap.MAP_PRIVATE)
-        with suppress(OSError):     # a kernel may have none
+        with suppress(OSError):     # the kernel may not support huge pages
             memory.madvise(mmap.MADV_HUGEPAGE)
         return memoryview(memory)[: file.readinto(memory)]
 
@@ -55,36 +55,36 @@ def _set_direct(fd: int, on: bool) -> None:
 
 
 class DirectWriter:
-    """Appends to an open, empty file; a thread writes one piece while the next is gathered.
+    """Appends to an open, empty file. A thread writes one chunk while the caller fills the next.
 
-    OSError where the disk is full or fails, from whichever call comes next. Whoever makes it calls `close`.
+    If a write fails, a later call raises the OSError. The caller must call `close`.
     """
 
     def __init__(self, fd: int) -> None:
         self.nbytes = 0
-        """What was given to it."""
+        """The number of bytes appended."""
         self._fd = fd
         self._offset = 0
         self._direct = True
         self._buffered = 0
-        # Memory of its own pages: aligned.
+        # Anonymous maps are page-aligned.
         self._chunk, self._other = (memoryview(mmap.mmap(-1, CHUNK_BYTES)) for _ in range(2))
         self._thread = ThreadPoolExecutor(1, "direct-io")
         self._writing: Future[None] | None = None
 
     def get_buffer(self) -> memoryview:
-        """Memory for the next bytes: put some there, and say how many to `buffer_updated`."""
+        """Return a buffer for the next bytes. Fill part of it, then call `buffer_updated`."""
         return self._chunk[self._buffered :]
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Append that many bytes of `get_buffer`."""
+        """Append the first `nbytes` of the buffer."""
         self.nbytes += nbytes
         self._buffered += nbytes
         if self._buffered == CHUNK_BYTES:
             self._submit_chunk()
 
     def write(self, data: bytes | memoryview) -> None:
-        """Append these bytes."""
+        """Append `data`."""
         left = memoryview(data)
         while left:
             buffer = self.get_buffer()
@@ -93,12 +93,12 @@ class DirectWriter:
             self.buffer_updated(len(part))
 
     def flush(self) -> None:
-        """Write everything into the file, without a sync."""
+        """Write all buffered bytes to the file. Does not guarantee a sync."""
         self._submit_chunk()
         self._wait()
 
     def close(self) -> None:
-        """Stop. Bytes that were not flushed may be missing. Idempotent; the descriptor stays open."""
+        """Stop the thread; unflushed bytes may be lost. Idempotent. The descriptor stays open."""
         self._thread.shutdown(cancel_futures=True)
 
     def _submit_chunk(self) -> None:
@@ -114,7 +114,7 @@ class DirectWriter:
             writing.result()
 
     def _write_chunk(self, chunk: memoryview) -> None:
-        """Write one piece; runs on the thread."""
+        """Write one chunk. Runs on the writer thread."""
         if self._direct:
             self._set_direct(len(chunk) % ALIGNMENT == 0 and self._offset % ALIGNMENT == 0)
         while chunk:

@@ -1,21 +1,21 @@
-"""A node's data directory: one process at a time, one node for ever.
+"""A node's data directory. One process uses it at a time, and it belongs to one node permanently.
 
 ```
-LOCK            held (flock) while a process uses the directory; contains its process id, for people
-identity.json   whose data this is: see `identity`
+LOCK            locked (flock) while a process uses the directory; contains the process ID, for error messages
+identity.json   the owner of the data: see `identity`
 time_lag        how far the cluster's time lags the wall clock, if that is significant: see `time_lag`
 wal/            the write-ahead log
 store/          the state machine's store
 ```
 
-A log under the wrong name is worse than none: a node that votes with another node's log can undo what was acknowledged.
-So the identity is written before anything else, checked at each start, and never guessed for a directory that already
-has something in it. A start believes the names that it finds; whoever gave them may have been killed before it had
-synced them, so they are synced first of all.
+Using the wrong log is worse than having none: a node that votes with another node's log can undo acknowledged writes.
+So the identity is written first, checked at each start, and never guessed for a directory that already has data.
+Startup trusts the directory entries that it finds, so it syncs them first: the process that created them may have been
+killed before its own sync.
 
-`disk` is a random number of this very directory: a node that comes back with another one has lost what it acknowledged
-under the old, and the others do not take it for the same member (see `node.peer_identities`). `joins` and `restored`
-say how it began: by joining a cluster, or from a backup.
+`disk` is a random ID of this directory. A node that returns with a different ID has lost what it acknowledged, and its
+peers do not accept it as the same member (see `node.peer_identities`). `joins` and `restored` record whether the node
+started by joining a cluster or from a restore.
 """
 
 from __future__ import annotations
@@ -35,9 +35,11 @@ from fastkv.storage.lmdb.prepare import check_lmdb_version
 
 LOCK_NAME = "LOCK"
 AWAITS_SNAPSHOT_FILE = "awaits_snapshot"
-"""In the directory of a store: it takes the place of a damaged one, and goes with the log only once a snapshot is here.
+"""A marker in a store directory that replaces a corrupt one: the store does not match the log until a snapshot is
+installed.
 
-It goes with this directory, when the snapshot's takes its place."""
+Installing the snapshot replaces the directory, which removes the marker.
+"""
 
 
 class DataDirectory:
@@ -48,21 +50,21 @@ class DataDirectory:
         self.wal_path = path / "wal"
         self.store_path = path / "store"
         self.disk = 0
-        """The number of this directory; never 0 once it is open."""
+        """The random ID of this directory; never 0 once it is open."""
         self.restored = ""
-        """Which restore it was made by, the same for all nodes of a cluster; empty where by none."""
+        """The fingerprint of the restore that created it, the same on all nodes; empty if it was not restored."""
         self.joins = False
-        """Whether its node was told that it is none of a cluster's founders: see `record_join`."""
+        """Whether the node must join a cluster instead of bootstrapping one; see `record_join`."""
         self._lock_fd = lock_fd
 
     @classmethod
     def open(cls, path: Path, *, cluster: str, node_id: str) -> DataDirectory:
-        """Take the directory, which is made where there is none.
+        """Lock and open the directory, creating it if necessary.
 
-        DirectoryInUse while another process has it, WrongDirectory where it belongs to another node or cluster,
-        NotReadable where a part of it is closed to this user, NewerVersion for one that a newer release has written:
-        nothing is changed then but the process id in LOCK. Other StorageErrors for one that cannot be used. OSError
-        where the disk fails or is full.
+        Raises DirectoryInUse if another process has locked it, WrongDirectory if it belongs to another node or cluster,
+        NotReadable if this user cannot read part of it, and NewerVersion if a newer release wrote it. In these cases
+        only the process ID in LOCK may change. Raises StorageError if it is unusable for another reason, and OSError if
+        the disk fails or is full.
         """
         check_lmdb_version()
         _mkdir_durably(path)
@@ -82,13 +84,13 @@ class DataDirectory:
 
     @property
     def awaits_snapshot(self) -> bool:
-        """Whether a repair has set the store aside, and none has taken its place yet."""
+        """Whether a repair has quarantined the store, and no snapshot has replaced it yet."""
         return (self.store_path / AWAITS_SNAPSHOT_FILE).exists()
 
     def close(self) -> None:
         """Release the directory. Idempotent."""
         if self._lock_fd >= 0:
-            os.close(self._lock_fd)     # and with it goes the lock
+            os.close(self._lock_fd)     # releases the lock
             self._lock_fd = -1
 
     def __enter__(self) -> Self:
@@ -100,7 +102,7 @@ class DataDirectory:
         self.close()
 
     def _remove_leftovers(self) -> None:
-        """Remove what a crash left half written, and make durable the names that it left unsynced."""
+        """Remove the temporary files that a crash left, and sync the directory entries."""
         for path in self.path.glob("*.tmp"):
             path.unlink()
         sync_directory(self.path)
@@ -121,7 +123,7 @@ class DataDirectory:
                 raise WrongDirectory(
                     f"{self.path} belongs to {what} {stored[name]!r}, not to {what} {expected[name]!r}"
                 )
-        if "disk" not in stored:        # made by a version that did not draw one
+        if "disk" not in stored:        # created by a release without disk IDs
             stored["disk"] = new_disk_id
             write_identity(path, stored)
         disk = stored["disk"]
@@ -132,20 +134,20 @@ class DataDirectory:
         self.restored = str(stored.get("restored", ""))
 
     def record_restore(self, restored: str) -> None:
-        """Remember which restore has made this directory."""
+        """Record the fingerprint of the restore that created this directory."""
         path = self.path / IDENTITY_FILE
         write_identity(path, {**read_identity(path), "restored": restored})
         self.restored = restored
 
     def record_join(self) -> None:
-        """Remember that this directory's node founds no cluster: others have told it that it is no founder."""
+        """Record that this node must join an existing cluster, and never bootstrap one."""
         path = self.path / IDENTITY_FILE
         write_identity(path, {**read_identity(path), "joins": True})
         self.joins = True
 
 
 def _mkdir_durably(path: Path) -> None:
-    """Make a directory, durably, and those above it."""
+    """Create a directory and its parents durably."""
     if path.is_dir():
         return
     _mkdir_durably(path.parent)
@@ -154,7 +156,7 @@ def _mkdir_durably(path: Path) -> None:
 
 
 def _sync_parents(path: Path) -> None:
-    """Make the directory's own name durable, and those of the directories above it that a node can have made."""
+    """Sync the directory's own entry, and those of all parents that a node could have created."""
     path = path.resolve()
     device = path.stat().st_dev
     for parent in path.parents:
@@ -172,10 +174,10 @@ def _lock(path: Path) -> int:
         os.close(fd)
         raise DirectoryInUse(f"{path.parent} is in use by process {holder or 'unknown'}") from None
     try:
-        os.pwrite(fd, b"%-31d\n" % os.getpid(), 0)      # over what is there: a full disk has room for that
+        os.pwrite(fd, b"%-31d\n" % os.getpid(), 0)      # overwriting in place works on a full disk
     except OSError as error:
         if error.errno not in NO_SPACE:
             os.close(fd)
             raise
-        # It is for people only.
+        # The process ID is informational only.
     return fd

@@ -1,7 +1,7 @@
-"""Whether this process may read a data directory, which it checks before it judges the content.
+"""Checks that this process can read a data directory, before its content is examined.
 
-To whoever may not read a file it looks like one that is damaged, and a directory that may not be listed looks empty: a
-repair would set good data aside, and a start would begin a new log beside the old one.
+An unreadable file looks corrupt, and an unlistable directory looks empty. A repair would then quarantine good data, and
+a start would create a new log next to the old one.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from fastkv.errors import NotReadable
 
 DIRECTORIES = ("", "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
 DISK_ERRORS = frozenset({errno.EIO, errno.EUCLEAN, errno.EBADMSG})
-"""What a file that is damaged answers: whoever reads it says what that means."""
+"""Errors that indicate corruption. The code that reads the file reports them."""
 
 
 def check_readable(path: Path) -> None:
-    """NotReadable where any file of a data directory cannot be opened, and its disk is not to blame."""
+    """Raise NotReadable if a file in the data directory cannot be opened, for a reason other than a disk error."""
     for name in DIRECTORIES:
         directory = path / name
         try:
@@ -45,7 +45,7 @@ def _raise_unless_disk_error(path: Path, error: OSError) -> None:
 
 
 def owner_hint(path: Path) -> str:
-    """A sentence for an error: which user may read the file."""
+    """Return a hint for an error message that names the user who owns `path`."""
     try:
         owner = path.stat().st_uid
         return f"It is owned by user {pwd.getpwuid(owner).pw_name}; run fastkv as that user"
@@ -54,7 +54,7 @@ def owner_hint(path: Path) -> str:
 
 
 def chown_to_owner(path: Path, *created: Path) -> None:
-    """Give files that root has made in a data directory to its owner, who runs the node."""
+    """If running as root, give the `created` files to the owner of the data directory, who runs the node."""
     if os.geteuid() == 0:
         owner = path.stat()
         for file in created:

@@ -1,16 +1,16 @@
-"""Refuses data of a newer release, before a start, `check`, `repair` or `inspect` does anything with it.
+"""Rejects data from a newer release before `serve`, `check`, `repair` or `inspect` uses it.
 
-Each file says the version of its format in a place that no version moves, under a checksum, so that what is newer is
-told from what is damaged. All of them are looked at first: a start that went on file by file would have changed the
-first by the time it refuses the second. Whether the files are whole is asked later, by those that read them.
+Each file stores its format version at a fixed location under a checksum, so a newer file can be distinguished from a
+corrupt one. All files are checked up front; otherwise startup could modify one file before rejecting the next.
+Integrity is verified later, by the code that reads each file.
 
-| file | its version | newer where |
+| File | Version | Counts as newer if |
 |---|---|---|
-| identity.json | `format` | its checksum is right |
-| wal/*.wal | in the segment's header | the header's checksum is right |
-| wal/sealed | the last digit of its magic | its checksum is right |
-| store/data.mdb, and copies of it | LMDB's own, in the meta pages | both pages say so |
-| the same | `format` of fastkv's meta record | its checksum is right |
+| identity.json | `format` | its checksum is valid |
+| wal/*.wal | in the segment header | the header's checksum is valid |
+| wal/sealed | the last digit of its magic | its checksum is valid |
+| store/data.mdb and snapshots | LMDB's own, in the meta pages | both pages agree |
+| store/data.mdb and snapshots | `format` in fastkv's meta record | its checksum is valid |
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ from fastkv.version import __version__
 
 
 def check_format_versions(path: Path) -> None:
-    """Raise NewerVersion if a newer release wrote a file of a data directory. Changes nothing.
+    """Raise NewerVersion if a newer release wrote any file in the data directory. Changes nothing.
 
-    A file that cannot be read is passed over here: whoever needs it says what that means.
+    Unreadable files are skipped; the code that needs them reports the error.
     """
     for file, what, newer, known in _files(path):
         found = 0

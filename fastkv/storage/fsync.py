@@ -1,9 +1,9 @@
-"""Makes files and names durable.
+"""Makes files and directory entries durable.
 
-A sync that fails is final, whatever its reason. The kernel may take the pages for clean that never reached the disk, so
-that a second sync succeeds and proves nothing. So `SyncFailed` is never taken for a full disk, never tried again, and
-ends the process; the next start looks at what is on the disk. A *write* that finds no room is another matter: nothing
-was promised, and there may be room later.
+A failed sync is fatal, whatever its cause. The kernel may mark pages clean that never reached the disk, so a second
+sync succeeds and proves nothing. `SyncFailed` is therefore never treated as a full disk and never retried. It ends the
+process, and the next start recovers from what is on disk. A *write* that fails for lack of space is different: nothing
+was acknowledged, and space may become available.
 """
 
 from __future__ import annotations
@@ -13,15 +13,15 @@ import os
 from pathlib import Path
 
 NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG})
-"""The disk, the quota or the file-size limit is the matter: a condition that passes."""
+"""A full disk, an exceeded quota or the file size limit: conditions that can clear."""
 
 
 class SyncFailed(OSError):
-    """Written data may not be on the disk: the process has to end."""
+    """Written data may not be on disk. The process must exit."""
 
 
 def sync_file(fd: int, *, data_only: bool = False) -> None:
-    """fsync, or fdatasync. SyncFailed."""
+    """Call fsync, or fdatasync if `data_only`. Raises SyncFailed."""
     try:
         os.fdatasync(fd) if data_only else os.fsync(fd)
     except OSError as error:
@@ -29,7 +29,7 @@ def sync_file(fd: int, *, data_only: bool = False) -> None:
 
 
 def sync_directory(directory: Path) -> None:
-    """Make names that were created, renamed or removed in the directory durable. SyncFailed."""
+    """Make the creations, renames and removals in a directory durable. Raises SyncFailed."""
     fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         sync_file(fd)
@@ -38,7 +38,7 @@ def sync_directory(directory: Path) -> None:
 
 
 def write_durably(path: Path, content: bytes) -> None:
-    """Write a small file so that after a crash it is there whole, or not at all. OSError, SyncFailed."""
+    """Write a small file atomically and durably. Raises OSError or SyncFailed."""
     unfinished = path.with_suffix(".tmp")
     with unfinished.open("wb") as file:
         file.write(content)
@@ -49,5 +49,5 @@ def write_durably(path: Path, content: bytes) -> None:
 
 
 def is_disk_full(error: BaseException) -> bool:
-    """Whether an error of the system means a full disk, and not a failed sync."""
+    """Return whether an error means that the disk is full. A failed sync never does."""
     return isinstance(error, OSError) and not isinstance(error, SyncFailed) and error.errno in NO_SPACE

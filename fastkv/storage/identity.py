@@ -1,7 +1,7 @@
-"""The owner of a data directory: its cluster, its node and its number, in `identity.json`.
+"""`identity.json`: the cluster, node ID and disk ID of a data directory.
 
-`{"format", "cluster", "node_id", "disk", "joins", "restored", "checksum"}`; the checksum is of all the rest. Every
-later format keeps `format` and `checksum` as they are, so that one that is newer is told from one that is damaged.
+Its fields are `format`, `cluster`, `node_id`, `disk`, `joins`, `restored` and `checksum`, which covers the others.
+Later formats must keep `format` and `checksum` unchanged, so that a newer file can be distinguished from a corrupt one.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ from fastkv.errors import StorageError
 from fastkv.storage.fsync import write_durably
 
 FORMAT = 1
-"""Of the directory as a whole; its parts have versions of their own."""
+"""The format of the directory as a whole. The log and the store have their own versions."""
 IDENTITY_FILE = "identity.json"
 MAX_IDENTITY_BYTES = 64 * 1024
 
 
 def generate_disk_id() -> int:
-    """A number for a new data directory."""
+    """Return a random, nonzero ID for a new data directory."""
     return secrets.randbits(63) | 1
 
 
 def read_identity(path: Path) -> dict[str, object]:
-    """Read the identity of a directory. StorageError if it is damaged."""
+    """Read an identity file. Raises StorageError if it is corrupt."""
     with path.open("rb") as file:
         raw = file.read(MAX_IDENTITY_BYTES)
     try:
@@ -36,7 +36,7 @@ def read_identity(path: Path) -> dict[str, object]:
         raise StorageError(f"{path} cannot be read: {error}{_REPAIR_HINT}") from error
     if not isinstance(identity, dict) or not identity.keys() >= {"format", "cluster", "node_id"}:
         raise StorageError(f"{path} does not identify a node and cluster{_REPAIR_HINT}")
-    checksum = identity.pop("checksum", None)      # one of an older version has none
+    checksum = identity.pop("checksum", None)      # older releases wrote no checksum
     is_intact = checksum in (None, _checksum(identity)) and identity.keys() <= _KEYS
     if identity["format"] != FORMAT or not is_intact:
         raise StorageError(f"{path} is corrupt: invalid checksum, format or fields{_REPAIR_HINT}")
@@ -44,7 +44,7 @@ def read_identity(path: Path) -> dict[str, object]:
 
 
 def newer_format(path: Path) -> int:
-    """The format of a directory that a newer release has written; 0 of any other, also where that cannot be read."""
+    """Return the format of an identity file from a newer release; 0 for any other file, including a corrupt one."""
     try:
         with path.open("rb") as file:
             identity = json.loads(file.read(MAX_IDENTITY_BYTES))
@@ -59,7 +59,7 @@ _REPAIR_HINT = ". Run `fastkv check` on the data directory for details, and `fas
 
 
 def write_identity(path: Path, identity: dict[str, object]) -> None:
-    """Say durably whose directory it is."""
+    """Write an identity file durably."""
     write_durably(path, json.dumps({**identity, "checksum": _checksum(identity)}).encode() + b"\n")
 
 

@@ -1,4 +1,4 @@
-"""What a node needs of the store of its log. What the state machine needs of its own store stands in `kv.store`."""
+"""The interface of the log store. The interface of the state machine's store is in `kv.store`."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from fastkv.raft_log_types import HardState, Segment
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """What a log store found when it was opened. All of it is durable."""
+    """The state that a log store recovered when it was opened. All of it is durable."""
 
     hard_state: HardState
     base_index: int
-    """Entries up to here have been cut; `base_term` is that entry's term."""
+    """Entries up to this index have been compacted; `base_term` is that entry's term."""
     base_term: int
     segments: list[Segment]
-    """The newest entries, consecutive; older ones are read with `read`."""
+    """The newest entries, without gaps. Use `LogStore.read` for older ones."""
     first_index: int
     last_index: int
     configurations: list[tuple[int, bytes]] = field(default_factory=list)
@@ -26,62 +26,63 @@ class Recovered:
 
 
 class LogStore(Protocol):
-    """Term, vote and entries on a disk, written in order and made durable in the background."""
+    """Stores the term, vote and entries. Writes are ordered, and become durable in the background."""
 
     recovered: Recovered
 
     @property
     def durable_ticket(self) -> int:
-        """Everything appended under this ticket and before is on the disk."""
+        """All appends up to and including this ticket are durable."""
 
     def notify_at(self, ticket: int) -> bool:
-        """Signal, once, that this ticket is durable. False where it is already: then no signal comes of it.
+        """Request one signal when `ticket` is durable. Return False, without a signal, if it already is.
 
-        Of several tickets that are asked for, the lowest counts. A failure is signalled in any case.
+        If several tickets are requested, the lowest one applies. A failure is always signalled.
         """
 
     @property
     def first_index(self) -> int:
-        """The oldest entry that has not been cut."""
+        """The oldest entry that has not been compacted."""
 
     @property
     def bytes_on_disk(self) -> int:
-        """What the log takes."""
+        """The size of the log on disk."""
 
     def append(self, hard_state: HardState | None, segments: Sequence[Segment]) -> int:
-        """Write hard state and entries, in this order; returns at once, with the ticket to wait for.
+        """Queue the hard state and then the entries, and return the ticket to wait for. Does not block.
 
-        A segment that begins at or before the log's end replaces that end, in the same durable step.
+        A segment that starts at or before the last entry replaces the log's suffix atomically.
         """
 
     def has_space(self, nbytes: int) -> bool:
-        """Whether entries of so many bytes can be written: False while the disk is full."""
+        """Return whether `nbytes` of entries can be written; False while the disk is full."""
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
-        """Entries from `first` on, at most up to `last` and about `max_bytes`, at least one."""
+        """Return entries from `first` up to `last`, limited to about `max_bytes`, but at least one."""
 
     def term_at(self, index: int) -> int:
-        """The term of an entry that has not been cut."""
+        """Return the term of an entry that has not been compacted."""
 
     def compact(self, index: int) -> None:
-        """Nobody needs the entries up to `index` any more: whole files of them may go."""
+        """Allow the entries up to `index` to be deleted. Only whole files are removed."""
 
     def shrink(self) -> None:
-        """Give up space that is kept to be used again: somebody else needs it."""
+        """Free the disk space that is kept for reuse."""
 
     def restart(self, index: int, term: int) -> int:
-        """A snapshot that ends with entry `index` of `term` takes the place of the log; the ticket to wait for.
+        """Replace the log with a snapshot that ends at entry `index` of `term`, and return the ticket to wait for.
 
-        Nothing is dropped where the log has that entry. Otherwise every entry goes, and the next one is `index` + 1;
-        the hard state stays, but for a term that is earlier than the snapshot's. Until that is durable, a crash leaves
-        the old log. `has_space` has to be asked before.
+        Nothing is dropped if the log contains that entry. Otherwise all entries are dropped, and the next one is
+        `index` + 1. The hard state is kept unless its term is older than the snapshot's. A crash before the ticket is
+        durable leaves the old log. Call `has_space` first.
         """
 
     def retention_index(self, nbytes: int) -> int:
-        """The largest index with `nbytes` of log behind it on the disk, roughly; that of the base for a shorter log."""
+        """Return the largest index that is followed by about `nbytes` of log, or the base index if the log is shorter.
+        """
 
     def poll(self, ticks: int = 1) -> None:
-        """Called on each tick: look again at a disk that was full, tidy up behind."""
+        """Run periodic maintenance after `ticks` ticks, such as retrying on a disk that was full."""
 
     def close(self) -> None:
-        """Make everything durable, and let go of the files."""
+        """Make everything durable, and close the files."""

@@ -1,8 +1,8 @@
 """Writes a backup file without the extension modules, on any platform.
 
-The file is identical to the one that `backup_file.BackupWriter` writes, but is checked less: its length, and that its
-meta record is intact and is the announced one. Recomputing the state hash from the records needs the server's code.
-The node does that before it sends the backup, and `fastkv snapshot status` and `restore` do it again.
+The file is identical to the one that `backup_file.BackupWriter` writes, but is verified less: only its length, and that
+its meta record is intact and matches the announcement. Recomputing the state hash from the records needs the server's
+code. The node does that before it sends the backup, and `fastkv snapshot status` and `restore` do it again.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _OVERFLOW_FLAG = 0x01
 
 
 class PortableBackupWriter:
-    """Has the interface and the errors of `BackupWriter`."""
+    """A portable `BackupWriter`, with the same interface and errors."""
 
     def __init__(self, directory: Path, info: StreamInfo) -> None:
         check_kind(info)
@@ -60,11 +60,11 @@ class PortableBackupWriter:
         self._file = open(descriptor, "r+b", buffering=0)  # noqa: SIM115 -- closed by `abort`
 
     def get_buffer(self) -> memoryview:
-        """Return memory for the next bytes."""
+        """Return a buffer for the next bytes."""
         return self._chunk
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Append the first `nbytes` of that memory."""
+        """Append the first `nbytes` of the buffer."""
         self._checksum.update(self._chunk[:nbytes])
         self.nbytes += nbytes
         try:
@@ -74,7 +74,7 @@ class PortableBackupWriter:
             raise
 
     def finish(self, made_at: str, name: Callable[[Backup], Path]) -> tuple[Path, Backup]:
-        """Check the received state, append the trailer and name the file. Raises BadBackup and BackupExists."""
+        """Check the snapshot, append the trailer and rename the file. Raises BadBackup or BackupExists."""
         try:
             if self.nbytes != self._info.nbytes:
                 raise BadBackup(f"backup size mismatch: received {self.nbytes} bytes, expected {self._info.nbytes}")

@@ -1,4 +1,4 @@
-"""Records what a restore created a data directory from, in `restored_from.json`.
+"""Records the source of a restored data directory in `restored_from.json`.
 
 A restored cluster has new members and skips log indexes, so its state does not show how much of the old cluster's log
 it contains. A node needs to know that before it replaces the old cluster's tables in PostgreSQL.
@@ -17,14 +17,14 @@ ORIGIN_FILE = "restored_from.json"
 
 
 def member_disks(meta: StoreMeta) -> set[int]:
-    """Return the numbers of the members' data directories, as far as the state has them."""
+    """Return the known disk IDs of the members in `meta`."""
     members = json.loads(meta.membership)["members"] if meta.membership else []
     return {member["disk"] for member in members} - {0}
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreOrigin:
-    """The last entry of the old cluster's log that was restored, and that cluster's data directories."""
+    """The last restored entry of the old cluster's log, and that cluster's disk IDs."""
 
     index: int
     term: int

@@ -56,7 +56,7 @@ class LagFile:
         self._writer: threading.Thread | None = None
 
     def save(self, lag_ms: int) -> None:
-        """Start to make a new value durable."""
+        """Write a new value durably, in the background."""
         with self._lock:
             self.lag_ms = lag_ms
             if self._writer is None and not self._closed.is_set():

@@ -1,8 +1,8 @@
-"""Writes files without holding up the log's syncs: in small pieces, with rests as long as the log has waited.
+"""Throttled write-back, which keeps large writes from delaying the log's syncs.
 
-A sync of a file waits for all that the disk was given before it, whoever gave it. Where a hundred megabytes go out in
-one go, an append of the log that comes behind them waits for a tenth of a second and more; behind a megabyte, for some
-milliseconds. docs/adr/0004-checkpoints-on-lmdb.md has what was measured.
+A sync waits for all I/O that was submitted to the disk before it, for any file. A log append that is queued after 100
+MB waits for 100 ms or more; after 1 MB, for a few milliseconds. So files are flushed in small chunks, with pauses as
+long as the log has waited. docs/adr/0004-checkpoints-on-lmdb.md has the measurements.
 """
 
 from __future__ import annotations
@@ -18,46 +18,47 @@ from typing import Protocol
 from fastkv.storage.fsync import SyncFailed
 
 CHUNK_BYTES = 1 << 20
-"""What is given to the disk at a time."""
+"""How much is submitted to the disk at a time."""
 CLEAN_S = 0.0003
-"""A piece that took no longer had nothing to write."""
+"""A chunk that is flushed within this time had no dirty pages."""
 MAX_PAUSE_S = 0.05
 
 WAIT_BEFORE, WRITE, WAIT_AFTER = 1, 2, 4
 """Flags of sync_file_range(2)."""
 
 IOPRIO_SET = {"x86_64": 251, "aarch64": 30}.get(platform.machine())
-"""The number of ioprio_set(2), for which the C library has no function."""
+"""The system call number of ioprio_set(2), which has no libc wrapper."""
 THIS_THREAD = (1, 0)
 LOWEST_PRIORITY = 2 << 13 | 7
-"""The last of eight best-effort levels. *Idle* would be too low: the file system's journal, and the log with it, may
-have to wait for such a write."""
+"""The lowest of the eight best-effort levels. The idle class would be too low: the file system journal, and therefore
+the log, may have to wait for such a write.
+"""
 
 _libc = ctypes.CDLL(None, use_errno=True)
 _libc.sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
 
 
 class SyncStats(Protocol):
-    """The log's figures of its syncs, for any thread."""
+    """The log's sync statistics. Safe to read from any thread."""
 
     @property
     def fsync_seconds(self) -> tuple[list[int], float]:
-        """How long they took: second, all in all."""
+        """A histogram of sync durations: the bucket counts, and the total in seconds."""
 
     def stalled_ns(self) -> int:
-        """How long the one under way has taken so far."""
+        """Return how long the current sync has taken so far."""
 
 
 class Throttle:
-    """How long to rest after a piece: as long as the log has waited for its disk meanwhile. So it gets half of it."""
+    """Pauses a background writer for as long as the log has waited for the disk, so the log gets half the disk time."""
 
     def __init__(self, log: Callable[[], SyncStats] | None = None) -> None:
-        """Without a log, nobody needs a rest."""
+        """Throttle by the statistics that `log()` returns. Without a log, never pause."""
         self._log = log
         self._before_s = 0.0
 
     def pause_s(self) -> float:
-        """Seconds to rest now; it counts from the last call."""
+        """Return how many seconds to pause: the log's time in syncs since the last call, up to a limit."""
         if self._log is None:
             return 0.0
         log = self._log()
@@ -67,28 +68,28 @@ class Throttle:
 
 
 def lower_io_priority() -> None:
-    """Have what this thread writes come after what others do, where the disk's scheduler (BFQ) tells them apart."""
+    """Lower this thread's I/O priority. Only some I/O schedulers, such as BFQ, honour it."""
     if IOPRIO_SET is not None:
-        _libc.syscall(IOPRIO_SET, *THIS_THREAD, LOWEST_PRIORITY)       # a wish: it may be refused
+        _libc.syscall(IOPRIO_SET, *THIS_THREAD, LOWEST_PRIORITY)       # best effort: a failure is ignored
 
 
 def start_write_back(fd: int) -> None:
-    """Have the disk begin with what a later sync of the file will wait for. That sync is told if it fails."""
+    """Start flushing a file's dirty pages without waiting. The next sync of the file reports any failure."""
     _libc.sync_file_range(fd, 0, 0, WRITE)
 
 
 def write_back(fd: int, throttle: Throttle, urgent: Callable[[], bool] = lambda: False) -> None:
-    """Have all of a file written to the disk, piece by piece; without rests while it is `urgent`. SyncFailed.
+    """Flush a file chunk by chunk, with pauses unless `urgent()`. Raises SyncFailed.
 
-    That makes nothing durable, but leaves next to nothing to a sync that follows.
+    This does not make the file durable, but leaves almost no work for the next sync.
     """
     for offset in range(0, os.fstat(fd).st_size, CHUNK_BYTES):
         began = time.monotonic()
         if _libc.sync_file_range(fd, offset, CHUNK_BYTES, WAIT_BEFORE | WRITE | WAIT_AFTER):
             number = ctypes.get_errno()
             if number == errno.ENOSYS:
-                return          # some sandboxes have no such call
-            # The kernel tells a failure once: the sync that follows would not hear of it.
+                return          # some sandboxes lack this system call
+            # The kernel reports a failure only once, so the next sync would not see it.
             raise SyncFailed(number, f"sync_file_range failed: {os.strerror(number)}")
         if time.monotonic() - began > CLEAN_S and not urgent() and (pause_s := throttle.pause_s()):
             time.sleep(pause_s)

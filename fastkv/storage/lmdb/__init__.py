@@ -1,1 +1,1 @@
-"""The state machine's store in an LMDB file. `store.LmdbStore` is the whole of it."""
+"""The state machine's store in an LMDB file. The entry point is `store.LmdbStore`."""

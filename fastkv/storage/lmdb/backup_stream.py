@@ -1,13 +1,13 @@
-"""A copy of the store that goes straight to whoever asked for it, without a file: LMDB's compacted copy, to a socket.
+"""Streams LMDB's compacting copy of the store directly to a client's socket, without a temporary file.
 
-One read transaction, on a thread: the store is verified as of that transaction, which also says how long a copy will
-be. Then LMDB writes the copy to the socket by itself: no byte of it passes through the interpreter. Its checksum is not
-known beforehand: it goes by the hash of its state, and whoever takes it in verifies that.
+A thread opens one read transaction and verifies the store at that transaction, which also gives the size of the copy.
+LMDB then writes the copy to the socket; no byte passes through the interpreter. The checksum is not known in advance,
+so the state hash identifies the copy, and the receiver verifies it.
 
-A file would be kinder to the store: a transaction that is open keeps the pages that it sees, and the map may not grow
-under it. But a backup of a running node is to cost its writers little, and a second copy on the same disk, synced, read
-and verified, costs more than all the rest. So whoever takes a stream has to keep up: `StreamRegistry.abort_all` ends them all, where
-the store needs its room.
+A temporary file would be easier on the store, because an open transaction pins its pages and keeps the map from
+growing. But a backup must have little effect on a running node's writes, and writing, syncing, reading and verifying a
+second copy on the same disk costs more than everything else. So the client has to keep up: `StreamRegistry.abort_all`
+aborts all streams if the store needs the space.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from fastkv.storage.lmdb.format import DATA_FILE, KIND
 from fastkv.storage.lmdb.verify import NO_LIMIT, verify
 
 IDLE_TIMEOUT_S = 60.0
-"""A stream that nobody takes within so long is given up."""
+"""A stream is aborted if the client does not start the download within this time."""
 
 TOO_SLOW = "the store needs the space that the backup pins; retry with a faster disk or network"
 CLOSING = "the store is closed"
@@ -37,11 +37,11 @@ StreamDone = Callable[["LmdbStream | None", BaseException | None], None]
 
 
 class StreamAborted(StorageError):
-    """A stream was ended before its last byte: by the store, which needs its room, or because nobody took it."""
+    """A stream ended early, because the store needs the space or the client did not start the download."""
 
 
 class LmdbStream:
-    """One copy on its way. Lives on the loop, where `post_to_loop` brings calls; its thread has `_run_worker`."""
+    """One backup stream. Use it on the event loop; its worker thread reports back through `post_to_loop`."""
 
     def __init__(
         self,
@@ -50,9 +50,9 @@ class LmdbStream:
         ready: Callable[[LmdbStream, BaseException | None], None],
     ) -> None:
         self.info: StreamInfo
-        """What there will be, once it is ready."""
+        """Describes the copy. Set once the stream is ready."""
         self.on_end: Callable[[BaseException | None], None] = lambda error: None
-        """Called once after it was ready: with None when all was sent, or StreamAborted, lmdb.Error or OSError."""
+        """Called once when a ready stream ends: with None on success, or StreamAborted, lmdb.Error or OSError."""
         self._environment = environment
         self._post_to_loop = post_to_loop
         self._ready = ready
@@ -62,32 +62,32 @@ class LmdbStream:
         self._thread = threading.Thread(target=self._run_worker, name="stream", daemon=True)
 
     def start(self) -> None:
-        """Begin its work."""
+        """Start the worker thread."""
         self._thread.start()
 
-    # -- on the loop -------------------------------------------------------------------------------------------------
+    # -- event loop ----------------------------------------------------------------------------------------------------
 
     def send(self, receiver: socket.socket) -> None:
-        """Send it all to a socket that blocks, which is closed behind the last byte. Once, after it is ready."""
+        """Send the copy to a blocking socket, and then close the socket. Call once, after the stream is ready."""
         assert self._receiver is None, "a stream is sent once"
         self._receiver = receiver
         self._receivers.put(receiver)
 
     def close(self, reason: str) -> None:
-        """Let go of it; its thread ends soon. Idempotent: the first reason is the one that is told."""
+        """Abort the stream; its thread exits soon. Idempotent: the first reason is the one reported."""
         self._abort_reason = self._abort_reason or reason
         self._receivers.put(None)
         if self._receiver is not None:
-            with contextlib.suppress(OSError):          # whoever takes it is gone already
+            with contextlib.suppress(OSError):          # the client may have disconnected
                 self._receiver.shutdown(socket.SHUT_RDWR)
 
     @property
     def is_reading(self) -> bool:
-        """Whether its thread may still look at the store."""
+        """Whether the worker thread may still read the store."""
         return self._thread.is_alive()
 
     def join(self) -> None:
-        """Wait until it does not. After `close`."""
+        """Wait for the worker thread to exit. Call after `close`."""
         self._thread.join()
 
     def _sent(self, error: BaseException | None) -> None:
@@ -95,18 +95,18 @@ class LmdbStream:
             self._receiver.close()
         self.on_end(error)
 
-    # -- on the thread -----------------------------------------------------------------------------------------------
+    # -- worker thread -------------------------------------------------------------------------------------------------
 
     def _run_worker(self) -> None:
         failure: BaseException | None = None
         announced = False
         try:
-            with self._environment.begin() as transaction:      # its pages stay what they are while it is open
+            with self._environment.begin() as transaction:      # pins the pages while it is open
                 self.info = self._verify(transaction)
                 announced = True
                 self._post_to_loop(self._ready, self, None)
                 self._copy(transaction)
-        except Exception as error:              # whatever it is, the loop has to hear of it
+        except Exception as error:              # every error must reach the event loop
             failure = StreamAborted(self._abort_reason) if self._abort_reason else error
         if announced:
             self._post_to_loop(self._sent, failure)
@@ -131,14 +131,14 @@ class LmdbStream:
 
 
 class StreamRegistry:
-    """Those of one store. Lives on the loop; `post_to_loop` brings calls there, as for the store."""
+    """The backup streams of one store. Use it on the event loop."""
 
     def __init__(self, post_to_loop: Callable[..., object]) -> None:
         self._post_to_loop = post_to_loop
         self._streams: list[LmdbStream] = []
 
     def begin(self, environment: lmdb.Environment, done: StreamDone) -> None:
-        """Begin a stream of the newest checkpoint. `done` is called on the loop, with it or with what went wrong."""
+        """Start a stream of the newest checkpoint. `done` is called on the event loop with the stream or an error."""
         self._streams = [stream for stream in self._streams if stream.is_reading]
 
         def ready(stream: LmdbStream, error: BaseException | None) -> None:
@@ -150,16 +150,16 @@ class StreamRegistry:
 
     @property
     def reading(self) -> bool:
-        """Whether any of them may still look at the store."""
+        """Whether any stream may still read the store."""
         return any(stream.is_reading for stream in self._streams)
 
     def abort_all(self, reason: str) -> None:
-        """Close them all. Their threads end soon: see `reading`."""
+        """Abort all streams. Their threads exit soon; see `reading`."""
         for stream in self._streams:
             stream.close(reason)
 
     def join(self) -> None:
-        """Close them all, and wait."""
+        """Abort all streams, and wait for their threads."""
         self.abort_all(CLOSING)
         for stream in self._streams:
             stream.join()

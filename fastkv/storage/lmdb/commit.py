@@ -1,19 +1,19 @@
-"""Commits of the store that do not hold up the log, and what a start does with an interrupted one.
+"""Store commits that do not delay the log, and rollback of an interrupted commit at startup.
 
-LMDB by itself writes all pages of a commit in one go, syncs them, and then writes the meta page that makes them count.
-The log's syncs would wait for the whole of it. So LMDB is told not to sync (`sync=False`), and its pages are brought to
-the disk in pieces (`write_back`). But then the kernel may write the meta page first, and a power loss may leave a state
-whose pages are not there. So that state does not count until it is *settled*:
+LMDB normally writes all pages of a commit together, syncs them, and then writes the meta page that activates them. The
+log's syncs would wait for all of that. So LMDB runs with `sync=False`, and `write_back` flushes its pages in chunks.
+But then the kernel may write the meta page first, and a power loss may leave a meta page whose data pages are missing.
+So a commit counts only once it is *confirmed*:
 
-1. The meta page that LMDB is about to write gets a note, durably: the number of the transaction, and what the page has
-   said so far.
-2. LMDB commits; note and new meta are in one sector, which reaches the disk whole or not at all.
-3. All pages are written back in pieces, and synced.
-4. The note is removed, durably. Only now is the commit reported.
+1. An undo record is written durably into the meta page that LMDB will overwrite. It has the transaction ID and the
+   page's previous meta.
+2. LMDB commits. The undo record and the new meta share one sector, which is written atomically.
+3. All pages are flushed in chunks, and synced.
+4. The undo record is erased durably. Only then is the commit reported.
 
-A start that finds a note with the number of the page's own transaction gives the page back what it has said before.
-That leaves the file as a crash just before LMDB's own writing of the meta page does, and what LMDB promises for that
-holds: no transaction writes over a page of the state before it. The log still has what the commit had.
+If startup finds an undo record with the page's own transaction ID, it restores the previous meta. The file is then as
+if the process had crashed just before LMDB wrote the meta page, so LMDB's guarantee applies: a transaction never
+overwrites a page of the previous state. The log still has the entries of the lost commit.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
 from fastkv.storage.write_back import Throttle, write_back
 
 META_OFFSET = 16
-"""Where the meta begins in its page, behind the page's header."""
+"""The offset of the meta in its page, after the page header."""
 META_BYTES = 136
 UNDO_OFFSET = 256
-"""Behind what LMDB uses of the page, and in the same sector."""
+"""After the part of the page that LMDB uses, and in the same sector."""
 SECTOR_BYTES = 512
 META_PAGES = 2
 
@@ -48,9 +48,10 @@ assert UNDO_OFFSET + _UNDO.size <= SECTOR_BYTES
 
 
 def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, urgent: Callable[[], bool]) -> None:
-    """Commit durably a write transaction of an environment that does not sync; `fd` is its data file.
+    """Durably commit a write transaction of an environment with `sync=False`. `fd` is its data file.
 
-    lmdb.Error, OSError: nothing has changed. SyncFailed: it may have; the process has to end.
+    After lmdb.Error or OSError, nothing has changed. After SyncFailed, the outcome is unknown and the process must
+    exit.
     """
     number = transaction.id()
     offset = number % META_PAGES * read_page_bytes(fd)
@@ -60,7 +61,7 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, ur
     try:
         sync_file(fd, data_only=True)
     except SyncFailed as failure:
-        if failure.errno in NO_SPACE:       # the next try writes and syncs all of it anew
+        if failure.errno in NO_SPACE:       # a retry rewrites and syncs the whole undo record
             raise OSError(failure.errno, failure.strerror) from failure
         raise
     transaction.commit()
@@ -71,7 +72,7 @@ def commit(transaction: lmdb.Transaction[bytes], fd: int, throttle: Throttle, ur
 
 
 def confirmed_sector(sector: bytes) -> bytes:
-    """The first sector of a meta page, as it was before a commit that is not settled; else as it is."""
+    """Return the first sector of a meta page, with any unconfirmed commit rolled back."""
     if len(sector) < SECTOR_BYTES:
         return sector
     magic, number, previous, checksum = _UNDO.unpack_from(sector, UNDO_OFFSET)
@@ -84,10 +85,10 @@ def confirmed_sector(sector: bytes) -> bytes:
 
 
 def rollback_interrupted(store: Path) -> None:
-    """Take back a commit that was interrupted; the caller syncs the file. Nobody writes to the store. OSError.
+    """Roll back an interrupted commit. The store must have no writer, and the caller must sync the file.
 
-    LMDB's lock file goes as well: it says which transaction is the newest, and is believed as long as any process, a
-    backup say, has it open.
+    A rollback also removes LMDB's lock file: it records the newest transaction, and LMDB trusts it as long as any
+    process, such as a backup, has it open.
     """
     fd = os.open(store / DATA_FILE, os.O_RDWR | os.O_CLOEXEC)
     try:
@@ -101,6 +102,6 @@ def rollback_interrupted(store: Path) -> None:
 
 
 def read_page_bytes(fd: int) -> int:
-    """As the first meta page says it. Of a damaged file any number, at which there is no note."""
+    """Return the page size from the first meta page. A corrupt file may give any number."""
     raw = os.pread(fd, _PAGE_BYTES.size, _PAGE_BYTES_OFFSET)
     return int(_PAGE_BYTES.unpack(raw)[0]) if len(raw) == _PAGE_BYTES.size else 0

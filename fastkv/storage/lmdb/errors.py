@@ -1,4 +1,4 @@
-"""The causes of LMDB's errors, of which the package gives only the system's text, not its number."""
+"""Classifies LMDB errors. The lmdb package exposes only the system's error text, not the errno."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ NO_SPACE_TEXTS = tuple(os.strerror(number) for number in sorted(NO_SPACE))
 
 
 def is_no_space(error: BaseException) -> bool:
-    """Whether the disk, or the quota, or the file-size limit is the matter: a condition that passes.
+    """Return whether the cause is a full disk, a quota or the file size limit, all of which can clear.
 
-    Where it was LMDB's own sync that found no room, that is no harm: a transaction that failed is never built upon, and
-    the next one writes each of its pages anew before it syncs them.
+    This is safe even if LMDB's own sync failed: nothing builds on a failed transaction, and the next one rewrites each
+    of its pages before syncing them.
     """
     reported = isinstance(error, lmdb.Error) and any(text in str(error) for text in NO_SPACE_TEXTS)
     return reported or is_disk_full(error)
 
 
 def is_io_error(error: BaseException) -> bool:
-    """Whether LMDB says I/O error: a failed disk, or a write that ended short, which is how a disk fills up."""
+    """Return whether LMDB reported EIO: either a disk failure, or a short write on a disk that is filling up."""
     return isinstance(error, lmdb.Error) and os.strerror(errno.EIO) in str(error)
 
 
 def can_grow(data: Path) -> bool:
-    """Whether a store's file could grow by a little. Nobody has it open. OSError where the disk fails."""
+    """Return whether a closed store's file can grow by `GROWTH_BYTES`. Raises OSError if the disk fails."""
     with data.open("r+b") as file:
         end = os.fstat(file.fileno()).st_size
         try:
@@ -41,10 +41,10 @@ def can_grow(data: Path) -> bool:
                 return False
             raise
         finally:
-            os.ftruncate(file.fileno(), end)        # only asking
+            os.ftruncate(file.fileno(), end)        # this was only a probe
     return True
 
 
 def open_error(path: Path, error: lmdb.Error) -> StorageError:
-    """What LMDB has against the file."""
+    """Return the error for a store that LMDB cannot open."""
     return StorageError(f"cannot open the store in {path}: {error}")

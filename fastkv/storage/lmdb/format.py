@@ -1,4 +1,4 @@
-"""What stands in an LMDB store besides the records: whose it is, and how far it goes."""
+"""The layout of an LMDB store: file and database names, the identity record and the meta record."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from fastkv.kv.store import StoreMeta
 from fastkv.version import __version__
 
 KIND = "lmdb-0.9"
-"""The layout of snapshots and backups."""
+"""The storage format of snapshots and backups."""
 FORMAT = 3
 UNCHECKED_FORMAT = 2
-"""As FORMAT, without a checksum."""
+"""The same as FORMAT, but without a checksum."""
 META_KEY = b"meta"
 IDENTITY_KEY = b"identity"
 DATA_FILE = "data.mdb"
@@ -27,15 +27,15 @@ _CHECKSUM_BYTES = 8
 
 
 def encode_identity(cluster: str, node_id: str) -> bytes:
-    """Whose store it is: neither a cluster's nor a node's name contains a zero byte."""
+    """Encode the identity record. Cluster names and node IDs never contain a zero byte."""
     return f"{cluster}\0{node_id}".encode()
 
 
 def encode_meta(meta: StoreMeta) -> bytes:
-    """The meta record.
+    """Encode the meta record.
 
-    `u32 format | u32 m | u64 applied index | u64 applied term | u64 revision | u64 key count | u64 state hash | m bytes
-    of membership | u64 xxh3 of all before`
+    `u32 format | u32 m | u64 applied index | u64 applied term | u64 revision | u64 key count | u64 state hash |
+    m bytes of membership | u64 xxh3 of the preceding bytes`
     """
     header = _META.pack(
         FORMAT,
@@ -51,9 +51,9 @@ def encode_meta(meta: StoreMeta) -> bytes:
 
 
 def newer_meta_format(stored: bytes) -> int:
-    """The format of a meta record that a newer release has written; 0 of any other, also of a damaged one.
+    """Return the format of a meta record from a newer release; 0 for any other record, including a corrupt one.
 
-    Every later format keeps its number at the beginning, and the checksum of all before at the end.
+    Later formats must keep the format number at the start and the checksum at the end.
     """
     body, checksum = stored[:-_CHECKSUM_BYTES], stored[-_CHECKSUM_BYTES:]
     version = int.from_bytes(body[:4], "little")
@@ -62,7 +62,7 @@ def newer_meta_format(stored: bytes) -> int:
 
 
 def decode_meta(stored: bytes, path: Path) -> StoreMeta:
-    """NewerVersion for that of a newer release; StorageError for what is no meta record, or a damaged one."""
+    """Decode the meta record. Raises NewerVersion if a newer release wrote it, and StorageError if it is invalid."""
     if newer := newer_meta_format(stored):
         raise NewerVersion(
             f"the store in {path} has format {newer}, but this release (fastkv {__version__}) supports formats up to "

@@ -1,13 +1,12 @@
-"""Prepares a store's file for a start: makes an existing one durable, or a new one.
+"""Prepares a store's file at startup: makes an existing file durable, or creates a new one.
 
-LMDB commits by writing its meta page last. A process that was killed in between leaves a commit that the kernel knows
-and the disk may not: the next one reads it, takes for durable what it says, and cuts the log. So what is there is
-synced before it is read, and a commit that was not settled (see `lmdb.commit`) is taken back. And a new file of LMDB is
-nothing until its first pages are whole; after a power loss it might be neither empty nor a store. So it is made under
-another name.
+A killed process can leave a commit in the page cache that is not on disk. The next process would read it, treat it as
+durable and compact the log. So an unconfirmed commit (see `lmdb.commit`) is rolled back, and the file is synced before
+it is read. A new LMDB file is invalid until its first pages are complete, so a power loss could leave it neither empty
+nor usable. It is therefore created under a temporary name.
 
-Some releases of the package fail with what a node does. An installer that was told of them would not have taken them,
-but not every one asks; so a start looks, too.
+Some releases of the lmdb package fail under a node's workload. The package metadata excludes them, but not every
+installer honours that, so startup checks as well.
 """
 
 from __future__ import annotations
@@ -25,27 +24,27 @@ from fastkv.storage.lmdb.commit import rollback_interrupted
 from fastkv.storage.lmdb.format import DATA_FILE, DATABASES, NAMED_DATABASES
 
 FIRST_MAP_BYTES = 1 << 20
-"""Of a new store; whoever opens it says how large it may become."""
+"""The map size of a new store. The real limit is set when the store is opened."""
 
 BROKEN_VERSIONS = {
     "2.1.0": "it corrupts stores that have values of 2,000 bytes or more",
     "2.2.0": "it cannot write to a store whose map has grown",
     "2.2.1": "it cannot write to a store whose map has grown",
 }
-"""Releases of the package that are not to be used, and why; pyproject.toml excludes them."""
+"""Releases of the lmdb package that must not be used, with the reason. pyproject.toml excludes them."""
 
 ENGINE: dict[str, Any] = {"lib_version": 0} if int(lmdb.__version__.partition(".")[0]) >= 3 else {}
-"""LMDB 0.9 for a new store, where the package has 1.0 too: that writes another format, which nothing here reads."""
+"""Selects LMDB 0.9 for a new store if the package also has 1.0, whose file format fastkv cannot read."""
 
 
 def check_lmdb_version() -> None:
-    """StorageError where the installed package is not to be trusted with a store."""
+    """Raise StorageError if the installed lmdb package is a known broken release."""
     if reason := BROKEN_VERSIONS.get(lmdb.__version__):
         raise StorageError(f"lmdb {lmdb.__version__} is not supported: {reason}. Run `pip install --upgrade lmdb`")
 
 
 def make_durable(store: Path) -> bool:
-    """Settle and sync the store's file, and its name. False where there is none, or an empty one. OSError."""
+    """Roll back any interrupted commit and sync the store. Return False if its file is missing or empty."""
     data = store / DATA_FILE
     if not data.exists() or not data.stat().st_size:
         return False
@@ -60,22 +59,22 @@ def make_durable(store: Path) -> bool:
 
 
 def create(store: Path) -> None:
-    """Make an empty store in the directory: it is there whole and durable, or not at all. OSError, lmdb.Error."""
+    """Create an empty store in the directory, atomically and durably. Raises OSError or lmdb.Error."""
     unfinished = store / "data.tmp"
     unfinished.unlink(missing_ok=True)
     with lmdb.open(
         str(unfinished), subdir=False, lock=False, map_size=FIRST_MAP_BYTES, max_dbs=NAMED_DATABASES, **ENGINE
     ) as environment:
         for name in DATABASES:
-            environment.open_db(name)       # commits, with all before it, and syncs
+            environment.open_db(name)       # commits and syncs everything so far
     unfinished.rename(store / DATA_FILE)
     sync_directory(store)
 
 
 def can_map(nbytes: int) -> bool:
-    """Whether the process has so many addresses left (`ulimit -v`).
+    """Return whether the process has `nbytes` of address space left (`ulimit -v`).
 
-    LMDB gives up its old map before it asks for a larger one; an environment without a map cannot be used again.
+    LMDB unmaps the old map before it requests a larger one, and an environment without a map is unusable.
     """
     try:
         mmap.mmap(-1, nbytes, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS, prot=mmap.PROT_READ).close()

@@ -1,22 +1,23 @@
-"""Snapshots of an LMDB store: how a whole state travels from one node to another.
+"""Creates, receives and installs Raft snapshots of an LMDB store.
 
-A checkpoint leaves a whole state in the store, with its applied index in the same transaction. So a snapshot costs no
-pause: LMDB copies the tree of the newest checkpoint, compacted, into a file, on a thread and without the interpreter's
-lock, while reads and further checkpoints go on. The file is made under another name, checksummed, synced, renamed, and
-the directory synced; only then is there a snapshot.
+A checkpoint commits a complete state together with its applied index, so a snapshot needs no pause. LMDB writes a
+compacted copy of the newest checkpoint to a file, on a thread and without the GIL, while reads and checkpoints
+continue. The file is written under a temporary name, synced, checksummed and renamed. The snapshot exists once the
+directory is synced too.
 
-On the receiving side the bytes grow in `store.part`, which survives a break and a restart. When all are there they are
-verified - length, checksum, that it is a store, of this cluster, at the announced index - and made this node's own; the
-rename to `store.ready` is the moment from which the installation will be completed, whatever happens:
+The receiver writes to `store.part`, which survives a disconnect or a restart. It verifies the complete file (length,
+checksum, structure, cluster and index) and writes its own identity into it. The rename to `store.ready` is the commit
+point: from then on the installation is completed even after a crash.
 
-| on the disk | the node's start makes of it |
+| On disk | At startup |
 |---|---|
-| `store.part` | nothing; a fetch of the same snapshot goes on from there |
-| `store.ready`, ahead of `store` | the log restarts behind it, then it takes the place of `store` |
-| `store.ready`, not ahead | nothing: the node caught up by the log while it came; removed |
-| `store.old` | what was replaced: removed |
+| `store.part` | kept; a fetch of the same snapshot resumes from it |
+| `store.ready`, ahead of `store` | the log restarts after it, then it replaces `store` |
+| `store.ready`, not ahead | removed; the node caught up from the log during the transfer |
+| `store.old` | removed; it is the replaced store |
 
-A directory is removed under the name `store.old`: half removed under its own, it would be taken for what it was.
+A directory is renamed to `store.old` before removal, so that a half-removed directory is never mistaken for a valid
+one.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ INFO_FILE = "info.json"
 READERS = 128
 LOCK_HEAD_BYTES = 4096
 READER_BYTES = 64
-"""A reader's place in LMDB's lock file, and at least what stands before the first."""
+"""The size of a reader slot in LMDB's lock file. `LOCK_HEAD_BYTES` is an upper bound on the header before the slots."""
 READ_BYTES = 1 << 20
 
 Done = Callable[[BaseException | None], None]
@@ -70,13 +71,13 @@ class LmdbSnapshot:
         self._fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
     def read(self, offset: int, nbytes: int) -> bytes:
-        """Bytes from `offset` on; fewer than asked for only at the end."""
+        """Read `nbytes` at `offset`. Returns fewer only at the end of the file."""
         return os.pread(self._fd, nbytes, offset)
 
     def close(self) -> None:
-        """Let go of the file. Idempotent.
+        """Close the file. Idempotent.
 
-        On a thread: where there is a newer snapshot by now, its blocks go with it, a tenth of a second a gigabyte.
+        Closes on a thread: if a newer snapshot has replaced this one, closing frees its blocks, at about 0.1 s per GB.
         """
         fd, self._fd = self._fd, -1
         if fd >= 0:
@@ -84,17 +85,17 @@ class LmdbSnapshot:
 
 
 def make_snapshot(environment: lmdb.Environment, directory: Path) -> tuple[Path, SnapshotInfo]:
-    """Copy the newest checkpoint into a file of `directory`; to be called on a thread. OSError, lmdb.Error.
+    """Copy the newest checkpoint to a file in `directory`. Blocks, so call it on a thread.
 
-    DamagedStore where the store or its copy is not whole, down to the last byte: LMDB would follow a damaged page
-    wherever it leads, and nobody is to be given what was never written.
+    Raises DamagedStore if full verification of the store or the copy fails: LMDB would follow a corrupt page blindly,
+    and corrupt data must not spread to other nodes. Also raises OSError and lmdb.Error.
     """
     if not directory.is_dir():
         directory.mkdir()
         sync_directory(directory.parent)
     unfinished = directory / "copy.tmp"
     try:
-        with environment.begin() as transaction:        # its pages stay what they are while it is open
+        with environment.begin() as transaction:        # pins the pages while it is open
             verify(Path(environment.path()) / DATA_FILE, content_limit_bytes=NO_LIMIT, transaction=transaction.id())
             _copy(environment, transaction, unfinished)
         digest, nbytes = _checksum(unfinished)
@@ -103,24 +104,23 @@ def make_snapshot(environment: lmdb.Environment, directory: Path) -> tuple[Path,
         path = directory / f"{meta.applied_index:016x}-{meta.applied_term:016x}.image"
         unfinished.rename(path)
     except BaseException:
-        unfinished.unlink(missing_ok=True)      # on a full disk others need the room
+        unfinished.unlink(missing_ok=True)      # free the space in case the disk is full
         raise
     sync_directory(directory)
     return path, info
 
 
 def _copy(environment: lmdb.Environment, transaction: lmdb.Transaction[bytes], target: Path) -> None:
-    """LMDB's compacted copy, each of its large writes on the disk before the next.
+    """Write LMDB's compacted copy, syncing each large write before the next. Raises SyncFailed if the disk fails.
 
-    What is left in the cache goes out with the next sync of anybody: the log's would wait for all of it. SyncFailed
-    where the disk fails.
+    Otherwise the log's next sync would have to wait for all the dirty pages.
     """
     fd = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_DSYNC | os.O_CLOEXEC, 0o644)
     try:
         environment.copyfd(fd, compact=True, txn=transaction)
         sync_file(fd)
     except lmdb.Error as error:
-        if is_io_error(error):      # each of these writes is a sync, too
+        if is_io_error(error):      # with O_DSYNC, a failed write is a failed sync
             raise SyncFailed(errno.EIO, f"cannot copy the store: {error}") from error
         raise
     finally:
@@ -128,7 +128,7 @@ def _copy(environment: lmdb.Environment, transaction: lmdb.Transaction[bytes], t
 
 
 def _checksum(path: Path) -> tuple[int, int]:
-    """xxh3_64 of a file, and its length."""
+    """Return the xxh3_64 and the length of a file."""
     checksum, nbytes = xxh3_64(), 0
     with path.open("rb", buffering=0) as file:
         while chunk := file.read(READ_BYTES):
@@ -138,7 +138,7 @@ def _checksum(path: Path) -> tuple[int, int]:
 
 
 def read_meta(path: Path) -> tuple[StoreMeta, bytes]:
-    """How far a snapshot goes, and whose store it was copied from. StorageError where it is no store."""
+    """Return a snapshot's meta record and identity record. Raises StorageError if the file is not a store."""
     try:
         environment = lmdb.open(str(path), subdir=False, readonly=True, lock=False, max_dbs=4)
     except lmdb.Error as error:
@@ -157,7 +157,7 @@ def read_meta(path: Path) -> tuple[StoreMeta, bytes]:
 
 
 class LmdbIncomingSnapshot:
-    """A snapshot on its way here. Everything but `finish` is quick; a break, or a restart, loses nothing."""
+    """A snapshot being received. Only `finish` is slow. The transfer can resume after a disconnect or a restart."""
 
     def __init__(
         self,
@@ -179,7 +179,7 @@ class LmdbIncomingSnapshot:
         self._throttle = throttle or Throttle()
         self._fd = -1
         self.offset = self._open()
-        """Bytes that are here: where to go on."""
+        """The number of bytes received, and so the offset at which to resume."""
 
     def _open(self) -> int:
         encoded = json.dumps(asdict(self.info), sort_keys=True)
@@ -196,17 +196,17 @@ class LmdbIncomingSnapshot:
         return size
 
     def write(self, data: bytes | memoryview) -> None:
-        """The bytes at `offset`. OSError where the disk is full or fails."""
+        """Append `data` at `offset`. Raises OSError if the disk is full or fails."""
         left = memoryview(data)
         while left:
             written = os.pwrite(self._fd, left, self.offset)
             left, self.offset = left[written:], self.offset + written
 
     def finish(self, done: Done) -> None:
-        """Everything is here: verify it, on a thread, and make it ready to be installed; `done` comes on the loop.
+        """Verify the complete snapshot on a thread and make it ready to install, then call `done` on the event loop.
 
-        With SnapshotRefused where it is not what was announced: then it is removed. With StoreFull where there is no
-        room to make it ready, and any other error where the disk fails: then it is not to be tried again.
+        `done` receives None on success; SnapshotRefused if the snapshot does not match its announcement and was
+        removed; StoreFull if the disk is full; or any other error if the disk failed, which must not be retried.
         """
 
         def work() -> None:
@@ -221,7 +221,7 @@ class LmdbIncomingSnapshot:
         threading.Thread(target=work, name="snapshot", daemon=True).start()
 
     def _classify_failure(self, failure: BaseException) -> BaseException:
-        """What is to be said of a failed `_verify`."""
+        """Return the error to report for a failed `_verify`, and remove the snapshot if it is invalid."""
         if is_no_space(failure):
             return StoreFull(f"no space left for a snapshot: {failure}")
         if isinstance(failure, OSError) or is_io_error(failure):
@@ -258,24 +258,24 @@ class LmdbIncomingSnapshot:
         sync_directory(self._ready.parent)
 
     def close(self) -> None:
-        """Go on another time. Idempotent."""
+        """Close the file, and keep it so that the transfer can resume. Idempotent."""
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
 
     def abort(self) -> None:
-        """Forget what is here."""
+        """Discard the received bytes."""
         self.close()
         shutil.rmtree(self._part, ignore_errors=True)
 
 
 def _set_identity(directory: Path, identity: bytes) -> None:
-    """A snapshot is a copy of another node's store, and says so. Nobody else has it open."""
+    """Replace the sender's identity in a snapshot with `identity`. The snapshot must not be open elsewhere."""
     set_meta(directory, read_meta(directory / DATA_FILE)[0], identity)
 
 
 def set_meta(directory: Path, meta: StoreMeta, identity: bytes) -> None:
-    """Have a store say that it goes so far, and whose it is. Nobody else has it open. lmdb.Error, OSError."""
+    """Write the meta and identity records of a store that is not open elsewhere. Raises lmdb.Error or OSError."""
     with lmdb.open(str(directory), max_dbs=4, map_size=_map_bytes(directory), lock=False) as environment:
         meta_db = environment.open_db(b"meta", create=False)
         with environment.begin(db=meta_db, write=True) as transaction:
@@ -288,9 +288,9 @@ def _map_bytes(directory: Path) -> int:
 
 
 def reserve_lock_file(directory: Path, readers: int) -> None:
-    """Give LMDB's table of readers its blocks. OSError where there is no room.
+    """Preallocate LMDB's reader table. Raises OSError if the disk is full.
 
-    LMDB writes it through a map of a file with holes: on a full disk, that kills the process.
+    LMDB writes the table through a map of a sparse file, which kills the process on a full disk.
     """
     path = directory / LOCK_FILE
     is_new = not path.exists()
@@ -304,16 +304,16 @@ def reserve_lock_file(directory: Path, readers: int) -> None:
 
 
 def pending_install(store: Path, verify_bytes: int = 0) -> tuple[int, int] | None:
-    """(index, term) of a snapshot whose installation is to be completed; None where there is none.
+    """Return the (index, term) of a snapshot whose installation must be completed, or None.
 
-    One that the log has overtaken is removed: the log may have been cut behind it since, and must not go back to it.
-    What this says is durable: the log restarts on the strength of it. The snapshot's content is verified up to so many
-    bytes; DamagedStore where it, or the store, is not whole.
+    A snapshot that the store has overtaken is removed: the log may have been compacted past it, and must not go back.
+    The result is durable, because the log restarts based on it. The content of a snapshot of up to `verify_bytes` is
+    verified. Raises DamagedStore if the snapshot or the store is corrupt.
     """
     ready, old = store.with_name("store.ready"), store.with_name("store.old")
     if not ready.exists():
         return None
-    sync_directory(store.parent)        # whoever gave it its name may have been killed before it synced that
+    sync_directory(store.parent)        # the process may have been killed between the rename and its sync
     if (ready / DATA_FILE).exists():
         verify(ready / DATA_FILE, content_limit_bytes=verify_bytes)
         meta, _ = read_meta(ready / DATA_FILE)
@@ -327,7 +327,7 @@ def pending_install(store: Path, verify_bytes: int = 0) -> tuple[int, int] | Non
 
 
 def complete_install(store: Path) -> None:
-    """Put `store.ready`, where it is ahead, in the place of `store`. Any crash leaves something to go on from."""
+    """Replace `store` with `store.ready` if that is ahead. Recoverable after a crash at any point."""
     ready, old = store.with_name("store.ready"), store.with_name("store.old")
     if pending_install(store) is not None:
         shutil.rmtree(old, ignore_errors=True)
@@ -335,12 +335,12 @@ def complete_install(store: Path) -> None:
             store.rename(old)
         ready.rename(store)
     if store.parent.exists():
-        sync_directory(store.parent)    # also what a killed process has exchanged; only then may the old one go
+        sync_directory(store.parent)    # also covers a killed process's renames; must precede removing the old store
     shutil.rmtree(old, ignore_errors=True)
 
 
 def _discard(directory: Path, old: Path) -> None:
-    """Remove a directory whole, as far as any later start can see."""
+    """Remove a directory, atomically as far as a later start can tell."""
     if directory.exists():
         shutil.rmtree(old, ignore_errors=True)
         directory.rename(old)

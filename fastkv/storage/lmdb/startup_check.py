@@ -1,7 +1,8 @@
-"""The check of a store's file at a start, begun on a thread while the rest of the program is imported.
+"""Verifies the store's file at startup, on a thread, while the rest of the program is imported.
 
-Both take some tenths of a second with a million keys, and the check needs no interpreter. It changes nothing, and comes
-before the directory is locked. So it counts only if it found no damage, and the file has not changed since.
+Each takes a few tenths of a second with a million keys, and verification does not need the GIL. It is read-only and
+runs before the directory is locked, so its result is used only if it found no corruption and the file has not changed
+since.
 """
 
 from __future__ import annotations
@@ -18,13 +19,13 @@ _started: dict[Path, _Check] = {}
 
 
 def begin(path: Path, content_limit_bytes: int) -> None:
-    """Begin to check a file, which need not be there."""
+    """Start verifying a file in the background. The file need not exist."""
     _started[path] = _Check(path, content_limit_bytes)
     _started[path].start()
 
 
 def finish(path: Path, content_limit_bytes: int) -> None:
-    """As `pages.verify`, unless a check that was begun has found the file whole as it is now."""
+    """Call `verify`, unless a background check has already found the file intact in its current state."""
     check = _started.pop(path, None)
     if check is not None:
         check.join()
@@ -38,21 +39,21 @@ class _Check(threading.Thread):
         self._path = path
         self._content_limit_bytes = content_limit_bytes
         self.verified: object = None
-        """The state of the file that was found whole."""
+        """The fingerprint of the file, if it was found intact."""
 
     def run(self) -> None:
         try:
             with self._path.open("rb") as file:
-                start_write_back(file.fileno())     # a node that was killed may have left a checkpoint's pages
+                start_write_back(file.fileno())     # a killed node may have left dirty checkpoint pages
             state = _fingerprint(self._path)
             if not check_store(self._path, content_limit_bytes=self._content_limit_bytes).corruptions:
                 self.verified = state
         except (OSError, FastKVError):
-            return      # `finish` meets it again, where it is reported
+            return      # `finish` hits the error again and reports it
 
 
 def _fingerprint(path: Path) -> object:
-    """Which file this is, and its settled commits: to take back one that is not settled changes neither."""
+    """Return the file's inode, size and confirmed commits. Rolling back an unconfirmed commit changes none of them."""
     with path.open("rb") as file:
         stat = os.fstat(file.fileno())
         return stat.st_ino, stat.st_size, read_metas(file.fileno(), stat.st_size)

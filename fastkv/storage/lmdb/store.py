@@ -1,12 +1,12 @@
-"""The state machine's durable store: LMDB, a copy-on-write B+tree, written by checkpoints only.
+"""The state machine's durable store: LMDB, a copy-on-write B+tree that only checkpoints write.
 
-A checkpoint is one durable write transaction: the changed records, in order, and how far they go. It is atomic over
-crashes and power loss, so data and applied index never part (see `lmdb.commit`). It runs on a thread of its own;
-readers see the state before it until it has committed, and are never blocked.
+A checkpoint is one durable write transaction with the changed records, in key order, and the applied index. It is
+atomic across crashes and power loss, so the data always matches the applied index (see `lmdb.commit`). It runs on its
+own thread. Readers never block, and see the previous state until the checkpoint commits.
 
-Facts this file is built on (LMDB's documentation, "Caveats"): a write transaction belongs to one thread; an
-environment is never used across a fork; an open read transaction keeps old pages alive; the map may only be resized
-while no transaction is open; `writemap` would kill the process on a full disk, so it is never used.
+This module relies on these facts from "Caveats" in LMDB's documentation: a write transaction belongs to one thread; an
+environment must not be used across a fork; an open read transaction pins old pages; the map can be resized only while
+no transaction is open; `writemap` would kill the process on a full disk, so it is never used.
 """
 
 from __future__ import annotations
@@ -69,14 +69,14 @@ log = logging.getLogger(__name__)
 SPARE_READERS = 16
 SPARE_BYTES = 1 << 20
 MIRROR_TIMEOUT_S = 5.0
-"""How long an end waits for the checkpoint under way to reach its copy. The log has what it has."""
+"""How long `close` waits for a checkpoint to reach the mirror. The log still has its entries if it is interrupted."""
 
 Done = Callable[[BaseException | None], None]
 SnapshotDone = Callable[[LmdbSnapshot | None, BaseException | None], None]
 
 
 class LmdbView:
-    """The store at one moment. `closed` is called once, after its transaction has ended."""
+    """A consistent view of the store, backed by a read transaction. `closed` is called once, after that ends."""
 
     def __init__(
         self, transaction: lmdb.Transaction[bytes], data: lmdb._Database, *, closed: Callable[[], None]
@@ -86,11 +86,11 @@ class LmdbView:
         self._closed = closed
 
     def range(self, start: bytes, end: bytes, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """(key, record) of [start, end) in order, or backwards; an empty `end` is no bound."""
+        """Yield each (key, record) in [start, end), ascending or descending. An empty `end` means no upper bound."""
         assert self._transaction is not None, "the view is closed"
         cursor: lmdb.Cursor[bytes] = self._transaction.cursor(db=self._data)
         with cursor:
-            # The cursor's own iterators take a fraction of the time of a call for each step.
+            # The cursor's iterators are much faster than one call per step.
             if reverse:
                 found = cursor.set_range(end) if end else False
                 found = cursor.prev() if found else cursor.last()
@@ -106,7 +106,7 @@ class LmdbView:
                     yield item
 
     def close(self) -> None:
-        """End the transaction. Closing twice is harmless."""
+        """End the transaction. Idempotent."""
         if self._transaction is not None:
             self._transaction.abort()
             self._transaction = None
@@ -114,14 +114,15 @@ class LmdbView:
 
 
 class LmdbStore:
-    """A `kv.store.Store` in a directory of its own.
+    """A `kv.store.Store` in its own directory.
 
-    `post_to_loop(callback, *arguments)` brings a call onto the loop from another thread (`loop.call_soon_threadsafe`).
-    `on_checkpoint` is told, on the loop, how many seconds each checkpoint took. `throttle` leaves the log its disk. `mirror`
-    has each checkpoint first.
-    The file is looked at before LMDB is let near it: every page of its trees, and all its content where it is no longer
-    than `verify_bytes` (see `lmdb_verify`). DamagedStore where it is not whole, WrongDirectory for another node's or
-    cluster's store, StorageError for an unknown format or an unreadable file.
+    `post_to_loop(callback, *arguments)` schedules a call on the event loop from another thread, like
+    `loop.call_soon_threadsafe`. `on_checkpoint` is called on the loop with each checkpoint's duration in seconds.
+    `throttle` keeps checkpoints from delaying the log. `mirror` receives each checkpoint before LMDB does.
+
+    The file is verified before LMDB opens it: every tree page, and all content if the file is no larger than
+    `verify_bytes` (see `lmdb.verify`). The constructor raises DamagedStore if the file is corrupt, WrongDirectory if it
+    belongs to another node or cluster, and StorageError if it is unreadable or has an unknown format.
     """
 
     def __init__(
@@ -138,7 +139,7 @@ class LmdbStore:
         throttle: Throttle | None = None,
         mirror: CheckpointMirror | None = None,
     ) -> None:
-        complete_install(path)      # an installation that a crash has interrupted; the log has restarted behind it by now
+        complete_install(path)      # if a crash interrupted one; the log has already restarted after the snapshot
         path.mkdir(parents=True, exist_ok=True)
         if make_durable(path):
             startup_check.finish(path / DATA_FILE, verify_bytes)
@@ -158,11 +159,11 @@ class LmdbStore:
         self._snapshot_waiters: list[SnapshotDone] = []
         self._streams = StreamRegistry(post_to_loop)
         self.get = self.peek = LmdbSearch()
-        """Finds a key's record as of the last completed checkpoint."""
+        """Looks up a key's record as of the last completed checkpoint."""
         self._fetcher = ThreadPoolExecutor(1, "fetch")
         self._fetching: Future[None] | None = None
         self._snapshot_directory = path.with_name("snapshots")
-        shutil.rmtree(self._snapshot_directory, ignore_errors=True)    # snapshots are copies: none outlives its process
+        shutil.rmtree(self._snapshot_directory, ignore_errors=True)    # snapshots do not outlive the process
         self._open()
         self._jobs: queue.SimpleQueue[tuple[Changes, StoreMeta, Done] | None] = queue.SimpleQueue()
         self._thread = threading.Thread(target=self._run, name="checkpoint", daemon=True)
@@ -179,7 +180,7 @@ class LmdbStore:
                 map_size=self._wanted_map_bytes,
                 max_dbs=NAMED_DATABASES,
                 max_readers=readers,
-                sync=False,         # `commit` does that
+                sync=False,         # `commit` syncs instead
                 writemap=False,
                 max_spare_txns=2,
             )
@@ -202,7 +203,7 @@ class LmdbStore:
         self._renew_reader()
 
     def _renew_reader(self) -> None:
-        """A transaction sees the state of its begin: look at the present one from now on."""
+        """Open a new read transaction, so that lookups see the latest commit."""
         self._reader = self._environment.begin(db=self.data)
         attach_search(self.get, self._fd, self._reader.id())
 
@@ -227,46 +228,45 @@ class LmdbStore:
 
     @property
     def meta(self) -> StoreMeta:
-        """Of the last completed checkpoint."""
+        """The meta record of the last completed checkpoint."""
         return self._meta
 
     @property
     def bytes_on_disk(self) -> int:
-        """What the store's file takes."""
+        """The disk space allocated to the store's file."""
         return (self._path / DATA_FILE).stat().st_blocks * 512
 
     def is_warm(self, span: Span) -> bool:
-        """Whether the page cache has these records of the last completed checkpoint."""
+        """Return whether the records in `span`, as of the last completed checkpoint, are in the page cache."""
         return self.get.is_warm(span)
 
     def fetch(self, wanted: list[bytes | Span], done: Callable[[], object]) -> None:
-        """Bring what leads to these keys and spans, and their records, into the page cache; see `kv.store.Store`."""
+        """Load these keys and spans, with their tree pages, into the page cache; see `kv.store.Store`."""
         self._fetching = self._fetcher.submit(self.get.fetch, wanted)
         self._fetching.add_done_callback(lambda _: self._post_to_loop(done))
 
     def system_records(self) -> list[tuple[bytes, bytes]]:
-        """Every session, idempotency key and lease as of the last completed checkpoint."""
+        """Return every session, idempotency key and lease as of the last completed checkpoint."""
         with self._environment.begin(db=self._sessions_db) as transaction, transaction.cursor() as cursor:
             return list(cursor)
 
     def leased(self) -> Iterator[tuple[bytes, int]]:
-        """Every key whose record names a lease, with that field of it. Reads the whole store."""
+        """Return each key that has a lease or a TTL, with its record's lease field. Reads the whole store."""
         with self._environment.begin() as transaction:
             return read_leased_keys(self._path / DATA_FILE, transaction.id())
 
     def view(self) -> LmdbView:
-        """The store as it is now, pinned until the view is closed."""
+        """Return a view of the current state, which stays pinned until the view is closed."""
         self._views += 1
         return LmdbView(self._environment.begin(db=self.data), self.data, closed=self._view_closed)
 
     def _view_closed(self) -> None:
-        """A view has let go."""
         self._views -= 1
 
     # -- checkpoints -------------------------------------------------------------------------------------------------
 
     def checkpoint(self, changes: Changes, meta: StoreMeta, done: Done) -> None:
-        """Write changes and `meta` in one durable transaction, on the checkpoint thread; see `kv.store.Store`."""
+        """Write `changes` and `meta` in one durable transaction, on the checkpoint thread; see `kv.store.Store`."""
         if self._wanted_map_bytes > self._environment.info()["map_size"]:
             try:
                 self._grow()
@@ -276,13 +276,13 @@ class LmdbStore:
         self._jobs.put((changes, meta, done))
 
     def _grow(self) -> None:
-        """Make the map larger. StoreFull where that cannot be done now; then the old one is as good as before."""
+        """Grow the map. Raises StoreFull if that is not possible now; the old map then remains usable."""
         if self._views:
             raise StorePinned("cannot grow the store's map until open scans finish or expire")
-        self._streams.abort_all(TOO_SLOW)     # whoever is too slow begins again; writes have nowhere else to go
-        if self._snapshot_waiters or self._streams.reading:  # a thread reads the map that would be taken away under it
+        self._streams.abort_all(TOO_SLOW)     # a slow backup can be retried, but writes have no alternative
+        if self._snapshot_waiters or self._streams.reading:  # a thread is still reading the current map
             raise StoreFull("cannot grow the store's map while a snapshot or backup is in progress")
-        if self._fetching is not None:      # likewise, and only for a moment
+        if self._fetching is not None:      # so is a fetch, but only briefly
             wait([self._fetching])
         if not can_map(self._wanted_map_bytes):
             raise StoreFull(f"cannot grow the store's map to {self._wanted_map_bytes} bytes: out of address space")
@@ -301,18 +301,18 @@ class LmdbStore:
                 if self._mirror is not None:
                     full_state = Changes(self._iter_all, lambda: self._iter_all(sessions=True))
                     self._mirror.write(self._meta, full_state, changes, meta)
-                if self._mirror is None or meta != self._meta:    # else this checkpoint was only for the copy
+                if self._mirror is None or meta != self._meta:    # otherwise the checkpoint is only for the mirror
                     self._write(changes, meta)
             except (lmdb.MapFullError, StoreFull) as full:
                 error = full
-            except Exception as failure:        # whatever it is, the loop has to hear of it
+            except Exception as failure:        # every error must reach the event loop
                 short = is_io_error(failure) and not self._has_space(changes, free_bytes)
                 no_space = short or is_no_space(failure)
                 error = StoreFull(f"no space left for a checkpoint: {failure}") if no_space else failure
             self._post_to_loop(self._on_checkpoint_done, meta, done, error, time.monotonic() - began)
 
     def fill(self, changes: Changes, meta: StoreMeta) -> None:
-        """Take all of another store, and wait until it is durable. For a new store, before its first checkpoint."""
+        """Load the full content of another store, and wait until it is durable. Call before the first checkpoint."""
         self._write(changes, meta)
         self._reader.abort()
         self._renew_reader()
@@ -335,25 +335,26 @@ class LmdbStore:
             transaction.put(META_KEY, encode_meta(meta), db=self._meta_db)
             commit(transaction, self._fd, self._throttle, urgent)
         except BaseException:
-            if self._streams.reading:       # the package ends a failed transaction only once no copy is under way
+            if self._streams.reading:       # the lmdb package cannot abort the transaction while a copy is running
                 self._post_to_loop(self._streams.abort_all, TOO_SLOW)
             transaction.abort()
             raise
 
     def _free_bytes(self) -> int:
-        """What the file system has left."""
+        """Return the free space of the file system."""
         stat = os.statvfs(self._path)
         return stat.f_bavail * stat.f_frsize
 
     def _has_space(self, changes: Changes, free_bytes: int) -> bool:
-        """Whether the file system would give the file as much more as a transaction of these changes may take.
+        """Return whether the file can grow by as much as a transaction with these changes may need.
 
-        And would have when it had `free_bytes` left: room may have come since, from the log's old end for example.
+        `free_bytes`, the free space when the checkpoint started, must suffice too: log compaction, for example, may
+        have freed space since the failure.
         """
         try:
             with (self._path / DATA_FILE).open("r+b") as file:
                 end = os.fstat(file.fileno()).st_size
-                # New pages for what is written, which may be half full, and for what had to be copied on the way.
+                # New pages for the written data, which may be half full, and for the pages copied on write.
                 items = chain(changes.data(), changes.system_records())
                 sizes = [len(key) + len(record or b"") for key, record in items]
                 new, copied = 2 * sum(sizes), min(end, read_page_bytes(file.fileno()) * len(sizes))
@@ -363,14 +364,14 @@ class LmdbStore:
                 try:
                     os.posix_fallocate(file.fileno(), end, wanted)
                 finally:
-                    os.ftruncate(file.fileno(), end)        # only asking: the log needs the room more
+                    os.ftruncate(file.fileno(), end)        # this was only a probe; leave the space to the log
         except OSError as error:
             return not is_disk_full(error)
         return True
 
     def _on_checkpoint_done(self, meta: StoreMeta, done: Done, error: BaseException | None, took_s: float) -> None:
         if self._closed:
-            return          # posted just before `close`: durable or not, the next start will see
+            return          # posted just before `close`; the next start finds out whether it is durable
         if (failure := str(error) if isinstance(error, StoreUnavailable) else "") != self._mirror_error:
             self._mirror_error = failure
             log.warning("%s", f"checkpoints are blocked: {failure}" if failure else "checkpoints have resumed")
@@ -387,7 +388,7 @@ class LmdbStore:
     # -- snapshots -----------------------------------------------------------------------------------------------------
 
     def snapshot(self, done: SnapshotDone) -> None:
-        """A copy of the newest checkpoint, for others; see `kv.store.Store`. It is made on a thread, one at a time."""
+        """Create a snapshot of the newest checkpoint, on a thread and one at a time; see `kv.store.Store`."""
         if self._snapshot is not None and self._snapshot[1].applied_index == self._meta.applied_index:
             done(LmdbSnapshot(*self._snapshot), None)
             return
@@ -403,8 +404,8 @@ class LmdbStore:
         try:
             created = make_snapshot(self._environment, self._snapshot_directory)
             if self._snapshot is not None and self._snapshot[0] != created[0]:
-                self._snapshot[0].unlink(missing_ok=True)      # whoever still reads it has it open
-        except Exception as failure:        # whatever it is, the loop has to hear of it
+                self._snapshot[0].unlink(missing_ok=True)      # any remaining reader has it open
+        except Exception as failure:        # every error must reach the event loop
             error = StoreFull(f"no space left for a snapshot: {failure}") if is_no_space(failure) else failure
         self._post_to_loop(self._on_snapshot_done, created, error)
 
@@ -413,22 +414,22 @@ class LmdbStore:
         if self._closed:
             return
         if isinstance(error, OSError):
-            raise error         # the disk fails, or a sync has: nothing is to be tried again
+            raise error         # a disk or sync failure must not be retried
         if created is not None:
             self._snapshot = created
         for done in waiters:
             done(None if created is None else LmdbSnapshot(*created), error)
 
     def stream(self, done: StreamDone) -> None:
-        """The same, for somebody who takes it at once: straight from the store, without a file of it. See `LmdbStream`.
+        """Start a backup stream of the newest checkpoint, without a temporary file; see `LmdbStream`.
 
-        `done(stream, error)` is called on the loop. Whoever gets it sends or closes it; the store may close it
-        before, where it needs the room.
+        `done(stream, error)` is called on the event loop. The caller must send or close the stream. The store may abort
+        it earlier if it needs the space.
         """
         self._streams.begin(self._environment, done)
 
     def receive(self, info: SnapshotInfo) -> LmdbIncomingSnapshot:
-        """Begin to take in another node's snapshot, or go on; see `kv.store.Store`."""
+        """Start or resume receiving another node's snapshot; see `kv.store.Store`."""
         if info.kind != KIND:
             raise SnapshotRefused(f"unsupported snapshot kind {info.kind!r}; this node uses {KIND!r}")
         if info.applied_index <= self._meta.applied_index:
@@ -440,10 +441,10 @@ class LmdbStore:
         return LmdbIncomingSnapshot(self._path, info, **owner, post_to_loop=self._post_to_loop, throttle=self._throttle)
 
     def install(self) -> StoreMeta:
-        """Take the place of what was: see `kv.store.Store`. No checkpoint is under way, and no view is open."""
+        """Replace the store with the received snapshot. No checkpoint may be running, and no view may be open."""
         assert not self._views, "a view is open"
         while self._snapshot_waiters and self._snapshot_thread.is_alive():
-            self._snapshot_thread.join()         # it reads the store that is about to go
+            self._snapshot_thread.join()         # it reads the store that is being replaced
         self._streams.join()
         self._snapshot = None
         self._reader.abort()
@@ -453,7 +454,7 @@ class LmdbStore:
         return self._meta
 
     def close(self) -> None:
-        """Finish the checkpoint under way, then let go of the files. Views must be closed before."""
+        """Finish the current checkpoint, then close the files. Close all views first."""
         self._closed = True
         self._fetcher.shutdown()
         self._streams.abort_all(CLOSING)
@@ -472,7 +473,7 @@ class LmdbStore:
 
     def _close_environment(self) -> None:
         if self._fetching is not None:
-            wait([self._fetching])          # it reads the map that goes here
+            wait([self._fetching])          # it reads the map that is being closed
         self.get.close()
         self._environment.close()
         os.close(self._fd)

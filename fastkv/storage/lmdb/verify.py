@@ -1,17 +1,16 @@
-"""Checks whether a store's file is whole, page by page, without LMDB and before LMDB opens it.
+"""Verifies a store's file page by page, without LMDB and before LMDB opens it.
 
-LMDB 0.9 keeps no checksums and believes its pages; a damaged one ends the process with a signal, or gives out what was
-never written. So this module reads the file by itself:
+LMDB 0.9 has no checksums and trusts its pages. A corrupt page can crash the process or return data that was never
+written. So this module parses the file itself, and checks:
 
-1. the two meta pages, and the newer one as LMDB would choose it;
-2. every page of every tree, by `_core.state.lmdb_walk`: kinds, numbers, bounds, the order of keys, and the counts that
-   the trees state;
-3. the list of free pages, which no tree may use: LMDB would write over them;
-4. the content: the meta record has a checksum, and all others together have the state hash, which stands in the meta
-   record and was written in the same transaction (see `_core.state.state_hash`). So a flipped bit in any value is
-   found.
+1. the two meta pages, of which it uses the newer one, as LMDB would;
+2. every page of every tree, with `_core.state.lmdb_verify`: page kinds and numbers, bounds, key order and the trees'
+   recorded counts;
+3. the free list, whose pages no tree may use, because LMDB would overwrite them;
+4. the content. The meta record has a checksum. All other records must add up to its state hash, which was written in
+   the same transaction (see `_core.state.state_hash`). This detects a flipped bit in any value.
 
-The fourth takes reading every value; how much is worth that at a start is the caller's to say.
+Step 4 reads every value, so the caller limits it by file size.
 """
 
 from __future__ import annotations
@@ -41,16 +40,16 @@ PAGE_HEADER_BYTES = 16
 LONG_PAGE_HEADER_BYTES = 24
 META_FLAG = 0x08
 SUBTREE_FLAG = 0x02
-"""Of an entry in the main tree: it is the root of a named one."""
+"""Marks an entry of the main tree as the root of a named tree."""
 NO_PAGE = (1 << 64) - 1
 """The root of an empty tree."""
 MIN_PAGE_BYTES, MAX_PAGE_BYTES = 512, 1 << 15
 NAMES = (b"data", b"sessions", b"meta")
 MAX_REPORTED = 3
-"""How many of them an error names."""
+"""The maximum number of corruptions that an error message lists."""
 
 NO_LIMIT = 1 << 62
-"""More bytes than any file has."""
+"""A size limit that no file exceeds."""
 
 _PAGE = struct.Struct("<QHHHH")
 _META = struct.Struct("<IIQQ48s48sQQ")
@@ -58,15 +57,15 @@ _TREE = struct.Struct("<IHHQQQQQ")
 
 
 class Corruption(NamedTuple):
-    """One damage of a file."""
+    """One corruption found in a file."""
 
     offset: int
-    """The byte where the damaged page begins; 0 where it is the file as a whole."""
+    """The offset of the corrupt page; 0 if the file as a whole is affected."""
     what: str
 
 
 class Tree(NamedTuple):
-    """What the file says of one B+tree."""
+    """LMDB's descriptor of one B+tree."""
 
     pad: int
     flags: int
@@ -79,7 +78,7 @@ class Tree(NamedTuple):
 
 
 class MetaPage(NamedTuple):
-    """One of the two states that the file may have. The one with the higher transaction number counts."""
+    """One of the file's two meta pages. The one with the higher transaction ID is current."""
 
     page_bytes: int
     free: Tree
@@ -90,7 +89,7 @@ class MetaPage(NamedTuple):
 
 @dataclass(slots=True)
 class StoreReport:
-    """The findings of a check of a store's file."""
+    """The result of checking a store's file."""
 
     nbytes: int = 0
     page_bytes: int = 0
@@ -98,23 +97,25 @@ class StoreReport:
     used_pages: int = 0
     free_pages: int = 0
     compacted_pages: int = 0
-    """What a copy without free pages has, and without the list of them."""
+    """The size of a compacted copy, which has neither free pages nor the free list."""
     meta: StoreMeta | None = None
-    """How far the store goes; None where that cannot be read."""
+    """The meta record; None if it cannot be read."""
     identity: bytes = b""
     content_checked: bool = False
-    """Whether every value was read, and held against the state hash."""
+    """Whether every value was read and checked against the state hash."""
     corruptions: list[Corruption] = field(default_factory=list)
 
 
 def check_store(
     path: Path, *, content_limit_bytes: int, transaction: int | None = None, is_compacted: bool = False
 ) -> StoreReport:
-    """Look at everything in the file; its content where it is no longer than that. OSError where it cannot be opened.
+    """Check a store's structure, and its content if the file is no larger than `content_limit_bytes`.
 
-    `transaction` is one that a reader holds open in a file that others write to; by default it is the newest. A
-    compacted copy has its pages in order: it is read in large pieces, from the disk and past the page cache. A file
-    without a byte is a store that was about to be made. NewerVersion for that of a newer release.
+    If the file is being written, pass the ID of an open read transaction as `transaction`; the default is the newest
+    one. A compacted copy (`is_compacted`) has its pages in order, so it is read in large chunks with direct I/O. An
+    empty file counts as a store whose creation was interrupted.
+
+    Raises OSError if the file cannot be opened, and NewerVersion if a newer release wrote it.
     """
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     pages_fd = -1
@@ -134,7 +135,7 @@ def check_store(
 def verify(
     path: Path, *, content_limit_bytes: int, transaction: int | None = None, is_compacted: bool = False
 ) -> StoreReport:
-    """Like `check_store`, but raise DamagedStore if anything is wrong."""
+    """Call `check_store`, and raise DamagedStore if it finds any corruption."""
     found = check_store(
         path, content_limit_bytes=content_limit_bytes, transaction=transaction, is_compacted=is_compacted
     )
@@ -144,7 +145,7 @@ def verify(
 
 
 def corruption_message(path: Path, corruptions: list[Corruption]) -> str:
-    """The text of an error: what is wrong with the file, and what to do."""
+    """Return an error message that lists the corruptions and explains how to repair them."""
     shown = "; ".join(f"at byte {corruption.offset} {corruption.what}" for corruption in corruptions[:MAX_REPORTED])
     more = f"; and {len(corruptions) - MAX_REPORTED} more" if len(corruptions) > MAX_REPORTED else ""
     return (
@@ -154,10 +155,10 @@ def corruption_message(path: Path, corruptions: list[Corruption]) -> str:
 
 
 def newer_lmdb_format(path: Path) -> int:
-    """The version of LMDB's own format in a file of a newer LMDB; 0 of any other, also where that cannot be read.
+    """Return LMDB's format version if a newer LMDB wrote the file; 0 for any other file, including a corrupt one.
 
-    LMDB writes it into both meta pages. Where only one has it, that one is damaged. A page's header, which comes before
-    it, is longer in LMDB 1.0.
+    LMDB writes the version into both meta pages, so if only one has a newer version, that page is corrupt. The version
+    follows the page header, which is longer in LMDB 1.0.
     """
     with path.open("rb") as file:
         first = _lmdb_version(file.read(MAX_PAGE_BYTES))
@@ -189,9 +190,9 @@ def _lmdb_version(page: bytes) -> int:
 
 
 def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]]:
-    """Every key whose record names a lease, with that field of it, as of a transaction that a reader holds open.
+    """Return each key that has a lease or a TTL, with its record's lease field, as of an open read transaction.
 
-    DamagedStore where a page is not what it has to be. OSError.
+    Raises DamagedStore if a page is corrupt, or OSError.
     """
     found = WriteBuffer()
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -211,7 +212,7 @@ def read_leased_keys(path: Path, transaction: int) -> Iterator[tuple[bytes, int]
 
 
 def attach_search(search: LmdbSearch, fd: int, transaction: int) -> None:
-    """Let a search look at the keys as of a transaction that a reader holds open. OSError."""
+    """Point `search` at the data tree of an open read transaction. Raises OSError."""
     nbytes = os.fstat(fd).st_size
     metas = read_metas(fd, nbytes, unconfirmed=True)
     (meta,) = (meta for meta in metas if isinstance(meta, MetaPage) and meta.transaction == transaction)
@@ -222,7 +223,7 @@ def attach_search(search: LmdbSearch, fd: int, transaction: int) -> None:
 
 
 def _map_address(fd: int) -> int:
-    """Where this process has mapped a file from its beginning on. LMDB does so once, and does not say where."""
+    """Return the address at which LMDB has mapped the file. LMDB maps it once, and does not expose the address."""
     inode = os.fstat(fd).st_ino
     with open("/proc/self/maps", encoding="utf-8", errors="replace") as maps:
         for line in maps:
@@ -233,7 +234,7 @@ def _map_address(fd: int) -> int:
 
 
 def read_raw_meta(path: Path) -> bytes:
-    """The meta record of a store's file as it stands there, found by no more than its pages; empty where it is not."""
+    """Return the encoded meta record, reading only the pages that lead to it; empty if it is not found."""
     fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         nbytes = os.fstat(fd).st_size
@@ -259,9 +260,9 @@ def _items(walk: PageWalk, tree: Tree) -> dict[bytes, bytes]:
 
 
 def read_metas(fd: int, file_bytes: int, *, unconfirmed: bool = False) -> list[MetaPage | str]:
-    """The two meta pages; for one that is none, what is wrong with it.
+    """Return the two meta pages, with a description of the problem in place of an invalid one.
 
-    `unconfirmed` takes a commit for what it says that is not known to be durable: see `lmdb.commit`.
+    With `unconfirmed`, include a commit that is not yet known to be durable; see `lmdb.commit`.
     """
     first = _read_meta(fd, 0, 0, unconfirmed)
     page_bytes = first.page_bytes if isinstance(first, MetaPage) else _second_meta_offset(fd)
@@ -287,7 +288,7 @@ def _read_meta(fd: int, offset: int, number: int, unconfirmed: bool) -> MetaPage
     if version != VERSION:
         return f"the meta page has format version {version}, not {VERSION}"
     found = MetaPage(0, Tree._make(_TREE.unpack(free)), Tree._make(_TREE.unpack(main)), last_page, transaction)
-    page_bytes = found.free.pad         # where LMDB keeps it
+    page_bytes = found.free.pad         # LMDB stores the page size in this field
     if not MIN_PAGE_BYTES <= page_bytes <= MAX_PAGE_BYTES or page_bytes & (page_bytes - 1):
         return f"the meta page has an invalid page size of {page_bytes} bytes"
     if transaction and transaction & 1 != number:
@@ -310,7 +311,7 @@ class _StoreChecker:
         metas = read_metas(self._fd, result.nbytes, unconfirmed=transaction is not None)
         good = [meta for meta in metas if isinstance(meta, MetaPage)]
         page_bytes = good[0].page_bytes if good else _second_meta_offset(self._fd)
-        if transaction is not None:         # the other meta page may be written at this moment
+        if transaction is not None:         # the other meta page may be written concurrently
             good = [meta for meta in good if meta.transaction == transaction]
             if not good:
                 self._report(f"transaction {transaction} is in neither meta page")
@@ -325,7 +326,7 @@ class _StoreChecker:
     def _check_trees(self, meta: MetaPage) -> None:
         result = self._result
         self._page_bytes = meta.page_bytes
-        # Pages behind the newest state's last are residue of a transaction that never ended.
+        # Pages after `last_page` are left over from a transaction that never committed.
         in_file = -(-result.nbytes // meta.page_bytes)
         result.pages = min(in_file, meta.last_page + 1)
         if self._pages_fd < 0:
@@ -382,7 +383,7 @@ class _StoreChecker:
             )
 
     def _check_free(self, walk: PageWalk, lists: list[tuple[bytes, int, bytes]], meta: MetaPage) -> None:
-        """LMDB would write over pages of this list: each is free, and stands in it once."""
+        """Check that each page in the free list is unused and listed once. LMDB will overwrite these pages."""
         free: set[int] = set()
         listed = 0
         for key, _, value in lists:
@@ -401,7 +402,7 @@ class _StoreChecker:
         if listed > len(free):
             self._report(f"{listed - len(free)} pages are listed as free twice")
         self._result.free_pages = len(free)
-        # A page of the last transaction that was given up within it may never have been written.
+        # A page that the last transaction both allocated and freed may never have been written.
         unwritten = meta.last_page + 1 - self._result.pages
         if unwritten > 0 and unwritten != sum(page >= self._result.pages for page in free):
             self._report(f"the file is truncated before its last page, {meta.last_page}", self._result.nbytes)
@@ -414,7 +415,7 @@ class _StoreChecker:
         if META_KEY not in meta or IDENTITY_KEY not in meta:
             if meta or sessions or entries:
                 self._report("the store has no meta record or no identity record")
-            return                  # else it was made a moment ago, and a crash came before its first record
+            return                  # an empty store is valid: a crash came between its creation and its first record
         try:
             result.meta = found = decode_meta(meta[META_KEY], self._path)
             parts = load_system_state((key, value) for key, _, value in sessions)

@@ -1,4 +1,4 @@
-"""Writing what a checkpoint has without keeping the event loop from running."""
+"""Writes a checkpoint in small batches, so that it does not block the event loop."""
 
 from __future__ import annotations
 
@@ -16,21 +16,22 @@ BATCH_S = 0.001
 BATCH_PAUSE_S = 0.0005
 MAX_PAUSE_S = 0.01
 BACKOFF_FACTOR = 8
-"""A rest is longer by so many times what the burst had to wait, for a processor or the lock: others need them."""
+"""A pause grows by this multiple of the time that the batch waited for a CPU or the GIL, which others then need."""
 BATCHES_PER_WRITE_BACK = 2048
-"""LMDB hands the pages of a large transaction to the kernel before its commit. If gigabytes of them pile up there, the
-kernel holds up whoever writes, the log included."""
+"""LMDB spills the pages of a large transaction to the kernel before it commits. If gigabytes of dirty pages accumulate,
+the kernel throttles all writers, including the log.
+"""
 
 
 def write_in_batches(
     cursor: lmdb.Cursor[bytes], items: Items, urgent: Callable[[], bool], write_back: Callable[[], None] = lambda: None
 ) -> None:
-    """Put and delete, with rests in between unless it is urgent.
+    """Apply puts and deletes in batches, with pauses unless `urgent()`.
 
-    The package holds the interpreter's lock (GIL) around each item, and so does whoever copies the items. A thread that
-    works on and on is taken off its CPU at any moment, by another process, and if it holds the lock then, the event
-    loop stands still until it has its turn again: tens of milliseconds on a busy machine. One that has slept is let
-    finish a burst shorter than its time slice.
+    The lmdb package holds the GIL for each item, and so does the code that copies the items. A continuously running
+    thread can be preempted by another process at any time. If it holds the GIL then, the event loop stalls until the
+    thread runs again: tens of milliseconds on a busy machine. A thread that has just slept is allowed to finish a batch
+    that is shorter than its time slice.
     """
     for number, (written, deleted) in enumerate(throttled_batches(items, urgent), 1):
         if number % BATCHES_PER_WRITE_BACK == 0:
@@ -44,9 +45,9 @@ def write_in_batches(
 def throttled_batches(
     items: Items, urgent: Callable[[], bool]
 ) -> Iterator[tuple[list[tuple[bytes, bytes]], list[bytes]]]:
-    """The items in bursts of (what is written, keys that are deleted), with a rest behind each that has taken long.
+    """Yield batches of (written items, deleted keys), pausing after each `BATCH_S` of work.
 
-    A burst is short in number and, but for a single long record, in bytes.
+    A batch is limited in items and, except for a single large record, in bytes.
     """
     remaining = iter(items)
     began, used = time.monotonic(), time.thread_time()

@@ -1,1 +1,1 @@
-"""A node's store in PostgreSQL: `schema` and `rows` define the tables, `tables` reads them, `copy` writes them."""
+"""A node's PostgreSQL mirror: `schema` and `rows` define the tables, `tables` reads them, `mirror` writes them."""

@@ -18,10 +18,10 @@ CONNECT_TIMEOUT_S = 5
 TCP_USER_TIMEOUT_MS = 10_000
 """A server that acknowledges nothing for this long counts as unreachable."""
 SERVER_OPTIONS = "-c tcp_keepalives_idle=5 -c tcp_keepalives_interval=2 -c tcp_keepalives_count=3 -c lock_timeout=10s"
-"""The server soon releases the lock of a node that has vanished, and reports a table that is locked."""
+"""Makes the server quickly release the lock of a dead node, and report a locked table instead of waiting."""
 
 # The role, the database and PGOPTIONS may set any of these. A policy must not hide rows from a restore, a checkpoint
-# must be durable before the node's own file has it, and a large one takes as long as it takes.
+# must be durable before it reaches the node's own file, and a large checkpoint must not time out.
 _TRANSACTION_SETTINGS = sql.SQL("""
     SET LOCAL search_path TO {};
     SET LOCAL row_security TO off;
@@ -33,7 +33,7 @@ _TRANSACTION_SETTINGS = sql.SQL("""
 
 
 def connect(settings: PostgresSettings, node_id: str) -> psycopg.Connection:
-    """Open a connection in autocommit mode. What `settings` leave open comes from libpq's environment variables."""
+    """Open a connection in autocommit mode. Unset parameters come from libpq's environment variables."""
     given = {option.keyword.decode(): option.val for option in pq.Conninfo.get_defaults() if option.val}
     defaults = {"connect_timeout": CONNECT_TIMEOUT_S, "application_name": f"fastkv {node_id}"}
     optional: dict[str, Any] = {name: value for name, value in defaults.items() if name not in given}

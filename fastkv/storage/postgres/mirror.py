@@ -1,8 +1,8 @@
-"""Writes each checkpoint of a node into PostgreSQL, in one transaction with how far it goes.
+"""Mirrors each checkpoint of a node to PostgreSQL, in one transaction with its applied index.
 
-The node's own LMDB file is written after that. So PostgreSQL is never behind it, and if that file is lost, the node
-makes it anew from here; reads never wait for the network. Where PostgreSQL is away, a checkpoint fails as on a full
-disk, and is tried again: what has changed stays in memory and in the log.
+The node's LMDB file is written afterwards. PostgreSQL therefore never lags that file, and the node can rebuild the file
+from PostgreSQL if it is lost. Reads never wait for the network. If PostgreSQL is unreachable, a checkpoint fails as on
+a full disk and is retried; the changes stay in memory and in the log.
 """
 
 from __future__ import annotations
@@ -32,9 +32,10 @@ log = logging.getLogger(__name__)
 
 
 class PostgresMirror:
-    """One node's schema. Its methods block, are for one thread at a time, and raise StoreUnavailable if the server fails.
+    """One node's schema. Its methods block, are not thread-safe, and raise StoreUnavailable if the server fails.
 
-    `disk` is the number of the node's data directory. `ownership` decides about rows that another directory wrote.
+    `disk` is the ID of the node's data directory. `ownership` decides what happens to rows that another directory
+    wrote.
     """
 
     def __init__(self, settings: PostgresSettings, *, cluster: str, node_id: str, disk: int) -> None:
@@ -60,7 +61,7 @@ class PostgresMirror:
             self._check_pending = True      # the first checkpoint reports the cause
 
     def write(self, before: StoreMeta, full_state: Changes, changes: Changes, meta: StoreMeta) -> None:
-        """Bring the tables to `meta` by what has changed since `before`, and first by the `full_state` if they lack that."""
+        """Advance the tables to `meta` by applying `changes`. If they lag `before`, write `full_state` first."""
         with self._transaction() as (connection, tables):
             about = tables.about()
             action = self._claim(tables, about, meta)
@@ -68,14 +69,14 @@ class PostgresMirror:
                 return
             stored = about.meta if about is not None and action is RowAction.UPDATE else None
             if stored is not None and stored.applied_index >= meta.applied_index:
-                return          # nothing has changed, or a crash came before the node's own file had this checkpoint
+                return          # nothing has changed, or the node crashed before this checkpoint reached its own file
             if stored is None or stored.applied_index < before.applied_index:
                 self._log_rewrite(about, tables, before, meta)
                 connection.execute("DELETE FROM kv")
                 connection.execute("DELETE FROM state")
                 self._apply_changes(connection, full_state)
             elif stored.applied_index > before.applied_index:
-                # A lease or a session that has begun and ended since `before` is not among the changes.
+                # A lease or session that was both created and removed since `before` is not in `changes`.
                 connection.execute("DELETE FROM state")
                 self._merge(connection, "state", "record", full_state.system_records())
             self._apply_changes(connection, changes)
@@ -89,13 +90,13 @@ class PostgresMirror:
             )  # fmt: skip
 
     def read(self, take: Callable[[Changes, StoreMeta], None]) -> None:
-        """Give `take` all that the tables have, if they have anything of this data directory."""
+        """Call `take` with the tables' content and meta record, if this data directory wrote them."""
         with self._transaction() as (_, tables):
             if (stored := self._own_meta(tables)) is not None:
                 take(tables.content, stored)
 
     def verify(self) -> tuple[StoreMeta | None, str]:
-        """How far the tables go, as `read` finds them, and what is wrong with their content. It changes nothing."""
+        """Return the meta record that `read` would find, and a description of any corruption. Read-only."""
         with read_tables(self._settings, self._schema, self._node.node_id) as tables:
             stored = self._own_meta(tables) if tables else None
             if tables is None or stored is None or tables.is_intact(stored):
@@ -112,19 +113,19 @@ class PostgresMirror:
         return True
 
     def interrupt(self) -> None:
-        """End the connection under a call that waits for the server; that fails then."""
+        """Shut down the socket, so that a call that is blocked on the server fails."""
         connection = self._connection
         if connection is not None and not connection.closed:
             with socket.socket(fileno=os.dup(connection.fileno())) as same:
                 same.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """End the connection."""
+        """Close the connection."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
 
-    # -- the server ----------------------------------------------------------------------------------------------------
+    # -- connection ----------------------------------------------------------------------------------------------------
 
     @contextmanager
     def _transaction(self) -> Iterator[tuple[psycopg.Connection, Tables]]:
@@ -149,7 +150,7 @@ class PostgresMirror:
         return connection
 
     def _lock_and_migrate(self, connection: psycopg.Connection) -> None:
-        """Make sure that nobody else writes into the schema while this connection is open."""
+        """Lock the schema against other nodes for the life of the connection, and create or migrate its tables."""
         encoding = connection.info.parameter_status("server_encoding")
         if encoding != "UTF8":
             raise StoreUnavailable(f"database {self._settings.location} has encoding {encoding}, but UTF8 is required")
@@ -168,7 +169,7 @@ class PostgresMirror:
             assert about is not None
             raise self._other_node(about)
         if action is RowAction.REFUSE:
-            # Once a node has passed the check, nothing that happens to the database stops it.
+            # Once a node has passed the startup check, no change to the database is fatal to it.
             raise (DataElsewhere if self._check_pending else StoreUnavailable)(self._conflict(about))
         if action is not RowAction.WAIT:
             self._check_pending = False
@@ -180,7 +181,7 @@ class PostgresMirror:
         return action
 
     def _own_meta(self, tables: Tables) -> StoreMeta | None:
-        """Return how far the tables go; None if this data directory did not write them."""
+        """Return the tables' meta record, or None if this data directory did not write them."""
         about = tables.about()
         if about is not None and (about.cluster, about.node_id) != (self._node.cluster, self._node.node_id):
             raise self._other_node(about)
@@ -217,7 +218,7 @@ class PostgresMirror:
         self._merge(connection, "state", "record", changes.system_records())
 
     def _merge(self, connection: psycopg.Connection, table: str, never_null: str, rows: Any) -> None:
-        """Write rows into a table, and delete those whose `never_null` column is null."""
+        """Upsert rows into a table, and delete those whose `never_null` column is null."""
         columns = {"kv": Row._fields[1:], "state": ("record",)}[table]
         connection.execute(f"CREATE TEMP TABLE changed ON COMMIT DROP AS SELECT * FROM {table} WHERE false")
         with connection.cursor() as cursor, cursor.copy("COPY changed FROM STDIN") as copy:

@@ -1,7 +1,7 @@
-"""Decides whether a node may write over the rows that it finds in its schema.
+"""Decides whether a node may overwrite the rows that it finds in its schema.
 
-The rows may be the only copy of the data that is left. A node replaces them only with proof that it has the same data
-or newer data: the same Raft log up to the same index or a later one.
+The rows may be the only remaining copy of the data. A node replaces them only with proof that it has the same or newer
+data: the same Raft log, up to the same index or a later one.
 """
 
 from __future__ import annotations
@@ -33,15 +33,15 @@ class RowAction(Enum):
     """What a node does with the rows."""
 
     UPDATE = auto()
-    """They are this data directory's."""
+    """This data directory wrote the rows."""
     REPLACE = auto()
-    """There are none, or the node has newer data."""
+    """There are no rows, or the node has the same or newer data."""
     WAIT = auto()
-    """The node is still catching up, and leaves them as they are."""
+    """The node is still catching up, and leaves the rows unchanged."""
     REFUSE = auto()
-    """They may contain data that the node lacks."""
+    """The rows may contain data that the node lacks."""
     OTHER_NODE = auto()
-    """They belong to another node or cluster."""
+    """The rows belong to another node or cluster."""
 
 
 def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreMeta) -> RowAction:
@@ -53,7 +53,7 @@ def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreM
             return RowAction.REPLACE
         return RowAction.WAIT if catching_up else RowAction.REFUSE
     restored = node.origin is not None and node.origin.contains(about.disk, about.meta)
-    # A cluster that was restored from a backup under a new name may be a drill, beside the original.
+    # A cluster that was restored from a backup under a new name may be a test that runs next to the original.
     renamed = restored and node.origin is not None and node.origin.from_postgres
     if about.node_id != node.node_id or (about.cluster != node.cluster and not renamed):
         return RowAction.OTHER_NODE
@@ -63,7 +63,7 @@ def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreM
         return RowAction.REFUSE if is_older else RowAction.UPDATE
     if restored or not tables.has_rows():
         return RowAction.REPLACE
-    # A data directory belongs to one cluster for life, so two states with a member in common come from one log.
+    # A data directory never changes clusters, so two states with a member in common come from the same log.
     members = member_disks(meta)
     if members & (member_disks(about.meta) | {about.disk}):
         return RowAction.REPLACE if meta.applied_index >= about.meta.applied_index else RowAction.WAIT
@@ -71,7 +71,7 @@ def decide(tables: Tables, about: AboutRow | None, node: LocalNode, meta: StoreM
 
 
 def describe_conflict(about: AboutRow | None, schema: str, place: str) -> str:
-    """Return what the tables contain that the node may lack, and how to recover it or give it up."""
+    """Describe the data that the node may lack, and how to recover or discard it."""
     name = schema if schema.isidentifier() and schema.islower() else json.dumps(schema)
     discard = f"To discard the rows, run `TRUNCATE {name}.about, {name}.kv, {name}.state`"
     if about is None:

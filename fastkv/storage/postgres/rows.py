@@ -1,7 +1,7 @@
-"""Keys and records as rows that people can read, and back again without a loss.
+"""Converts keys and records to human-readable rows and back, without loss.
 
-Text stays text. What PostgreSQL cannot hold as text (no UTF-8, or with a NUL in it) stands there as PostgreSQL shows
-bytes: `\\x` and hexadecimal digits. So does text that begins like that itself.
+Text is stored as it is. Data that PostgreSQL cannot store as text (invalid UTF-8, or a NUL character) is stored in
+PostgreSQL's notation for bytes: `\\x` and hexadecimal digits. So is text that itself starts with that prefix.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _MILLISECOND = timedelta(milliseconds=1)
 
 
 class Row(NamedTuple):
-    """A key of the table `kv`. Of a key to be deleted, all but its name is None."""
+    """A row of the table `kv`. For a deletion, every field except `key` is None."""
 
     key: str
     value: str | None = None
@@ -30,7 +30,7 @@ class Row(NamedTuple):
 
 
 def as_text(data: bytes) -> str:
-    """Bytes as PostgreSQL can hold them in a text."""
+    """Encode bytes for a text column."""
     try:
         text = data.decode()
     except UnicodeDecodeError:
@@ -39,7 +39,7 @@ def as_text(data: bytes) -> str:
 
 
 def as_bytes(text: str) -> bytes:
-    """What `as_text` was given. ValueError for digits that are none."""
+    """Decode the result of `as_text`. Raises ValueError for invalid hexadecimal digits."""
     return bytes.fromhex(text[len(HEX_PREFIX) :]) if text.startswith(HEX_PREFIX) else text.encode()
 
 
@@ -49,7 +49,7 @@ def to_datetime(epoch_ms: int) -> datetime:
 
 
 def to_row(key: bytes, record: bytes | None) -> Row:
-    """The row of a key with this record; None to delete it."""
+    """Return the row for a key and its record, or for its deletion if `record` is None."""
     if record is None:
         return Row(as_text(key))
     found = decode_record(record)
@@ -60,7 +60,7 @@ def to_row(key: bytes, record: bytes | None) -> Row:
 
 
 def from_row(row: Row) -> tuple[bytes, bytes]:
-    """The key and the record of a row."""
+    """Return the key and the encoded record of a row."""
     lease = row.lease or 0
     if row.ends_at is not None:
         lease = TTL_FLAG | (row.ends_at - _EPOCH) // _MILLISECOND

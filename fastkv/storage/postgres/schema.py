@@ -1,7 +1,7 @@
-"""The tables of a node in PostgreSQL, and how those of an earlier release become today's.
+"""The definition and migrations of a node's PostgreSQL tables.
 
-`kv` is for people: a row for each key. `about` says whose the tables are and how far they go; `state` has the sessions,
-idempotency keys and leases as the node writes them. A node has a schema of its own, in which nobody else writes.
+`kv` is human-readable, with one row per key. `about` has the tables' owner and applied index. `state` has the sessions,
+idempotency keys and leases in the node's own encoding. Each node has its own schema, and is its only writer.
 """
 
 from __future__ import annotations
@@ -38,12 +38,13 @@ MIGRATIONS: tuple[str, ...] = (
     COMMENT ON TABLE kv IS 'The keys as of the last checkpoint. What is changed here is overwritten.';
     """,
 )
-"""Each makes one format of the one before; the first begins with nothing. Never change one that was released."""
+"""Each migration upgrades the previous format; the first starts from an empty schema. Never change a released one."""
 
 
 def stored_format(connection: psycopg.Connection, schema: str) -> int:
     """Return the format of the schema's tables; 0 if there are none."""
-    # The catalog also lists tables that the role may not use: that must be an error, and not look like an empty schema.
+    # The catalog also lists tables that the role cannot access. Those must cause an error, not look like an empty
+    # schema.
     query = "SELECT FROM pg_tables WHERE schemaname = %s::name AND tablename = 'format'"
     if not connection.execute(query, (schema,)).rowcount:
         return 0
@@ -52,7 +53,7 @@ def stored_format(connection: psycopg.Connection, schema: str) -> int:
 
 
 def migrate(connection: psycopg.Connection, schema: str) -> None:
-    """Create or migrate the tables, within a `transaction` on the schema. Raises StoreUnavailable for a newer format."""
+    """Create or migrate the tables, within a `transaction`. Raises StoreUnavailable for a newer format."""
     number = stored_format(connection, schema)
     if number > len(MIGRATIONS):
         raise StoreUnavailable(

@@ -1,4 +1,4 @@
-"""Reads a node's tables. Nothing here changes the database, so a standby or a read-only role will do."""
+"""Reads a node's tables. Nothing here changes the database, so a standby or a read-only role is sufficient."""
 
 from __future__ import annotations
 
@@ -65,20 +65,20 @@ class Tables:
         return int(revision)
 
     def is_in_use(self) -> bool:
-        """Return whether a running node has the schema."""
+        """Return whether a running node has locked the schema."""
         query = "SELECT pg_try_advisory_xact_lock_shared(%s)"
         return self._connection.execute(query, (advisory_lock_key(self.schema),)).fetchone() != (True,)
 
     def is_intact(self, meta: StoreMeta) -> bool:
-        """Return whether the rows have the state hash of `meta`."""
+        """Return whether the rows match the state hash in `meta`."""
         try:
             return hash_of(self._records(), self._state()) == meta.state_hash
-        except (ValueError, OverflowError, struct.error):       # a row that no node writes
+        except (ValueError, OverflowError, struct.error):       # a malformed row
             return False
 
     @property
     def content(self) -> Changes:
-        """All keys and all other state, for a store."""
+        """All keys and all other state, as changes for an empty store."""
         return Changes(self._records, self._state)
 
     def _records(self) -> Iterator[tuple[bytes, bytes]]:
@@ -95,7 +95,7 @@ class Tables:
 
 @contextmanager
 def read_tables(settings: PostgresSettings, schema: str, node_id: str) -> Iterator[Tables | None]:
-    """Yield one consistent view of a schema, or None if it has no tables. Raises StoreUnavailable if it cannot be read."""
+    """Yield a consistent view of a schema, or None if it has no tables. Raises StoreUnavailable on errors."""
     with (
         translate_errors(settings),
         connect(settings, node_id) as connection,

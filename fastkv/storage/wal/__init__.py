@@ -1,1 +1,1 @@
-"""The write-ahead log on disk. `wal.Wal` is the whole of it; docs/architecture/wal.md has its bytes."""
+"""The write-ahead log. The entry point is `wal.Wal`; docs/architecture/wal.md specifies the format."""

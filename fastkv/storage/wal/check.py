@@ -1,8 +1,8 @@
-"""Finds every damage of a stopped node's log, not only the first one.
+"""Finds all corruption in a stopped node's log, for `fastkv check`.
 
-`wal.recovery` stops where it cannot go on. This goes on behind each place that cannot be read, with the next record
-that vouches for itself, and judges the places afterwards by the same rule: one that had been durable when a later
-record was written is damage, and one at the end that nothing speaks for is a torn write.
+`wal.recovery` stops at the first unreadable record. This module skips to the next self-valid record, and classifies the
+gaps afterwards by the same rule: a gap is corruption if a later record shows that it was durable, and otherwise a torn
+write at the end of the log.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ INVALID_RECORD = "the data is not a valid record"
 
 
 class LogProblem(NamedTuple):
-    """A place in a file of the log, and what is the matter there."""
+    """A problem at an offset in a log file: `what` describes it, and `means` gives its consequence."""
 
     path: Path
     offset: int
@@ -45,7 +45,7 @@ class LogProblem(NamedTuple):
 
 @dataclass(slots=True)
 class SegmentReport:
-    """The findings of a check of one segment."""
+    """The result of checking one segment."""
 
     path: Path
     segment_id: int
@@ -53,31 +53,31 @@ class SegmentReport:
     begun: bool = True
     records: int = 0
     first_index: int = 0
-    """Of the entries that its records hold; 0 where there are none."""
+    """The first entry in the segment; 0 if it has none."""
     last_index: int = 0
     first_term: int = 0
     last_term: int = 0
     end: int = 0
-    """The byte behind its last record."""
+    """The offset after the last record."""
 
 
 @dataclass(slots=True)
 class LogReport:
-    """The findings of a check of a log's directory."""
+    """The result of checking a log directory."""
 
     segments: list[SegmentReport] = field(default_factory=list)
     base_index: int = 0
     last_index: int = 0
     hard_state: HardState = field(default_factory=HardState)
     membership: bytes = b""
-    """The newest that the log holds; empty where it holds none. Of a damaged log, the last one that can be read."""
+    """The newest membership in the log; empty if there is none. In a corrupt log, the last readable one."""
     corruptions: list[LogProblem] = field(default_factory=list)
     torn: LogProblem | None = None
-    """Where a write was torn: nobody was told that it had succeeded, and a start cuts it off."""
+    """A torn write. It was never acknowledged, and startup truncates it."""
 
 
 def check_log(directory: Path, identity: int | None) -> LogReport:
-    """Look at everything in a log's directory; `identity` is its node's, where that is known. Writes nothing."""
+    """Check all files of a log, without writing. `identity` is the node's log identity, if it is known."""
     checker = _LogChecker(directory, identity)
     checker.run()
     return checker.result
@@ -90,11 +90,11 @@ class _LogChecker:
         self._identity = identity
         self._salt: int | None = None
         self._chain: int | None = None
-        """Of the record before; None where that could not be read."""
+        """The chain checksum of the previous record; None if that was unreadable."""
         self._gaps: list[tuple[int, LogProblem]] = []
-        """Places that cannot be read, with their positions: torn or damaged, as is judged at the end."""
+        """Unreadable ranges with their log positions, which `_classify_gaps` reports as torn or corrupt."""
         self._durable = 0
-        """The highest position that any record says is durable."""
+        """The highest position that any record reports as durable."""
 
     def run(self) -> None:
         paths = self._list_segments()
@@ -129,7 +129,7 @@ class _LogChecker:
     def _report(self, path: Path, offset: int, what: str, means: str) -> None:
         self.result.corruptions.append(LogProblem(path, offset, what, means))
 
-    # -- a segment -----------------------------------------------------------------------------------------------------
+    # -- one segment ---------------------------------------------------------------------------------------------------
 
     def _check_segment(self, segment_id: int, path: Path, data: bytes, *, first: bool, last: bool) -> None:
         segment = SegmentReport(path, segment_id, len(data))
@@ -140,7 +140,7 @@ class _LogChecker:
         if header is not None:
             self._check_header(path, segment_id, header, len(data))
         elif last and not first and not self._has_records(data, segment_id):
-            segment.begun = False           # prepared for later, or recycled
+            segment.begun = False           # preallocated or recycled
             return
         elif len(data) >= SEGMENT_HEADER_BYTES:
             self._report(path, 0, "the segment header is invalid", "the segment cannot be matched to a log")
@@ -168,7 +168,7 @@ class _LogChecker:
         self._chain = header.previous_chain
 
     def _check_records(self, segment: SegmentReport, data: bytes, *, first: bool) -> None:
-        """Every record of a segment, also behind places that cannot be read."""
+        """Check every record of a segment, including those after unreadable ranges."""
         assert self._salt is not None
         view, segment_id, offset = memoryview(data), segment.segment_id, SEGMENT_HEADER_BYTES
         while True:
@@ -205,7 +205,7 @@ class _LogChecker:
             return
         self._gaps.append((log_position(segment.segment_id, offset), LogProblem(segment.path, offset, what, "")))
 
-    # -- the whole -----------------------------------------------------------------------------------------------------
+    # -- the whole log -------------------------------------------------------------------------------------------------
 
     def _classify_gaps(self) -> None:
         last = max((s.segment_id for s in self.result.segments if s.begun and s.records), default=0)
@@ -219,7 +219,7 @@ class _LogChecker:
                 self.result.torn = problem._replace(means="a torn write that was never acknowledged")
 
     def _run_recovery_scan(self, exists: bool) -> None:
-        """What a start makes of the log; it must not find anything that was not found here."""
+        """Run the startup scan too, and report its error if this check has missed it."""
         result = self.result
         if not exists:
             return

@@ -1,12 +1,11 @@
-"""The bytes of the write-ahead log: segment headers and records. `docs/architecture/wal.md` is the specification.
+"""Encodes and parses segment headers and records. docs/architecture/wal.md is the specification.
 
-A *log position* is one number: segment id in the upper 32 bits, byte offset in that segment in the lower. Positions
-order all records of a log, and a record carries its own, so that one that was written to another place never passes.
+A *log position* is one number, with the segment ID in the upper 32 bits and the byte offset in the lower 32. Positions
+order all records of a log. Each record contains its own position, so a misplaced record is never valid.
 
-A record is believed (it is *self-valid*) when its header's checksum, its position and its payload's checksum are
-right. The header's checksum is seeded with the log's salt, a random number that clients never see: nobody can put bytes
-into a value that look like a record. It covers the checksum of the record before (the *chain*), so that in sequence
-each record vouches for all before it.
+A record is *self-valid* if its header checksum, position and payload checksum are correct. The header checksum is
+seeded with the log's salt, a random number that clients never see, so a client cannot forge a record inside a value. It
+also covers the previous record's checksum (the *chain*), so each record validates the sequence before it.
 """
 
 from __future__ import annotations
@@ -27,19 +26,19 @@ MAGIC: Final = b"fkvwal1\0"
 VERSION: Final = 1
 
 ENTRIES: Final = wal_record.ENTRIES
-"""A record whose payload is an `EntryBatch`: it cuts the log behind `first_index - 1` and appends to it."""
+"""A record whose payload is an `EntryBatch`. It truncates the log after `first_index - 1`, then appends."""
 STATE: Final = wal_record.STATE
-"""A record of term, vote and commit index, and of where the log ends."""
+"""A record with the term, the vote, the commit index and the log's last entry."""
 
 RESTART: Final = wal_record.RESTART
-"""A STATE record that drops every entry: a snapshot ends where it says that the log ends."""
+"""A STATE record that drops all entries. Its last entry is that of the snapshot that replaces them."""
 
 SEGMENT_HEADER_BYTES: Final = 64
 WAL_RECORD_HEADER_BYTES: Final = wal_record.WAL_RECORD_HEADER_BYTES
 ALIGNMENT: Final = 8
 
 MAX_PAYLOAD_BYTES: Final = wal_record.MAX_PAYLOAD_BYTES
-"""Of one record: far above any batch, and low enough that no length read from a disk can ask for much."""
+"""The limit for one record: far above any batch, but low enough to bound the allocation for a corrupt length."""
 MAX_SEGMENT_BYTES: Final = 1 << 32
 """An offset has 32 bits."""
 MIN_SEGMENT_BYTES: Final = 4096
@@ -47,28 +46,28 @@ MAX_VOTE_BYTES: Final = 0xFFFF
 
 _SEGMENT_HEADER: Final = struct.Struct("<8sIIQQQQQQ")
 _SEGMENT_CHECKED: Final = SEGMENT_HEADER_BYTES - 8
-_RECORD_HEADER: Final = struct.Struct("<IBBHQQIIQQQQQ")     # without its own checksum
+_RECORD_HEADER: Final = struct.Struct("<IBBHQQIIQQQQQ")     # excludes the header's own checksum
 _STATE: Final = struct.Struct("<QQQQH")
 _CHECKSUM: Final = struct.Struct("<Q")
 
 
 def log_position(segment_id: int, offset: int) -> int:
-    """The position of a byte in the whole log."""
+    """Return the log position of a byte offset in a segment."""
     return segment_id << 32 | offset
 
 
 def padding_of(nbytes: int) -> int:
-    """How many zero bytes follow a payload of that length."""
+    """Return the number of zero bytes that follow a payload of `nbytes`."""
     return -nbytes % ALIGNMENT
 
 
 def record_bytes(payload_bytes: int) -> int:
-    """Length of a record on disk."""
+    """Return the size of a record on disk."""
     return WAL_RECORD_HEADER_BYTES + payload_bytes + padding_of(payload_bytes)
 
 
 def log_identity(cluster: str, node_id: str) -> int:
-    """What binds a segment to its node: neither a cluster's nor a node's name contains a zero byte."""
+    """Return the hash that binds a segment to its node. Cluster names and node IDs never contain a zero byte."""
     return xxh3_64_intdigest(f"{cluster}\0{node_id}".encode())
 
 
@@ -78,26 +77,26 @@ class SegmentHeader(NamedTuple):
     version: int
     segment_id: int
     previous_chain: int
-    """Chain of the last record of the segment before; 0 in the first segment of a log."""
+    """The chain checksum of the previous segment's last record; 0 in a log's first segment."""
     identity: int
     salt: int
-    """Seed of the record checksums; the same in all segments of a log."""
+    """The seed of the record checksums, the same in all segments of a log."""
     capacity: int
-    """Length of the file, so that one that was cut is told from a torn write; 0 in segments of older versions."""
+    """The file size, which distinguishes a truncated file from a torn write; 0 if an older release wrote it."""
 
 
 def encode_segment_header(segment_id: int, previous_chain: int, identity: int, salt: int, capacity: int) -> bytes:
-    """The header of a new segment, whose file has `capacity` bytes."""
+    """Encode the header of a new segment whose file has `capacity` bytes."""
     fields = (MAGIC, VERSION, 0, segment_id, previous_chain, identity, salt, capacity, 0)
     body = _SEGMENT_HEADER.pack(*fields)[:_SEGMENT_CHECKED]
     return body + _CHECKSUM.pack(xxh3_64_intdigest(body))
 
 
 def parse_segment_header(data: Buffer) -> SegmentHeader | None:
-    """The header at the start of `data`, or None where there is none that is whole.
+    """Parse the header at the start of `data`; return None if it is invalid.
 
-    Every version of the format keeps magic, version and checksum in their places, so that a header of a version not
-    known here is told from a damaged one.
+    All format versions keep the magic, version and checksum at the same offsets, so an unknown version can be
+    distinguished from corruption.
     """
     if len(data) < SEGMENT_HEADER_BYTES:
         return None
@@ -108,21 +107,21 @@ def parse_segment_header(data: Buffer) -> SegmentHeader | None:
 
 
 def newer_segment_format(path: Path) -> int:
-    """The version of a segment that a newer release has written; 0 of any other, also where that cannot be read."""
+    """Return the format of a segment from a newer release; 0 for any other segment, including a corrupt one."""
     with path.open("rb") as file:
         header = parse_segment_header(file.read(SEGMENT_HEADER_BYTES))
     return header.version if header is not None and header.version > VERSION else 0
 
 
 class RecordHeader(NamedTuple):
-    """What stands before a payload, as `_core.log.wal_record` reads it."""
+    """A record's header, as parsed by `_core.log.wal_record`."""
 
     length: int
     kind: int
     position: int
-    """Where the record stands in the log."""
+    """The record's own log position."""
     first_index: int
-    """Of the first entry; of a STATE record, the index that the next entry will have."""
+    """The index of the first entry; in a STATE record, the index of the next entry."""
     entry_count: int
     """Entries in the payload; 0 for STATE."""
     term: int
@@ -135,12 +134,12 @@ class RecordHeader(NamedTuple):
 
     @property
     def end(self) -> int:
-        """The position behind the record."""
+        """The log position after the record."""
         return self.position + record_bytes(self.length)
 
     @property
     def end_offset(self) -> int:
-        """The byte of the segment behind the record."""
+        """The offset in the segment after the record."""
         return self.end & 0xFFFF_FFFF
 
     @property
@@ -163,7 +162,7 @@ def encode_record_header(
     previous_chain: int,
     salt: int,
 ) -> tuple[bytes, int]:
-    """A record's header, and its chain for the record after it."""
+    """Return a record's encoded header, and the chain checksum for the next record."""
     body = _RECORD_HEADER.pack(
         payload_bytes,
         kind,
@@ -184,7 +183,7 @@ def encode_record_header(
 
 
 def parse_record(data: Buffer, offset: int, position: int, salt: int) -> RecordHeader | None:
-    """The record at `data[offset:]`, or None unless it is self-valid there: see `_core.log.wal_record.parse_record`."""
+    """Parse the record at `data[offset:]`; return None unless it is self-valid at `position`."""
     fields = wal_record.parse_record(data, offset, position, salt)
     return None if fields is None else RecordHeader._make(fields)
 
@@ -194,13 +193,13 @@ class StateRecord(NamedTuple):
 
     hard_state: HardState
     end_index: int
-    """The log ends here: entries above, if there were any, are cut off."""
+    """The log's last index. Any later entries are truncated."""
     end_term: int
-    """The term of that entry; 0 where the index is 0."""
+    """The term of that entry; 0 if the index is 0."""
 
 
 def encode_state(hard_state: HardState, end_index: int, end_term: int) -> bytes:
-    """The payload of a STATE record. ValueError for a node id of more than 65535 bytes."""
+    """Encode the payload of a STATE record. Raises ValueError if the vote has more than 65535 bytes."""
     vote = hard_state.vote.encode()
     if len(vote) > MAX_VOTE_BYTES:
         raise ValueError(f"a node ID must have at most {MAX_VOTE_BYTES} bytes, got {len(vote)}")
@@ -208,7 +207,7 @@ def encode_state(hard_state: HardState, end_index: int, end_term: int) -> bytes:
 
 
 def parse_state(payload: Buffer) -> StateRecord:
-    """Take a STATE record's payload apart. ValueError where it is none."""
+    """Parse the payload of a STATE record. Raises ValueError if it is invalid."""
     if len(payload) < _STATE.size:
         raise ValueError(f"truncated state record of {len(payload)} bytes")
     term, commit, end_index, end_term, vote_bytes = _STATE.unpack_from(payload)
@@ -219,7 +218,7 @@ def parse_state(payload: Buffer) -> StateRecord:
 
 
 def encode_initial_segment(segment_id: int, identity: int, capacity: int) -> bytes:
-    """How a new log begins: a segment's header, and a record of an empty state. The log's salt is drawn here."""
+    """Encode the start of a new log, with a new random salt: a segment header and an empty STATE record."""
     salt = int.from_bytes(os.urandom(8), "little")
     payload = encode_state(HardState(), 0, 0)
     header, _ = encode_record_header(
@@ -239,9 +238,9 @@ def encode_initial_segment(segment_id: int, identity: int, capacity: int) -> byt
 
 
 def is_zero(data: memoryview) -> bool:
-    """Whether all bytes are zero. In pieces, so that a mismatch at the front is found at once."""
+    """Return whether all bytes are zero. Compares in chunks, so an early mismatch returns quickly."""
     step = len(_ZEROS)
-    # bytes against bytes is a memcmp; a memoryview would be compared element by element.
+    # Comparing bytes is a memcmp; a memoryview would be compared element by element.
     return all(bytes(data[at : at + step]) == _ZEROS[: len(data) - at] for at in range(0, len(data), step))
 
 

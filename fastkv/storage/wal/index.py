@@ -1,11 +1,11 @@
-"""Where the log's entries are on disk: the in-memory index over the segments.
+"""The in-memory index that maps log entries to their locations on disk.
 
-One record a batch can be as little as one small entry, so an object for each record would cost more memory than the
-entries themselves. The index holds *extents* instead: about 64 KiB of consecutive records of one term in one segment.
-To read an entry, its extent is found by bisection and walked record by record, which reads at most 64 KiB too much.
+A record holds one batch, which can be a single small entry, so one object per record would use more memory than the
+entries themselves. The index stores *extents* instead: about 64 KiB of consecutive records of one term in one segment.
+A read finds the extent by binary search and scans its records, which reads at most 64 KiB extra.
 
-Cutting a suffix off shortens the last extent in the index; the records behind the cut stay where they are on disk and
-are never walked to, because an extent ends with its last index.
+Truncating a suffix shortens the last extent. The truncated records stay on disk, but a scan never reaches them, because
+it stops at the extent's last index.
 """
 
 from __future__ import annotations
@@ -28,26 +28,26 @@ class Extent:
         self.start = start
         self.end = end
         self.closed = False
-        """Behind it are records that are not part of the log any more, so nothing may be added here."""
+        """Whether truncated records follow the extent, so that it must not be extended."""
 
 
 class LogIndex:
-    """The entries `base_index + 1` to `last_index`, their terms and their places."""
+    """The terms and locations of the entries `base_index + 1` to `last_index`."""
 
     def __init__(self, base_index: int = 0, base_term: int = 0) -> None:
         self.base_index = base_index
         self.base_term = base_term
         self.last_index = base_index
-        """The last entry; `base_index` when there is none."""
+        """The last entry; `base_index` if there is none."""
         self.last_term = base_term
         """The term of the last entry."""
         self._extents: list[Extent] = []
-        self._firsts: list[int] = []        # first_index of each extent, for the bisection
+        self._firsts: list[int] = []        # the first_index of each extent, for binary search
 
     def add(self, first_index: int, count: int, term: int, segment_id: int, start: int, end: int) -> None:
-        """A record with entries from `first_index` on is at bytes `start` to `end`; what was there before is cut off.
+        """Add the record at bytes `start` to `end`, replacing any entries from `first_index` on.
 
-        ValueError where the record would leave a gap, or goes back in term.
+        Raises ValueError if the record would leave a gap or decrease the term.
         """
         if first_index != self.last_index + 1:
             self.truncate(first_index - 1)
@@ -70,7 +70,7 @@ class LogIndex:
         self._firsts.append(first_index)
 
     def truncate(self, last_index: int) -> None:
-        """Forget the entries above `last_index`. ValueError where that is not an index of this log or its base."""
+        """Drop the entries after `last_index`. Raises ValueError unless it is in the log or is the base index."""
         if not self.base_index <= last_index <= self.last_index:
             raise ValueError(f"cannot truncate the log of {self.base_index + 1} to {self.last_index} at {last_index}")
         extents = self._extents
@@ -86,7 +86,7 @@ class LogIndex:
         self.last_term = extents[-1].term if extents else self.base_term
 
     def rebase(self, index: int, term: int) -> None:
-        """Forget the entries up to `index`, which end an extent or come before the log."""
+        """Drop the entries up to `index`, which must end an extent or precede the log."""
         dropped = bisect_right(self._firsts, index)
         del self._extents[:dropped]
         del self._firsts[:dropped]
@@ -95,17 +95,17 @@ class LogIndex:
             self.last_index, self.last_term = index, term
 
     def find(self, index: int) -> Extent:
-        """The extent with the entry `index`. IndexError where there is none."""
+        """Return the extent that contains entry `index`. Raises IndexError if there is none."""
         if not self.base_index < index <= self.last_index:
             raise IndexError(f"entry {index} not found in the log of {self.base_index + 1} to {self.last_index}")
         return self._extents[bisect_right(self._firsts, index) - 1]
 
     def term_at(self, index: int) -> int:
-        """The term of an entry or of the base. IndexError for any other index."""
+        """Return the term of an entry or of the base. Raises IndexError for any other index."""
         return self.base_term if index == self.base_index else self.find(index).term
 
     def contains(self, index: int, term: int) -> bool:
-        """Whether that entry, or base, is of that term."""
+        """Return whether the entry at `index`, which may be the base, has `term`."""
         return self.base_index <= index <= self.last_index and self.term_at(index) == term
 
     def __len__(self) -> int:

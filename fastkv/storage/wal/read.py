@@ -1,4 +1,4 @@
-"""Reading entries back from the log's segments, each record checked again before it is believed."""
+"""Reads entries from the log's segments, verifying each record."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from fastkv.storage.wal.recovery import segment_path, with_repair_hint
 
 
 class OpenSegment(Protocol):
-    """A segment's file, open for reading at least."""
+    """A segment file that is open for reading."""
 
     @property
     def segment_id(self) -> int: ...
@@ -27,9 +27,9 @@ class OpenSegment(Protocol):
 
 
 def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: int) -> Iterator[Segment]:
-    """The entries `first` to `last` of an extent, which has them all, a run for each record.
+    """Yield the entries `first` to `last`, one run per record. The extent must contain all of them.
 
-    DamagedLog where a record is not what was written; OSError where the disk fails.
+    Raises DamagedLog if a record is corrupt, and OSError if the disk fails.
     """
     data = memoryview(os.pread(file.fd, extent.end - extent.start, extent.start))
     offset = 0
@@ -49,7 +49,7 @@ def read_extent(file: OpenSegment, extent: Extent, first: int, last: int, salt: 
 
 
 def read_entries(directory: Path, index: LogIndex, salt: int, first: int, last: int) -> Iterator[Segment]:
-    """The entries `first` to `last` of a log that nobody writes. Errors as of `read_extent`."""
+    """Yield the entries `first` to `last` of a log that has no writer. Raises the same errors as `read_extent`."""
     with _SegmentReader(directory) as file:
         while first <= last:
             extent = index.find(first)
@@ -60,7 +60,7 @@ def read_entries(directory: Path, index: LogIndex, salt: int, first: int, last: 
 
 
 class _SegmentReader:
-    """One segment of a log at a time, open for reading only."""
+    """Keeps one segment at a time open for reading."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -77,7 +77,7 @@ class _SegmentReader:
             self.fd = -1
 
     def switch_to(self, segment_id: int) -> None:
-        """Open that one, where it is not open."""
+        """Open a segment, unless it is the current one."""
         if self.fd < 0 or segment_id != self.segment_id:
             self.__exit__()
             self.segment_id, self.path = segment_id, segment_path(self._directory, segment_id)
@@ -85,7 +85,7 @@ class _SegmentReader:
 
 
 def limit_size(runs: Iterator[Segment], max_bytes: int) -> list[Segment]:
-    """As many of the runs as fit into `max_bytes`, but at least the first entry."""
+    """Return as many runs as fit into `max_bytes`, but at least the first entry."""
     taken: list[Segment] = []
     left = max_bytes
     for run in runs:

@@ -1,13 +1,13 @@
-"""Reading a write-ahead log from disk: where it ends, and whether the end is torn or damaged.
+"""Log recovery: finds the end of the log, and whether that end is clean, torn or corrupt.
 
-`scan` follows the records from the first segment on, each vouched for by the chain, and changes nothing. Where no
-further record is valid, the log ends, and what lies behind decides:
+`scan` follows the checksum chain from the first segment, without writing. The log ends where no valid record follows.
+The bytes after that point decide the outcome:
 
-* zeros: a clean end;
-* something, and no valid record behind says that the bad place had been durable: a *torn* write, one that nobody was
-  told had succeeded, or what a recycled segment held before. `repair` cuts it off, durably;
-* a valid record which was written when the bad place was already durable: *damage* to what may have been acknowledged.
-  `scan` raises `DamagedLog`; nothing is cut.
+* Zeros: a clean end.
+* Other data, but no valid record that reports the bad position as durable: a *torn* write that was never acknowledged,
+  or the old content of a recycled segment. `repair` erases it durably.
+* A valid record that was written when the bad position was already durable: *corruption* of data that may have been
+  acknowledged. `scan` raises `DamagedLog`, and nothing is truncated.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ from fastkv.storage.wal.index import EXTENT_BYTES, LogIndex
 from fastkv.storage.wal.seal import read_seal
 
 WIPED_BYTES = 1 << 20
-"""Zeros that a start writes behind the last header of a torn write."""
+"""How many bytes recovery zeroes after the last header of a torn write."""
 JOIN_BYTES = 64 * 1024
 ENTRY_KIND = 4
 """Offset of the kind byte in an entry."""
@@ -58,7 +58,7 @@ _SEGMENT_NAME = re.compile(r"([0-9a-f]{16})\.wal")
 
 
 def segment_path(directory: Path, segment_id: int) -> Path:
-    """The file of a segment."""
+    """Return the path of a segment file."""
     return directory / f"{segment_id:016x}.wal"
 
 
@@ -69,13 +69,13 @@ class FoundSegment:
     segment_id: int
     path: Path
     base_index: int
-    """Where the log ended when this segment was begun: it has no entries up to there."""
+    """The log's last index when the segment was started. The segment has only later entries."""
     base_term: int
 
 
 @dataclass(slots=True)
 class Region:
-    """A part of a file: the bytes `start` to `stop`."""
+    """The bytes `start` to `stop` of a file."""
 
     path: Path
     start: int
@@ -84,38 +84,40 @@ class Region:
 
 @dataclass(slots=True)
 class ScanResult:
-    """The content of a log's directory, and where the log ends."""
+    """The content of a log directory, and the position at which the log ends."""
 
     hard_state: HardState = field(default_factory=HardState)
     index: LogIndex = field(default_factory=LogIndex)
     tail: list[Segment] = field(default_factory=list)
-    """The newest entries, see `scan`."""
+    """The newest entries; see `scan`."""
     configurations: list[tuple[int, bytes]] = field(default_factory=list)
     """Every ENTRY_CONFIG entry of the log, as (index, body)."""
     files: list[FoundSegment] = field(default_factory=list)
     salt: int = 0
     chain: int = 0
-    """Of the last record."""
+    """The chain checksum of the last record."""
     end: int = 0
-    """The position behind the last record."""
+    """The position after the last record."""
     durable_position: int = 0
-    """The highest that a record states; what lies behind it may not have reached the disk yet."""
+    """The highest position that a record reports as durable. Later bytes may not be on disk yet."""
     spare: Path | None = None
-    """A segment that was prepared and has not been begun."""
+    """A preallocated segment that has not been started."""
     torn: Region | None = None
-    """What is to be wiped behind the end of the log: the residue of a torn write, or of a recycled segment."""
+    """The bytes to zero after the end of the log, left by a torn write or a recycled segment."""
     surplus: list[Path] = field(default_factory=list)
-    """Later segments that belong to the torn write, whole, and what was prepared behind them."""
+    """Later segments that are entirely part of the torn write, and any preallocated segment after them."""
 
 
 def scan(
     directory: Path, identity: int, *, keep_above: int = 0, keep_bytes: int = 0, first_segment: int = 0
 ) -> ScanResult | None:
-    """Read the log in `directory`, or None where there is no segment at all. Writes nothing.
+    """Read the log in `directory`, without writing. Return None if it has no segments.
 
-    Keeps the newest entries in memory: those above index `keep_above`, the last `keep_bytes` of them and at least one
-    run. Segments before `first_segment` are not looked at. DamagedLog; WrongDirectory for another node's log;
-    StorageError for an unknown version and for files that do not belong there; OSError where the disk fails.
+    Keeps the last `keep_bytes` of the entries after index `keep_above` in memory, and at least one run. Segments before
+    `first_segment` are skipped.
+
+    Raises DamagedLog if the log is corrupt, WrongDirectory if it belongs to another node, StorageError for an unknown
+    format version or an unexpected file, and OSError if the disk fails.
     """
     paths = [found for found in find_segments(directory) if found[0] >= first_segment]
     seal = read_seal(directory)
@@ -141,7 +143,7 @@ def scan(
 
 
 def find_segments(directory: Path) -> list[tuple[int, Path]]:
-    """The segment files in order. DamagedLog where one is missing, StorageError for a name that is none."""
+    """Return the segment files in order. Raises DamagedLog for a gap, and StorageError for an invalid name."""
     found = []
     for path in directory.glob("*.wal"):
         match = _SEGMENT_NAME.fullmatch(path.name)
@@ -157,14 +159,16 @@ def find_segments(directory: Path) -> list[tuple[int, Path]]:
 
 
 def is_config_entry(count: int, payload: bytes) -> bool:
-    """Whether a record's payload is a membership: such an entry always has a record, and a run, of its own."""
+    """Return whether a payload is a configuration entry, which always has a record and a run of its own."""
     return count == 1 and payload[ENTRY_KIND] == Kind.ENTRY_CONFIG
 
 
 class _Tail:
-    """The entries above `keep_above`, the last `keep_bytes` of them and at least one run.
+    """Collects the last `keep_bytes` of the entries after `keep_above`, and at least one run.
 
-    Every method raises ValueError where payloads do not have the entries that their records announced.
+    A quiet cluster's log has one small entry per record. Consecutive records of a term are joined, so that recovery
+    creates one object per 64 KiB instead of one per record. Methods raise ValueError if a payload does not contain the
+    entries that its record declares.
     """
 
     def __init__(self, keep_above: int, keep_bytes: int) -> None:
@@ -180,7 +184,7 @@ class _Tail:
         self._joined_bytes = 0
 
     def add(self, first_index: int, count: int, term: int, payload: bytes) -> None:
-        """A record's entries. What was there from `first_index` on must have been `truncate`."""
+        """Add a record's entries. Any entries from `first_index` on must already be truncated."""
         if first_index + count - 1 <= self._keep_above:
             return
         alone = is_config_entry(count, payload)
@@ -195,7 +199,7 @@ class _Tail:
             self._close_run()
 
     def truncate(self, last_index: int) -> None:
-        """Forget the entries above `last_index`."""
+        """Drop the entries after `last_index`."""
         self._close_run()
         runs = self._runs
         while runs and runs[-1].last_index > last_index:
@@ -206,13 +210,13 @@ class _Tail:
                 self._runs_bytes += runs[-1].nbytes
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Drop all entries."""
         self._payloads.clear()
         self._runs.clear()
         self._joined_bytes = self._runs_bytes = 0
 
     def segments(self) -> list[Segment]:
-        """What was gathered."""
+        """Return the collected runs."""
         self._close_run()
         runs = [run for run in self._runs if run.last_index > self._keep_above]
         if runs and runs[0].first_index <= self._keep_above:
@@ -235,7 +239,7 @@ class _Tail:
 
 
 class _LogScanner:
-    """Follows the log from record to record."""
+    """Scans the log record by record, building a `ScanResult`."""
 
     def __init__(self, identity: int, keep_above: int, keep_bytes: int) -> None:
         self.result = ScanResult()
@@ -244,7 +248,7 @@ class _LogScanner:
         self._commit = 0
 
     def scan_segment(self, segment_id: int, path: Path, data: memoryview) -> bool:
-        """Follow the log through one file. False where the log has ended before it."""
+        """Scan one segment. Return False if the log ends before it."""
         result, first = self.result, not self.result.files
         if len(data) < MIN_SEGMENT_BYTES:
             raise _truncated_error(path, len(data))
@@ -263,7 +267,7 @@ class _LogScanner:
         offset = SEGMENT_HEADER_BYTES
         record = self._next_record(view, segment_id, offset)
         if record is None or record.kind not in (STATE, RESTART):
-            # The first segment was durable, record and all, before anything was removed before it.
+            # A segment's header and first record are durable before any earlier segment is removed.
             if first:
                 raise _corrupt_start_error(path, offset)
             return False
@@ -272,7 +276,7 @@ class _LogScanner:
             try:
                 self._apply_record(segment_id, path, record, offset, end, view)
             except (ValueError, IndexError) as error:
-                # The chain vouches for it, so this is no torn write.
+                # The checksum chain is valid, so this is not a torn write.
                 what = f"{path}: the record at byte {offset} contradicts the previous records ({error})"
                 raise DamagedLog(with_repair_hint(what)) from error
             offset = end if record.kind in (STATE, RESTART) else self._scan_run(segment_id, record, offset, end, data)
@@ -280,7 +284,7 @@ class _LogScanner:
         return True
 
     def _scan_run(self, segment_id: int, record: RecordHeader, begin: int, start: int, data: memoryview) -> int:
-        """Take the records that only go on where `record` ended, as far as an extent goes. Where the next begins."""
+        """Add the records that simply continue `record`, up to the size of an extent. Return the next offset."""
         result, last_index = self.result, record.last_index
         end, run_index, chain, durable_position, commit, payload = wal_record.follow_run(
             data,
@@ -333,7 +337,7 @@ class _LogScanner:
                 result.configurations.append((first, payload[ENTRY_HEADER_BYTES:]))
         result.chain = record.chain
         result.end = log_position(segment_id, end)
-        # This node wrote them, and neither ever falls.
+        # Neither value ever decreases from one record to the next.
         result.durable_position = record.durable_position
         self._commit = record.commit
 
@@ -342,8 +346,8 @@ class _LogScanner:
         if state.end_index < index.last_index:
             self._truncate(state.end_index)
         if not result.files or state.end_index < index.base_index:
-            # The first segment; or the one before was about to be removed as well, because its entries had been cut
-            # off and written again, in this one, from below where that one begins.
+            # Either this is the first segment, or the previous one was about to be removed too: its entries were
+            # truncated and rewritten in this segment, starting below its base.
             result.index = LogIndex(state.end_index, state.end_term)
         elif index.term_at(state.end_index) != state.end_term:
             raise ValueError(f"entry {state.end_index} does not have term {state.end_term}")
@@ -354,7 +358,7 @@ class _LogScanner:
         result.hard_state = state.hard_state
 
     def _restart(self, segment_id: int, path: Path, state: StateRecord) -> None:
-        """A snapshot took the place of the log: it goes on behind it, in a segment that begins with this record."""
+        """Apply a RESTART record: a snapshot replaced the log, which continues after it in this segment."""
         result = self.result
         if result.files and result.files[-1].segment_id == segment_id:
             raise ValueError("a RESTART record must be the first in its segment")
@@ -369,7 +373,7 @@ class _LogScanner:
         self.result.configurations = [found for found in self.result.configurations if found[0] <= last_index]
 
     def finish(self) -> ScanResult:
-        """The result of the scan, with a commit index that is within the log."""
+        """Return the result, with the commit index clamped to the log."""
         result = self.result
         try:
             result.tail = self._tail.segments()
@@ -381,7 +385,7 @@ class _LogScanner:
 
 
 def _classify_end(result: ScanResult, contents: Iterable[tuple[int, Path, memoryview]]) -> None:
-    """Is what lies behind the end of the log nothing, torn, or damage? `contents` begins with the last segment."""
+    """Classify the bytes after the log's end as clean, torn or corrupt. `contents` starts at the last segment."""
     last_path = result.files[-1].path
     for number, (segment_id, path, data) in enumerate(contents):
         start = result.end & 0xFFFF_FFFF if number == 0 else 0
@@ -399,15 +403,15 @@ def _classify_end(result: ScanResult, contents: Iterable[tuple[int, Path, memory
 
 
 def _end_of_residue(data: memoryview, segment_id: int, start: int) -> int:
-    """How far to wipe what lies behind the end: beyond all that might ever pass for a record of this segment.
+    """Return the offset up to which to zero: past everything that could ever pass as a record of this segment.
 
-    The rest is no worse than what a recycled segment has there anyway, and to wipe it may take longer than all else.
+    The rest is as harmless as the old content of a recycled segment, and zeroing it could dominate the recovery time.
     """
     return min(max(_headers_after(data, segment_id, start), default=start) + WIPED_BYTES, len(data))
 
 
 def _headers_after(data: bytes | memoryview, segment_id: int, start: int) -> Iterator[int]:
-    """Every offset from `start` on at which something names its own position, as the header of a record does."""
+    """Yield each offset from `start` on at which the bytes contain their own position, as a record header does."""
     offset = start + -start % ALIGNMENT
     while (offset := wal_record.find_header(data, offset, log_position(segment_id, offset))) >= 0:
         yield offset
@@ -415,7 +419,7 @@ def _headers_after(data: bytes | memoryview, segment_id: int, start: int) -> Ite
 
 
 def records_after(data: bytes | memoryview, segment_id: int, start: int, salt: int) -> Iterator[RecordHeader]:
-    """Every self-valid record at `start` or behind it, wherever it begins, in order."""
+    """Yield each self-valid record at or after `start`, in order, regardless of gaps."""
     for offset in _headers_after(data, segment_id, start):
         record = parse_record(data, offset, log_position(segment_id, offset), salt)
         if record is not None:
@@ -423,13 +427,13 @@ def records_after(data: bytes | memoryview, segment_id: int, start: int, salt: i
 
 
 def repair(directory: Path, result: ScanResult) -> None:
-    """Make the log durable as it was read: cut off what is torn, and write again what may not have reached the disk.
+    """Make the scanned log durable: erase a torn write, and rewrite what may not have reached the disk.
 
-    A process that was killed between write and sync leaves records that only the page cache has; and after a failed
-    sync the kernel may take pages for clean that never reached the disk. What recovery believes, others will be told
-    is durable, so it is written and synced here. OSError where that fails.
+    A process that was killed between a write and its sync leaves records only in the page cache. After a failed sync,
+    the kernel may mark pages clean that never reached the disk. The node will report every recovered record as durable,
+    so such records are rewritten and synced here. Raises OSError if that fails.
     """
-    for path in reversed(result.surplus):       # from the end, so that a crash leaves no gap
+    for path in reversed(result.surplus):       # last first, so that a crash leaves no gap
         path.unlink()
         sync_directory(directory)
     if result.torn is not None:
@@ -447,7 +451,7 @@ def repair(directory: Path, result: ScanResult) -> None:
 
 
 def overwrite(region: Region, content: bytes | None) -> None:
-    """Put `content`, or zeros, into the region, durably."""
+    """Durably overwrite the region with `content`, or with zeros if it is None."""
     left = memoryview(bytes(region.stop - region.start) if content is None else content)
     fd = os.open(region.path, os.O_RDWR | os.O_CLOEXEC)
     try:
@@ -465,7 +469,7 @@ def _corrupt_start_error(path: Path, offset: int) -> DamagedLog:
 
 
 def _truncated_error(path: Path, nbytes: int, capacity: int = 0) -> DamagedLog:
-    """The error for a segment that was cut: no torn write, because a segment has its full size from the beginning."""
+    """Return the error for a truncated segment. Segments are created at full size, so this is not a torn write."""
     expected = f"{capacity}" if capacity else f"at least {MIN_SEGMENT_BYTES}"
     what = f"{path} is corrupt at byte {nbytes}: it has {nbytes} bytes, expected {expected}"
     return DamagedLog(with_repair_hint(what))
@@ -486,7 +490,7 @@ def _corruption_error(path: Path, result: ScanResult, witness: RecordHeader) -> 
 
 
 def with_repair_hint(what: str) -> str:
-    """The text of an error: what is wrong with the log, and what to do."""
+    """Append repair instructions to the description of a corrupt log."""
     return (
         f"{what}. Nothing was changed. Run `fastkv check` on the node's data directory to list all corruption, and "
         "`fastkv repair` to quarantine the corrupt files and repair from peers"

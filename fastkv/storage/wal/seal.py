@@ -1,11 +1,11 @@
-"""The seal of a log: the place up to which it was durable when it was last closed.
+"""The seal of a log: a file that records the log's durable end when it was last closed.
 
-Damage that takes the whole end of a log (a block of zeros from some record on) leaves nothing behind it that could say
-so: it would look like a log that ends earlier. The seal stands in a file of its own, and positions never go back, so it
-is true for as long as the log lives: a log that ends before it has lost its end.
+If corruption zeroes the whole end of a log, no later record reveals it, and the log just looks shorter. The seal is a
+separate file, and positions never decrease, so it stays true for the life of the log: a log that ends before the seal
+has lost its end.
 
-It is a witness and no more: a log without one, or with one that cannot be read, is believed as far as its records go.
-32 bytes: `u64 magic | u64 position | u64 salt of the log | u64 checksum of the first 24 bytes`.
+The seal is optional. If it is missing or unreadable, the log is trusted as far as its records go. It has 32 bytes:
+`u64 magic | u64 position | u64 salt of the log | u64 checksum of the first 24 bytes`.
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ class Seal(NamedTuple):
     """The content of the file `sealed`."""
 
     position: int
-    """Of the byte behind the last record."""
+    """The position after the last record."""
     salt: int
-    """Of the log that it is the seal of."""
+    """The salt of the sealed log."""
 
 
 def read_seal(directory: Path) -> Seal | None:
-    """The seal of the log in `directory`; None where there is none that can be read. OSError where the disk fails."""
+    """Return the log's seal, or None if it is missing or invalid. Raises OSError if the disk fails."""
     try:
         with (directory / FILE).open("rb") as file:
             stored = file.read(_SEAL.size + 1)
@@ -51,9 +51,10 @@ def read_seal(directory: Path) -> Seal | None:
 
 
 def newer_seal_format(path: Path) -> int:
-    """The version of a seal that a newer release has written; 0 of any other, also where that cannot be read.
+    """Return the format of a seal from a newer release; 0 for any other seal, including a corrupt one.
 
-    It is the last digit of the magic; every version keeps that, and the checksum of the first 24 bytes behind them.
+    The version is the last digit of the magic. All versions keep it there, and follow the first 24 bytes with their
+    checksum.
     """
     try:
         stored = path.read_bytes()[: _SEAL.size]
@@ -66,9 +67,9 @@ def newer_seal_format(path: Path) -> int:
 
 
 def write_seal(directory: Path, position: int, salt: int) -> None:
-    """Say durably that the log goes up to `position`. OSError where the disk fails.
+    """Durably record that the log reaches `position`. Raises OSError if the disk fails.
 
-    On a full disk the former seal stays, or none: it says less, and nothing that is wrong.
+    On a full disk the previous seal remains, if there is one. It is weaker, but still true.
     """
     path = directory / FILE
     is_new = not path.exists()

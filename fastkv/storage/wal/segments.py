@@ -1,14 +1,14 @@
-"""Segment files: made ahead of need, recycled, removed, on a thread of their own.
+"""Preallocates, recycles and removes segment files on a background thread.
 
-A segment is created whole and zero-filled before the log needs it, so that an append overwrites blocks that exist and
-`fdatasync` has no metadata to flush (measured in docs/architecture/wal.md). It appears under its final name, with a
-rename, when all its zeros are durable; the log then begins it without touching the directory. A segment that the log
-does not need any more is kept, and becomes a later one once its beginning is zeros: what it holds behind that are
-records of another segment, which never pass for records of this one. So a log that goes round writes nothing twice.
+A segment is created at full size and zero-filled before the log needs it, so appends overwrite existing blocks and
+`fdatasync` has no metadata to flush (measured in docs/architecture/wal.md). It is renamed to its final name once the
+zeros are durable, so the log can start it without touching the directory. An obsolete segment is reused after its first
+bytes are zeroed; its old records carry another segment's positions, so they are never valid. In steady state, the log
+therefore writes each byte only once.
 
-No space is an ordinary state here, not a failure: `has_space` says so, what was half made is removed, and `poll` tries
-again. Whoever has to go on meanwhile, with a vote say, `take`s a *bare* segment: a small file that is one hole, whose
-writes wait for room. Any other error is final and raised by the next call of the log's own thread.
+A full disk is a normal state here, not a failure: `has_space` reports it, the partial file is removed, and `poll`
+retries. If the log must continue meanwhile, for example to record a vote, `take` returns a small *sparse* segment,
+whose writes wait for free space. Any other error is fatal, and is raised by the next call from the log's thread.
 """
 
 from __future__ import annotations
@@ -26,30 +26,30 @@ from fastkv.storage.wal.recovery import Region, find_segments, overwrite, segmen
 from fastkv.storage.write_back import SyncStats, Throttle, lower_io_priority
 
 FILL_BYTES = 1 << 20
-"""Zeros written, and synced, in one go. A sync of a whole segment would hold up the log's own syncs for tens of ms."""
+"""Zeros written per sync. Syncing a whole segment would delay the log's own syncs by tens of milliseconds."""
 FILL_PAUSE_S = 0.004
-"""The least rest between two such pieces; a log that waits for its disk gets more."""
+"""The minimum pause between two chunks of zeros. It is longer while the log is waiting for the disk."""
 LARGE_RECORD_BYTES = 16 << 10
-"""To write so many zeros takes the disk as long as they save one sync."""
+"""Break-even record size: writing this many zeros takes as long as they save on one sync."""
 SPARSE_BYTES = 64 * 1024
-"""Of a bare segment, where no more is asked for."""
+"""The minimum size of a sparse segment."""
 BLOCK_BYTES = 512
-"""What `st_blocks` counts."""
+"""The unit of `st_blocks`."""
 BLANK_BYTES = 4096
-"""The beginning of a recycled segment that is zeroed: no header there is taken for this segment's."""
+"""How much of a recycled segment is zeroed, so that its old header is not mistaken for the new one."""
 
 _RECYCLED_NAME = re.compile(r"[0-9a-f]{16}\.tmp")
 
 
 class SegmentFile:
-    """One segment of the log, open."""
+    """An open segment file."""
 
     __slots__ = (
         "base_index", "base_term", "capacity", "fd", "first_ticket", "path", "segment_id", "sparse",
     )  # fmt: skip
 
     def __init__(self, segment_id: int, path: Path, *, sparse: bool = False) -> None:
-        """Open a segment; `sparse` where it has no room reserved."""
+        """Open a segment. `sparse` means that its space is not allocated."""
         self.segment_id = segment_id
         self.path = path
         self.sparse = sparse
@@ -58,48 +58,48 @@ class SegmentFile:
         self.base_index = 0
         self.base_term = 0
         self.first_ticket = 0
-        """Of its first record; 0 if that was there when the log was opened."""
+        """The ticket of its first record; 0 if that record existed when the log was opened."""
 
     def should_zero_fill_next(self, offset: int, ticket: int) -> bool:
-        """Whether to go on filling the next segment, now that record `ticket` ends at `offset` of this one.
+        """Return whether to keep zero-filling the next segment, given that record `ticket` ends at `offset` here.
 
-        Not once this one is half full, and not if its records are large: they would lose more time than they gain.
+        Stop once this segment is half full, or if its records are so large that the zeros cost more than they save.
         """
         if self.first_ticket and offset > LARGE_RECORD_BYTES * (ticket - self.first_ticket + 1):
             return False
         return 2 * offset <= self.capacity
 
     def close(self) -> None:
-        """Close the file. Nothing may be under way to it."""
+        """Close the file. No write to it may be in flight."""
         os.close(self.fd)
 
 
 class SegmentPreparer:
-    """Makes the next segment, and takes back those that are not needed any more.
+    """Preallocates the next segment, and recycles obsolete ones.
 
-    The methods belong to the log's thread; only `take` may wait.
+    Call its methods from the thread that owns the log. Only `take` can block for long.
     """
 
     def __init__(
         self, directory: Path, segment_bytes: int, recycle_bytes: Callable[[], int], log: SyncStats | None = None
     ) -> None:
-        """Keeps up to `recycle_bytes()` of segments for reuse, first those that `remove_leftovers` has spared.
+        """Keep up to `recycle_bytes()` of segments for reuse, starting with those that `remove_leftovers` kept.
 
-        That is called on its own thread. `log` says how long it has waited for its disk.
+        `recycle_bytes` is called on the worker thread. `log` provides the sync statistics for throttling.
         """
         self._throttle = Throttle(None if log is None else lambda: log)
         self._directory = directory
         self._segment_bytes = segment_bytes
         self._recycle_bytes = recycle_bytes
         self._changed = threading.Condition()
-        self._requested: tuple[int, int] | None = None     # segment id and bytes of what is to be made
-        self._ready: tuple[int, int] | None = None      # what has been made
+        self._requested: tuple[int, int] | None = None     # ID and size of the segment to create
+        self._ready: tuple[int, int] | None = None      # ID and size of the created segment
         self._retired = deque(sorted(directory.glob("*.tmp")))
         self._recycled: deque[Path] = deque()
-        self._stuck = False         # a full file system does not even let go of what was retired
-        self._shrink = False        # what is kept for reuse is to be given up
-        self._pending = False           # what is wanted is to be tried (again)
-        self._space: bool | None = None     # whether there is space for it; None until the file system was asked
+        self._stuck = False         # the file system is too full even to rename or remove a retired segment
+        self._shrink = False        # the recycled segments are to be removed
+        self._pending = False           # the requested segment is to be attempted or retried
+        self._space: bool | None = None     # whether it fits on the disk; None until the first attempt
         self._urgent = False
         self._closing = False
         self._failure: BaseException | None = None
@@ -107,9 +107,9 @@ class SegmentPreparer:
         self._thread.start()
 
     def has_space(self) -> bool:
-        """Whether the next segment is made, or has its space reserved.
+        """Return whether the next segment exists or has its space reserved.
 
-        Where the file system was not asked yet, waits until it was: that is done first of all, in less than a tick.
+        Waits for the first reservation attempt, which is the worker's first step and takes less than a tick.
         """
         with self._changed:
             self._changed.wait_for(lambda: self._space is not None or self._failure is not None)
@@ -117,17 +117,17 @@ class SegmentPreparer:
 
     @property
     def ready_bytes(self) -> int:
-        """Size of the segment that is ready to be taken; 0 when there is none."""
+        """The size of the segment that is ready to be taken; 0 if there is none."""
         ready = self._ready
         return ready[1] if ready else 0
 
     def prepare(self, segment_id: int) -> None:
-        """Begin to make a segment. Returns at once."""
+        """Start creating a segment in the background."""
         with self._changed:
             self._request(segment_id, self._segment_bytes)
 
     def adopt(self, segment_id: int, path: Path) -> None:
-        """A segment that is there already, under its final name: of zeros, or a bare one that is made anew."""
+        """Use an existing preallocated segment as the next one. A sparse one is created again."""
         found = path.stat()
         with self._changed:
             if found.st_blocks * BLOCK_BYTES < found.st_size:
@@ -136,7 +136,7 @@ class SegmentPreparer:
                 self._ready, self._space = (segment_id, found.st_size), True
 
     def take(self, segment_id: int, min_bytes: int) -> SegmentFile:
-        """The segment, with at least `min_bytes`; waits until it is made. On a full disk a bare one. OSError."""
+        """Return a segment of at least `min_bytes`, waiting until it is created; a sparse one if the disk is full."""
         with self._changed:
             if self._ready is None or self._ready[1] < min_bytes:
                 self._ready = None
@@ -155,24 +155,25 @@ class SegmentPreparer:
         return SegmentFile(segment_id, path)
 
     def retire(self, path: Path) -> None:
-        """The log does not need this segment any more: recycle or remove it. Oldest first."""
+        """Recycle or remove a segment that the log no longer needs. Retire segments oldest first."""
         with self._changed:
             self._retired.append(path)
             self._changed.notify_all()
 
     def shrink(self) -> None:
-        """Somebody else needs the space of what is kept for reuse."""
+        """Remove the segments that are kept for reuse, to free their space."""
         with self._changed:
             self._shrink = True
             self._changed.notify_all()
 
     def poll(self, *, retry: bool, hurry: bool = False) -> None:
-        """Raise what has failed; where there was no space, look again whether there is some now.
+        """Raise the worker's failure, if any. With `retry`, repeat what failed on a full disk.
 
-        `hurry` where the log has no time for more zeros: what is not zeros yet stays a hole that reads as such.
+        With `hurry`, stop zero-filling. The unwritten part still reads as zeros.
         """
         self._raise_failure()
-        if retry or (hurry and self._pending and not self._urgent):     # else without the lock: others may hold it long
+        # otherwise avoid the lock, which may be held for long
+        if retry or (hurry and self._pending and not self._urgent):
             with self._changed:
                 self._urgent = self._pending and hurry
                 if retry:
@@ -181,7 +182,7 @@ class SegmentPreparer:
                 self._changed.notify_all()
 
     def close(self) -> None:
-        """End the thread: what was retired is gone, what is half made is left."""
+        """Stop the thread once retired segments are handled. A partly created segment is left behind."""
         with self._changed:
             self._closing = True
             self._changed.notify_all()
@@ -196,7 +197,7 @@ class SegmentPreparer:
         if self._failure is not None:
             raise self._failure
 
-    # -- the thread ----------------------------------------------------------------------------------------------------
+    # -- worker thread -------------------------------------------------------------------------------------------------
 
     def _run_worker(self) -> None:
         lower_io_priority()
@@ -209,7 +210,7 @@ class SegmentPreparer:
                 self._changed.notify_all()
 
     def _run_next_task(self) -> bool:
-        """Do one thing that is to be done, or wait for one. False at the end."""
+        """Wait for one task and run it. Return False when closing."""
         with self._changed:
             self._changed.wait_for(lambda: self._closing or self._can_retire or self._pending or self._shrink)
             retired = self._retired.popleft() if self._can_retire else None
@@ -225,7 +226,7 @@ class SegmentPreparer:
         return True
 
     def _recycle_or_remove(self, path: Path) -> None:
-        """Out of the log, durably, before the next one goes: a crash leaves no gap."""
+        """Durably take a segment out of the log before the next one, so that a crash leaves no gap."""
         enough = len(self._recycled) >= self._recycle_bytes() // self._segment_bytes
         try:
             if enough or path.stat().st_size != self._segment_bytes:
@@ -243,7 +244,7 @@ class SegmentPreparer:
             return
         sync_directory(self._directory)
         with self._changed:
-            self._pending = self._requested is not None    # there is space again, or a file to be used again
+            self._pending = self._requested is not None    # there is now free space, or a file to reuse
 
     @property
     def _can_retire(self) -> bool:
@@ -268,9 +269,9 @@ class SegmentPreparer:
             unfinished.rename(segment_path(self._directory, segment_id))
         except OSError as error:
             if not is_disk_full(error):
-                raise               # not to be worked around
-            if not recycle:         # one to be used again has its blocks, but a file system may want others for them
-                unfinished.unlink(missing_ok=True)      # leave what there is to others, who may free more
+                raise               # fatal
+            if not recycle:  # keep a recycled file; it fails only if the file system needs new blocks to overwrite it
+                unfinished.unlink(missing_ok=True)      # leave the space to other writers, which may free more
             self._set_space(segment_id, nbytes, False)
             return
         if recycle:
@@ -283,12 +284,12 @@ class SegmentPreparer:
 
     def _set_space(self, segment_id: int, nbytes: int, available: bool) -> None:
         with self._changed:
-            if self._requested == (segment_id, nbytes):    # and not a larger one by now
+            if self._requested == (segment_id, nbytes):    # a larger one may have been requested meanwhile
                 self._space, self._pending = available, available
             self._changed.notify_all()
 
     def _pause(self, fd: int) -> bool:
-        """Sync what was written, and rest. False at the end, and where the log waits for the segment."""
+        """Sync the written zeros and pause. Return False when closing, or if the log needs the segment now."""
         sync_file(fd, data_only=True)
         pause_s = max(FILL_PAUSE_S, self._throttle.pause_s())
         with self._changed:
@@ -299,7 +300,7 @@ _ZEROS = bytes(FILL_BYTES)
 
 
 def reserve_space(path: Path, nbytes: int) -> None:
-    """Make a file of that many bytes, so that writing them will not lack space. OSError at once where there is none."""
+    """Create a file and allocate `nbytes` for it. Raises OSError immediately if the disk is full."""
     fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
         os.posix_fallocate(fd, 0, nbytes)
@@ -308,9 +309,9 @@ def reserve_space(path: Path, nbytes: int) -> None:
 
 
 def fill_with_zeros(path: Path, nbytes: int, should_continue: Callable[[int], bool]) -> None:
-    """Fill a file, whose room is reserved, with that many durable zeros, as long as `should_continue` wants them.
+    """Durably write `nbytes` of zeros to an allocated file, stopping early if `should_continue` returns False.
 
-    What is not written then reads as zeros, too: only the first write to it takes the file system longer.
+    The unwritten part also reads as zeros, but the first write to it is slower.
     """
     fd = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     try:
@@ -325,7 +326,7 @@ def fill_with_zeros(path: Path, nbytes: int, should_continue: Callable[[int], bo
 
 
 def create_sparse_segment(directory: Path, segment_id: int, nbytes: int) -> None:
-    """Make a segment that takes no room yet: a hole of that many bytes, whole and durable. OSError."""
+    """Create a sparse segment of `nbytes`, atomically and durably, without allocating space."""
     unfinished = directory / "bare.tmp"
     fd = os.open(unfinished, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
@@ -338,7 +339,7 @@ def create_sparse_segment(directory: Path, segment_id: int, nbytes: int) -> None
 
 
 def create_first_segment(directory: Path, segment_id: int, nbytes: int, content: bytes) -> None:
-    """The first segment of a new log, with its first records: it is there whole and durable, or not at all."""
+    """Create the first segment of a new log with `content`, atomically and durably."""
     unfinished = directory / "first.tmp"
     reserve_space(unfinished, nbytes)
     fill_with_zeros(unfinished, nbytes, lambda fd: True)
@@ -348,10 +349,10 @@ def create_first_segment(directory: Path, segment_id: int, nbytes: int, content:
 
 
 def remove_leftovers(directory: Path) -> None:
-    """Remove segments that a crash left half made, and make the names of the others durable.
+    """Remove segments that a crash left partly created, and sync the directory.
 
-    A process that was killed between rename and sync leaves names that only the kernel knows; the log goes on in such a
-    segment as in any other. Those that were kept for reuse stay: to remove them would slow the start.
+    A process that was killed between a rename and its sync leaves a name that is not durable, and the log may continue
+    in that segment. Recycled segments are kept, because removing them would slow down startup.
     """
     oldest_id = min((segment_id for segment_id, _ in find_segments(directory)), default=0)
     for path in sorted(directory.glob("*.tmp")):

@@ -1,15 +1,15 @@
-"""The write-ahead log: what this node has promised to remember.
+"""The write-ahead log, which durably stores the Raft entries and hard state.
 
-Entries and hard state go into one sequence of records in segment files. `append` encodes and returns at once; the
-writer's thread (`_core.log.wal_writer`) makes it durable and signals `fileno`. An entry's bytes are those that the
-client sent and that the followers get; they and their checksum are passed on, not made again.
+Both go into one sequence of records in segment files. `append` encodes them and returns immediately. The writer thread
+(`_core.log.wal_writer`) makes them durable and signals `fileno`. An entry has the same bytes that the client sent and
+that the followers receive; neither the bytes nor their checksum are computed again.
 
-* `wal.format`: the bytes. `wal.index`: where each entry is.
-* `wal.recovery`: what is read when a node starts, and how a torn end is told from a damaged one.
-* `wal.segments`: segment files, made ahead of need.
+* `wal.format`: the encoding. `wal.index`: the location of each entry.
+* `wal.recovery`: reading the log at startup, and distinguishing a torn write from corruption.
+* `wal.segments`: preallocation and recycling of segment files.
 
-The loop's thread owns a `Wal`. Only a roll into a segment that is not ready yet, and reading back an entry that is
-still under way to the disk, ever wait; both are the exception.
+A `Wal` belongs to the event loop's thread. It blocks only in two rare cases: rolling over to a segment that is not
+ready, and reading an entry whose write is still in flight.
 """
 
 from __future__ import annotations
@@ -50,13 +50,13 @@ from fastkv.storage.wal.segments import SegmentFile, SegmentPreparer, create_fir
 
 FIRST_SEGMENT = 1
 RETRY_S = 1.0
-"""How often a full disk is looked at again."""
+"""The retry interval on a full disk."""
 CLOSE_POLL_S = 0.1
-"""How often a log that is being closed looks whether the disk is slow or full."""
+"""How often `close` checks whether the disk is full rather than slow."""
 RESERVE_BYTES = 64 * 1024
-"""Kept free in the last segment of a full disk, so that votes and terms can still be written."""
+"""Kept free in the last segment on a full disk, so that votes and terms can still be written."""
 SEAL_AFTER_TICKS = 20
-"""Ticks without a record after which the log is sealed."""
+"""The log is sealed after this many ticks without a record."""
 
 
 class Wal:
@@ -75,15 +75,17 @@ class Wal:
         restart_at: tuple[int, int] | None = None,
         awaits_snapshot: bool = False,
     ) -> None:
-        """Open the log in `directory`, or begin one where there is none, and make what was found durable.
+        """Open or create the log in `directory`, and make the recovered records durable.
 
-        `keep_above` is the index that the state machine has durably applied, from entries that were durable here: of
-        those above it, the last `keep_bytes` bytes are in `recovered.segments`, and older ones come from `read`.
-        `segment_bytes` is the size of new segments; of those that are no longer needed, `recycle_bytes()` are kept for
-        reuse. With `restart_at`, the index (which `keep_above` is as well) and term where a snapshot ends that a crash
-        kept from being installed, the log restarts there first. With `awaits_snapshot` it may begin behind what is
-        applied. DamagedLog where entries are lost that had been durable, WrongDirectory for another node's log,
-        StorageError for an unknown format, OSError where the disk fails or is full.
+        `keep_above` is the index that the state machine has durably applied, from entries that were durable in this
+        log. The last `keep_bytes` of the entries after it are in `recovered.segments`; use `read` for older ones.
+        `segment_bytes` is the size of new segments, and up to `recycle_bytes()` of obsolete ones are kept for reuse.
+
+        `restart_at` is the (index, term) of a snapshot whose installation a crash interrupted. The log first restarts
+        there, and `keep_above` must be that index. With `awaits_snapshot`, the log may start after the applied index.
+
+        Raises DamagedLog if durable entries are lost, WrongDirectory for another node's log, StorageError for an
+        unknown format, and OSError if the disk fails or is full.
         """
         if not MIN_SEGMENT_BYTES <= segment_bytes <= MAX_SEGMENT_BYTES or segment_bytes % MIN_SEGMENT_BYTES:
             raise ValueError(
@@ -102,7 +104,7 @@ class Wal:
         self._offset = found.end & 0xFFFF_FFFF
         self._durable_position = found.end
         self._ticket = 0
-        self._in_flight: deque[tuple[int, int]] = deque()       # ticket, position behind its record
+        self._in_flight: deque[tuple[int, int]] = deque()       # ticket, position after its record
         self._sealed_ticket = self._polled_ticket = -1
         self._quiet_ticks = 0
         self._retry_at = 0.0
@@ -112,7 +114,7 @@ class Wal:
             file.base_index, file.base_term = segment.base_index, segment.base_term
         self._current = self._segments[-1]
         self.first_retained_segment: Callable[[], int] = lambda: self._current.segment_id
-        """The first segment that somebody else still needs, whatever `compact` is told."""
+        """Returns the oldest segment that `compact` must keep, for example for the archive."""
         self._writer = WalWriter()
         self._preparer = SegmentPreparer(directory, segment_bytes, recycle_bytes, self._writer)
         if found.spare is not None:
@@ -149,7 +151,7 @@ class Wal:
         index = self._index
         segments = found.tail
         if not segments and index.last_index > index.base_index:
-            segments = self.read(index.last_index, index.last_index, 0)     # consensus asks for the last entry first
+            segments = self.read(index.last_index, index.last_index, 0)     # Raft needs the last entry first
         return Recovered(
             hard_state=found.hard_state,
             base_index=index.base_index,
@@ -163,12 +165,13 @@ class Wal:
     # -- writing -------------------------------------------------------------------------------------------------------
 
     def append(self, hard_state: HardState | None, segments: Sequence[Segment]) -> int:
-        """Write the hard state, where term or vote have changed, and then the entries; the ticket of it all.
+        """Queue the hard state, if the term or vote changed, and then the entries. Return the ticket to wait for.
 
-        Returns at once. A run that begins at or below the last index replaces what is there from its first entry on:
-        cut and continuation are one record, so that no crash comes between them. A change of the commit index alone
-        waits for the next record. ValueError for entries that leave a gap or go back in term; OSError once a write or
-        sync has failed.
+        Does not wait for the disk. A run that starts at or before the last index replaces the log's suffix. The
+        truncation and the new entries are one record, so they are atomic. A change of only the commit index is written
+        with the next record.
+
+        Raises ValueError if the entries leave a gap or decrease the term, and OSError after a write or sync has failed.
         """
         if hard_state is not None:
             changed = (hard_state.term, hard_state.vote) != (self._hard_state.term, self._hard_state.vote)
@@ -184,7 +187,7 @@ class Wal:
         index = self._index
         payload = encode_state(self._hard_state, index.last_index, index.last_term)
         if record_bytes(len(payload)) > self._current.capacity - self._offset:
-            self._roll(0)     # a segment begins with the state
+            self._roll(0)     # every segment starts with a state record
         else:
             self._write(STATE, payload, xxh3_64_intdigest(payload), index.last_index + 1, 0, self._hard_state.term)
 
@@ -194,7 +197,7 @@ class Wal:
         if batch.nbytes > MAX_PAYLOAD_BYTES:
             raise ValueError(f"a run of entries must have at most {MAX_PAYLOAD_BYTES} bytes, got {batch.nbytes}")
         self._index.truncate(first - 1)
-        # A segment has no entries below where it begins: only so any number of the oldest can be removed.
+        # A segment never has entries at or below its base index, so any number of the oldest segments can be removed.
         if nbytes > self._current.capacity - self._offset or first <= self._current.base_index:
             self._roll(nbytes)
         start = self._offset
@@ -202,9 +205,9 @@ class Wal:
         self._write(ENTRIES, batch.data, batch.checksum, first, batch.count, segment.term)
 
     def restart(self, index: int, term: int) -> int:
-        """A snapshot that ends with entry `index` of `term` takes the place of the log; see `LogStore.restart`.
+        """Replace the log with a snapshot that ends at entry `index` of `term`; see `LogStore.restart`.
 
-        It is one record, at the beginning of a segment, so that no crash comes between the old log and the new.
+        This is a single record at the start of a segment, so the switch from the old log is atomic.
         """
         if self._index.contains(index, term):
             return self._ticket
@@ -216,12 +219,12 @@ class Wal:
         return self._ticket
 
     def _roll(self, free_bytes: int, kind: int = STATE) -> None:
-        """Begin the next segment, with room for `free_bytes` behind the state that it begins with."""
+        """Start the next segment, with at least `free_bytes` left after its initial state record."""
         end_index, end_term = self._index.last_index, self._index.last_term
         payload = encode_state(self._hard_state, end_index, end_term)
         segment_id = self._current.segment_id + 1
         file = self._preparer.take(segment_id, SEGMENT_HEADER_BYTES + record_bytes(len(payload)) + free_bytes)
-        self._prepare_deferred = file.sparse        # what waits for room has it before the next segment does
+        self._prepare_deferred = file.sparse        # pending writes get free space before the next segment does
         if not file.sparse:
             self._preparer.prepare(segment_id + 1)
         header = encode_segment_header(segment_id, self._chain, self._identity, self._salt, file.capacity)
@@ -241,7 +244,7 @@ class Wal:
         *,
         before: bytes = b"",
     ) -> None:
-        """Queue one record at the end of the log, and `before` in front of it."""
+        """Queue one record at the end of the log, preceded by the bytes `before`."""
         file, offset = self._current, self._offset
         header, self._chain = encode_record_header(
             kind,
@@ -265,17 +268,17 @@ class Wal:
         self._in_flight.append((self._ticket, log_position(file.segment_id, self._offset)))
 
     def _known_durable(self) -> int:
-        """The position before which everything is on disk."""
+        """Return the position before which everything is durable."""
         durable, in_flight = self._writer.durable_ticket, self._in_flight
         while in_flight and in_flight[0][0] <= durable:
             self._durable_position = in_flight.popleft()[1]
         return self._durable_position
 
     def _seal(self) -> None:
-        """Write a record that says of all before it that it is durable.
+        """Write a record that marks all earlier records as durable.
 
-        Damage to the last records of a log cannot be told from a torn write unless something behind them says that they
-        had been durable. In a busy log the next record does; a log that falls silent, or is closed, says it itself.
+        Corruption of the last records looks like a torn write unless a later record shows that they were durable. In a
+        busy log the next record does that. An idle or closing log needs this extra record.
         """
         payload = encode_state(self._hard_state, self._index.last_index, self._index.last_term)
         if record_bytes(len(payload)) <= self._current.capacity - self._offset:
@@ -283,55 +286,55 @@ class Wal:
             self._writer.kick()
             self._sealed_ticket = self._ticket
 
-    # -- what is durable -----------------------------------------------------------------------------------------------
+    # -- durability ----------------------------------------------------------------------------------------------------
 
     @property
     def durable_ticket(self) -> int:
-        """Everything up to this ticket is on disk."""
+        """All appends up to and including this ticket are durable."""
         return self._writer.durable_ticket
 
     @property
     def durable_position(self) -> int:
-        """Where the log ends on the disk: segment id and offset, as `wal.format.log_position` puts them together."""
+        """The end of the durable part of the log, as a `wal.format.log_position`."""
         return self._known_durable()
 
     @property
     def first_segment(self) -> int:
-        """The oldest segment that there still is."""
+        """The ID of the oldest segment."""
         return self._segments[0].segment_id
 
     def notify_at(self, ticket: int) -> bool:
-        """Have `fileno` become readable once this ticket is durable. False where it is already: then it does not."""
+        """Make `fileno` readable once `ticket` is durable. Return False, without a signal, if it already is."""
         return self._writer.notify_at(ticket)
 
     def fileno(self) -> int:
-        """Becomes readable when what `notify_at` was asked for is durable, or the disk has failed: then `collect`."""
+        """Return a descriptor that becomes readable after `notify_at` or a disk failure. Then call `collect`."""
         return self._writer.fileno()
 
     def collect(self) -> int:
-        """Take the signal of `fileno`; the durable ticket. OSError once a write or sync has failed."""
+        """Clear the signal on `fileno` and return the durable ticket. Raises OSError after a failed write or sync."""
         return self._writer.collect()
 
     def wait(self, ticket: int, timeout_s: float | None = None) -> bool:
-        """Wait for a ticket; for use without a loop. False when `timeout_s` has passed, OSError as for `collect`."""
+        """Block until `ticket` is durable; return False on timeout. Raises OSError like `collect`."""
         return self._writer.wait(ticket, timeout_s)
 
     def stalled_ns(self) -> int:
-        """How long the write and sync under way have taken so far, in ns; 0 when there are none."""
+        """Return how long the current write and sync have taken, in nanoseconds; 0 if there are none."""
         return self._writer.stalled_ns()
 
     @property
     def fsync_seconds(self) -> tuple[list[int], float]:
-        """How long syncs took: see `WalWriter.fsync_seconds`."""
+        """A histogram of sync durations; see `WalWriter.fsync_seconds`."""
         return self._writer.fsync_seconds
 
     @property
     def batch_entries(self) -> tuple[list[int], float]:
-        """Entries in a group commit: see `WalWriter.batch_entries`."""
+        """A histogram of entries per group commit; see `WalWriter.batch_entries`."""
         return self._writer.batch_entries
 
     def poll(self, ticks: int = 1) -> None:
-        """To be called when ticks have passed: raises what failed aside, and looks again at a disk that was full."""
+        """Run periodic maintenance: raise background failures, retry on a full disk, and seal an idle log."""
         now = time.monotonic()
         retry = now >= self._retry_at and not self._writer.full
         if retry:
@@ -351,24 +354,24 @@ class Wal:
     # -- space ---------------------------------------------------------------------------------------------------------
 
     def has_space(self, nbytes: int) -> bool:
-        """Whether `append` may be given so many bytes of entries: False on a full disk only, where more waits."""
+        """Return whether `append` can take `nbytes` of entries. False only on a full disk, where writes would wait."""
         reserve = min(RESERVE_BYTES, self._segment_bytes // 8)
         fits = not self._current.sparse and nbytes + reserve <= self._current.capacity - self._offset
         return not self._writer.full and (fits or self._preparer.has_space())
 
     @property
     def bytes_on_disk(self) -> int:
-        """Size of all segments, the prepared one too."""
+        """The size of all segments, including the preallocated one."""
         return sum(file.capacity for file in self._segments) + self._preparer.ready_bytes
 
     def compact(self, index: int) -> None:
-        """Entries up to `index` may go: remove the oldest segments, as long as they have no other entries.
+        """Remove the oldest segments that have no entries after `index`.
 
-        The entries are in the state machine's store, durably, and no follower is to get them from here. Returns at
-        once; the files go on a thread of their own.
+        The entries must be durable in the state machine's store, and no longer needed for followers. Returns
+        immediately; a background thread removes the files.
         """
         if index < self._index.base_index:
-            return      # what is left below is not part of the log any more
+            return      # any remaining older segments are no longer part of the log
         kept = self._removable(index)
         for file in self._segments[:kept]:
             file.close()
@@ -378,26 +381,26 @@ class Wal:
             self._index.rebase(self._segments[0].base_index, self._segments[0].base_term)
 
     def shrink(self) -> None:
-        """Give up the space of the segments that are kept for reuse: somebody else needs it."""
+        """Free the space of the segments that are kept for reuse."""
         self._preparer.shrink()
 
     def retention_index(self, nbytes: int) -> int:
-        """The largest index that begins a segment with at least `nbytes` of log behind; that of the base else."""
+        """Return the largest segment base that is followed by at least `nbytes` of log, or else the log's base."""
         following = 0
         for file in reversed(self._segments):
             following += self._offset if file is self._current else file.capacity
             if following >= nbytes:
-                # A segment may begin behind what was cut off later, or before the log restarted.
+                # A segment's base may be in a suffix that was truncated later, or precede a restart of the log.
                 return max(min(file.base_index, self._index.last_index), self._index.base_index)
         return self._index.base_index
 
     def _removable(self, index: int) -> int:
-        """How many of the oldest segments hold nothing above `index`."""
+        """Return how many of the oldest segments have no entries after `index`."""
         most = self.first_retained_segment() - self._segments[0].segment_id
         for number in range(min(len(self._segments) - 1, most), 0, -1):
             file = self._segments[number]
             if file.base_index <= index:
-                # Where a suffix was cut off, those before this one may begin above it: none of them will do instead.
+                # After a truncation, earlier segments may have a higher base, so none of them can be used instead.
                 return number if file.first_ticket <= self._writer.durable_ticket else 0
         return 0
 
@@ -414,13 +417,13 @@ class Wal:
         return self._index.last_index
 
     def term_at(self, index: int) -> int:
-        """The term of an entry, or of the one before the first. IndexError for any other index."""
+        """Return the term of an entry or of the base. Raises IndexError for any other index."""
         return self._index.term_at(index)
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
-        """Entries from `first` on, at most up to `last` and about `max_bytes`, at least one.
+        """Return entries from `first` up to `last`, limited to about `max_bytes`, but at least one.
 
-        IndexError where there is no entry `first`; DamagedLog where it cannot be read back as it was written.
+        Raises IndexError if entry `first` is not in the log, and DamagedLog if a record is corrupt.
         """
         self._index.find(first)
         return limit_size(self._runs(first, min(last, self._index.last_index)), max_bytes)
@@ -435,10 +438,10 @@ class Wal:
             yield from read_extent(file, extent, first, stop, self._salt)
             first = stop + 1
 
-    # -- the end -------------------------------------------------------------------------------------------------------
+    # -- closing -------------------------------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Make everything durable, and close. OSError where that has failed, or a full disk had no room for it."""
+        """Make everything durable, and close the log. Raises OSError if that fails, including on a full disk."""
         if self._writer.error is None and self._sealed_ticket != self._ticket:
             while not (durable := self._writer.wait(self._ticket, CLOSE_POLL_S)) and not self._writer.full:
                 pass
