@@ -1,4 +1,4 @@
-"""When keys were last deleted, as one would write it down to explain it: the twin of `fastkv._core.state.delete_revisions`."""
+"""Reference implementation of `fastkv._core.state.delete_revisions`: when keys were last deleted."""
 
 from __future__ import annotations
 
