@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from fastkv.chaos.network import MissingError
+from fastkv.chaos.network import PrerequisiteError
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -20,17 +20,17 @@ BANDS = {
     "lossy": "#b0a060", "half": "#b0a060",
 }  # fmt: skip
 PARTITION = "#4a90d9"
-NAMED_UP_TO = 45
+MAX_LABELED_FAULTS = 45
 """With more faults than so many, their names would only cover each other."""
 
 
 def draw(timeline: dict[str, Any], path: Path) -> None:
-    """Write a PNG. MissingError if matplotlib is not installed."""
+    """Write a PNG. PrerequisiteError if matplotlib is not installed."""
     try:
         import matplotlib
     except ImportError:
         missing = "no chart: matplotlib is not installed; pip install 'fastkv-raft[chaos]' brings it"
-        raise MissingError(missing) from None
+        raise PrerequisiteError(missing) from None
     matplotlib.use("agg")
     from matplotlib import pyplot
 
@@ -59,7 +59,7 @@ def _bands(panel: Axes, faults: list[dict[str, Any]]) -> None:
 
 
 def _names(panel: Axes, faults: list[dict[str, Any]]) -> None:
-    if len(faults) > NAMED_UP_TO:
+    if len(faults) > MAX_LABELED_FAULTS:
         return
     for fault in faults:
         panel.text(
@@ -86,10 +86,10 @@ def _latencies(panel: Axes, buckets: list[dict[str, Any]]) -> None:
 
 
 def _leaders(panel: Axes, timeline: dict[str, Any]) -> None:
-    nodes, reigns = timeline["nodes"], timeline["leaders"]
-    ends = [*(reign["t"] for reign in reigns[1:]), timeline["seconds"]]
-    for reign, end in zip(reigns, ends, strict=False):
-        if reign["leader"]:
-            panel.barh(nodes.index(reign["leader"]), end - reign["t"], left=reign["t"], height=0.7, color="#444444")
+    nodes, leaders = timeline["nodes"], timeline["leaders"]
+    ends = [*(period["t"] for period in leaders[1:]), timeline["seconds"]]
+    for period, end in zip(leaders, ends, strict=False):
+        if period["leader"]:
+            panel.barh(nodes.index(period["leader"]), end - period["t"], left=period["t"], height=0.7, color="#444444")
     panel.set_yticks(range(len(nodes)), nodes, fontsize=7)
     panel.set_ylabel("leader")

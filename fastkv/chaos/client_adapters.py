@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple, Protocol
 
-from fastkv.chaos.http_client import Answer, DoorError, HttpDoor
+from fastkv.chaos.http_client import HttpClient, HttpClientError, Response
 from fastkv.client import AsyncClient
 from fastkv.client.results import ConsistencyName
 from fastkv.client.transaction import Transaction
@@ -22,9 +22,9 @@ from fastkv.errors import LeaseNotFound, NotDone, OutcomeUnknown, PreconditionFa
 
 TIMEOUT_S = 5.0
 """How long an operation may take, with all its tries."""
-TRY_S = 1.0
+ATTEMPT_TIMEOUT_S = 1.0
 """How long one try over HTTP may take."""
-PAUSE_S = (0.02, 0.1)
+RETRY_DELAY_S = (0.02, 0.1)
 NOT_DONE_CODES = frozenset({"NO_LEADER", "OVERLOADED", "UNAVAILABLE", "SHUTTING_DOWN", "NOT_LEADER", "CORRUPT_STATE"})
 """Errors of HTTP that say that a write was not done, and that another try, or another node, may have more luck."""
 
@@ -36,7 +36,7 @@ class Read(NamedTuple):
     revision: int
 
 
-class Door(Protocol):
+class ClientAdapter(Protocol):
     """A way into the cluster, for one operation at a time."""
 
     kind: str
@@ -59,7 +59,7 @@ class Door(Protocol):
         """Hang up."""
 
 
-class LibraryDoor:
+class LibraryAdapter:
     """`fastkv.AsyncClient`."""
 
     def __init__(self, kind: str, endpoints: str, node: str | None) -> None:
@@ -69,12 +69,12 @@ class LibraryDoor:
         self._with_lease = cycle((True, False))
 
     async def get(self, key: str, consistency: ConsistencyName) -> Read:
-        """See `Door`."""
+        """See `ClientAdapter`."""
         item = await self._client.get(key, consistency=consistency)
         return Read(item.text, item.revision)
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
-        """See `Door`. Every other key that ends does so with a lease, and not by a time of its own."""
+        """See `ClientAdapter`. Every other key that ends does so with a lease, and not by a time of its own."""
         ttl = None if ttl_ms is None else ttl_ms / 1000
         if ttl is None or not next(self._with_lease):
             return await self._client.put(key, value, if_revision=expected, ttl=ttl)
@@ -86,7 +86,7 @@ class LibraryDoor:
             raise NotDone(str(ended)) from None
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
-        """See `Door`."""
+        """See `ClientAdapter`."""
         transaction = Transaction()
         for key, value in keys.items():
             if value is None:
@@ -98,80 +98,80 @@ class LibraryDoor:
         return transaction.revision, {key: Read(item.text, item.revision) for key, item in read.items()}
 
     async def delete(self, key: str) -> int | None:
-        """See `Door`."""
+        """See `ClientAdapter`."""
         return -1 if await self._client.delete(key) else None
 
     async def close(self) -> None:
-        """See `Door`."""
+        """See `ClientAdapter`."""
         await self._client.close()
 
 
-class WebDoor:
+class HttpAdapter:
     """HTTP to one node after the other. A write has an `Idempotency-Key`, so that any node can take it again."""
 
     def __init__(self, addresses: Sequence[str], rng: random.Random) -> None:
         self.kind = "http"
         self.node: str | None = None
-        self._doors = [HttpDoor(address) for address in addresses]
+        self._clients = [HttpClient(address) for address in addresses]
         self._rng = rng
-        self._at = rng.randrange(len(addresses))
+        self._current = rng.randrange(len(addresses))
 
     async def get(self, key: str, consistency: ConsistencyName) -> Read:
-        """See `Door`."""
-        answer = await self._ask("GET", f"/kv/{key}?consistency={consistency}")
-        if answer.status == 404:
+        """See `ClientAdapter`."""
+        response = await self._request("GET", f"/kv/{key}?consistency={consistency}")
+        if response.status == 404:
             return Read(None, 0)
-        said = answer.json()
-        return Read(said["value"], said["revision"])
+        document = response.json()
+        return Read(document["value"], document["revision"])
 
     async def put(self, key: str, value: str, expected: int | None, ttl_ms: int | None = None) -> int:
-        """See `Door`."""
+        """See `ClientAdapter`."""
         query = "" if expected is None else f"?if_revision={expected}"
         if ttl_ms is not None:
             query = f"?ttl={ttl_ms / 1000}"
-        answer = await self._ask("PUT", f"/kv/{key}{query}", value.encode())
-        revision: int = answer.json()["revision"]
-        if answer.status == 412:
+        response = await self._request("PUT", f"/kv/{key}{query}", value.encode())
+        revision: int = response.json()["revision"]
+        if response.status == 412:
             raise PreconditionFailed(revision=revision)
         return revision
 
     async def transact(self, keys: Mapping[str, str | None]) -> tuple[int, dict[str, Read]]:
-        """See `Door`."""
+        """See `ClientAdapter`."""
         steps = [{"put": {"key": key, "value": value}} if value else {"get": key} for key, value in keys.items()]
-        said = (await self._ask("POST", "/txn", json.dumps({"then": steps}).encode())).json()
-        read = {key: result for key, result in zip(keys, said["results"], strict=True) if keys[key] is None}
-        return said["revision"], {key: Read(one["value"], one.get("revision") or 0) for key, one in read.items()}
+        document = (await self._request("POST", "/txn", json.dumps({"then": steps}).encode())).json()
+        read = {key: result for key, result in zip(keys, document["results"], strict=True) if keys[key] is None}
+        return document["revision"], {key: Read(one["value"], one.get("revision") or 0) for key, one in read.items()}
 
     async def delete(self, key: str) -> int | None:
-        """See `Door`."""
-        answer = await self._ask("DELETE", f"/kv/{key}")
-        return None if answer.status == 404 else int(answer.json()["revision"])
+        """See `ClientAdapter`."""
+        response = await self._request("DELETE", f"/kv/{key}")
+        return None if response.status == 404 else int(response.json()["revision"])
 
-    async def _ask(self, method: str, path: str, body: bytes = b"") -> Answer:
+    async def _request(self, method: str, path: str, body: bytes = b"") -> Response:
         """Send a request to one node after the other until one answers."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + TIMEOUT_S
         headers = {} if method == "GET" else {"Idempotency-Key": uuid.UUID(int=self._rng.getrandbits(128)).hex}
         may_be_done = False
         while True:
-            left_s = min(TRY_S, deadline - loop.time())
+            left_s = min(ATTEMPT_TIMEOUT_S, deadline - loop.time())
             try:
-                answer = await self._doors[self._at].request(method, path, body, headers, within_s=left_s)
-            except DoorError as error:
+                response = await self._clients[self._current].request(method, path, body, headers, timeout_s=left_s)
+            except HttpClientError as error:
                 may_be_done |= error.sent and bool(headers)
                 reason = str(error)
             else:
-                if answer.status in (200, 201, 404, 412):
-                    return answer
-                reason = str(answer.json().get("code"))
+                if response.status in (200, 201, 404, 412):
+                    return response
+                reason = str(response.json().get("code"))
                 may_be_done |= bool(headers) and reason not in NOT_DONE_CODES
-            self._at = (self._at + 1) % len(self._doors)
-            pause_s = self._rng.uniform(*PAUSE_S)
+            self._current = (self._current + 1) % len(self._clients)
+            pause_s = self._rng.uniform(*RETRY_DELAY_S)
             if loop.time() + pause_s >= deadline:
                 raise OutcomeUnknown(reason) if may_be_done else NotDone(reason)
             await asyncio.sleep(pause_s)
 
     async def close(self) -> None:
-        """See `Door`."""
-        for door in self._doors:
-            door.close()
+        """See `ClientAdapter`."""
+        for client in self._clients:
+            client.close()

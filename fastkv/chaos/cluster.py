@@ -20,15 +20,15 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from fastkv.chaos.http_client import DoorError, HttpDoor
+from fastkv.chaos.http_client import HttpClient, HttpClientError
 from fastkv.chaos.network import Network
 from fastkv.errors import FastKVError
 
 KIB = 1024
 PR_SET_PDEATHSIG = 1
-ASK_AGAIN_S = 0.02
-START_LIMIT_S = 60.0
-STOP_LIMIT_S = 30.0
+POLL_INTERVAL_S = 0.02
+START_TIMEOUT_S = 60.0
+STOP_TIMEOUT_S = 30.0
 NOT_INHERITED = ("KV_", "RAFT_")
 
 LOG_BYTES = 64 * KIB
@@ -62,17 +62,17 @@ class ClusterError(FastKVError):
 
 
 async def eventually(
-    probe: Callable[[], Awaitable[Result | None]], *, within_s: float, what: str, else_see: Path
+    probe: Callable[[], Awaitable[Result | None]], *, timeout_s: float, what: str, logs: Path
 ) -> Result:
     """Ask until the answer is true, as there are no events between processes. ClusterError if it is not in time."""
-    deadline = time.monotonic() + within_s
+    deadline = time.monotonic() + timeout_s
     while True:
         answer = await probe()
         if answer:
             return answer
         if time.monotonic() > deadline:
-            raise ClusterError(f"not within {within_s:.0f} s: {what}; see {else_see}")
-        await asyncio.sleep(ASK_AGAIN_S)
+            raise ClusterError(f"not within {timeout_s:.0f} s: {what}; see {logs}")
+        await asyncio.sleep(POLL_INTERVAL_S)
 
 
 class Node:
@@ -80,16 +80,16 @@ class Node:
 
     def __init__(self, name: str, network: Network, directory: Path) -> None:
         self.name = name
-        self.place = network.places[name]
+        self.address = network.addresses[name]
         self.log_path = directory / f"{name}.log"
         self.data_path = directory / "data" / name
         self.process: subprocess.Popen[bytes] | None = None
-        self.expected_to_end = True
+        self.exit_expected = True
         """Whether nobody is to wonder where it is not running."""
         self.paused = False
         self._network = network
         self._config = directory / f"{name}.yaml"
-        self._door = HttpDoor(self.place.http)
+        self._door = HttpClient(self.address.http)
 
     @property
     def pid(self) -> int | None:
@@ -107,9 +107,9 @@ class Node:
             self.process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=environ,
                 start_new_session=True,     # a Ctrl-C is for the run, which stops its nodes
-                preexec_fn=_end_with_parent,
+                preexec_fn=_die_with_parent,
             )  # fmt: skip
-        self.expected_to_end = self.paused = False
+        self.exit_expected = self.paused = False
 
     def signal(self, number: signal.Signals) -> None:
         """Send a signal; nothing where the process is gone."""
@@ -119,18 +119,18 @@ class Node:
 
     async def kill(self) -> None:
         """kill -9."""
-        self.expected_to_end = True
+        self.exit_expected = True
         self.signal(signal.SIGKILL)
-        await self.ended()
+        await self.wait()
 
     async def stop(self) -> int:
         """A clean stop; the exit status. ClusterError where it takes too long."""
-        self.expected_to_end = True
+        self.exit_expected = True
         self.signal(signal.SIGCONT)
         self.signal(signal.SIGTERM)
-        return await self.ended()
+        return await self.wait()
 
-    async def ended(self) -> int:
+    async def wait(self) -> int:
         """Wait for the end of the process; its exit status. ClusterError if it does not end."""
         process = self.process
         assert process is not None
@@ -139,26 +139,26 @@ class Node:
             return None if process.poll() is None else (process.returncode,)
 
         what = f"{self.name} to end"
-        return (await eventually(status, within_s=STOP_LIMIT_S, what=what, else_see=self.log_path))[0]
+        return (await eventually(status, timeout_s=STOP_TIMEOUT_S, what=what, logs=self.log_path))[0]
 
     def wipe(self) -> None:
         """Empty its data directory, while it does not run."""
         assert self.pid is None
         shutil.rmtree(self.data_path, ignore_errors=True)
 
-    async def ask(
-        self, path: str, *, method: str = "GET", document: Mapping[str, Any] | None = None, within_s: float = 2.0
+    async def request(
+        self, path: str, *, method: str = "GET", document: Mapping[str, Any] | None = None, timeout_s: float = 2.0
     ) -> tuple[int, dict[str, Any]]:
         """Status and answer over HTTP; (0, {}) where there is none. A question of its own: others may be under way."""
         body = b"" if document is None else json.dumps(document).encode()
-        door = HttpDoor(self.place.http)
+        client = HttpClient(self.address.http)
         try:
-            answer = await door.request(method, path, body, within_s=within_s)
+            answer = await client.request(method, path, body, timeout_s=timeout_s)
             return answer.status, answer.json()
-        except (DoorError, ValueError):
+        except (HttpClientError, ValueError):
             return 0, {}
         finally:
-            door.close()
+            client.close()
 
 
 class Cluster:
@@ -168,8 +168,8 @@ class Cluster:
         self.directory = directory
         self.network = network
         self._settings = settings(log_bytes)
-        self.nodes = {name: Node(name, network, directory) for name in network.places}
-        self.ended_by_themselves: list[str] = []
+        self.nodes = {name: Node(name, network, directory) for name in network.addresses}
+        self.unexpected_exits: list[str] = []
         """What was noticed of processes that nobody had ended."""
 
     @property
@@ -180,17 +180,17 @@ class Cluster:
     @property
     def endpoints(self) -> str:
         """All raw-TCP addresses, as clients take them."""
-        return ",".join(place.raft for place in self.network.places.values())
+        return ",".join(address.raft for address in self.network.addresses.values())
 
     def _write_config(self, name: str) -> None:
-        places = self.network.places
+        addresses = self.network.addresses
         document = {
             "cluster": {
                 "name": "chaos", "bootstrap_id": self.names[0], "data_dir": str(self.directory / "data"),
-                "nodes": {each: {"raft": place.raft, "http": place.http} for each, place in places.items()},
+                "nodes": {each: {"raft": address.raft, "http": address.http} for each, address in addresses.items()},
             },
-            "server": {"raft_port": places[name].raft_port},
-            "security": {"insecure": not places[name].host.startswith("127.")},
+            "server": {"raft_port": addresses[name].raft_port},
+            "security": {"insecure": not addresses[name].host.startswith("127.")},
             **self._settings,
         }  # fmt: skip
         (self.directory / f"{name}.yaml").write_text(json.dumps(document))      # JSON is YAML
@@ -200,68 +200,68 @@ class Cluster:
         for name, node in self.nodes.items():
             self._write_config(name)
             node.start()
-        await self.agreed_leader(within_s=START_LIMIT_S)
+        await self.wait_for_leader(timeout_s=START_TIMEOUT_S)
 
     async def close(self) -> None:
         """End every process, cleanly where it lets itself be ended so."""
         for node in self.nodes.values():
-            node.expected_to_end = True
+            node.exit_expected = True
             if node.pid is not None:
                 node.signal(signal.SIGCONT)
                 node.signal(signal.SIGTERM)
         for node in self.nodes.values():
             with contextlib.suppress(ClusterError):
                 if node.process is not None:
-                    await node.ended()
+                    await node.wait()
             if node.pid is not None:
                 await node.kill()
 
     def kill_all(self) -> None:
         """kill -9 for all, at once: for ends that are no end of a run."""
         for node in self.nodes.values():
-            node.expected_to_end = True
+            node.exit_expected = True
             if node.process is not None:
                 node.process.kill()
                 node.process.wait()
 
-    def look(self) -> None:
+    def check_exits(self) -> None:
         """Note nodes that have ended by themselves."""
         for node in self.nodes.values():
-            if not node.expected_to_end and node.process is not None and node.process.poll() is not None:
-                node.expected_to_end = True
-                self.ended_by_themselves.append(
+            if not node.exit_expected and node.process is not None and node.process.poll() is not None:
+                node.exit_expected = True
+                self.unexpected_exits.append(
                     f"{node.name} ended by itself with status {node.process.returncode}; see {node.log_path}"
                 )
 
     # -- who leads -----------------------------------------------------------------------------------------------------
 
-    async def statuses(self, names: Sequence[str] | None = None, *, within_s: float = 1.0) -> dict[str, dict[str, Any]]:
+    async def statuses(self, names: Sequence[str] | None = None, *, timeout_s: float = 1.0) -> dict[str, dict[str, Any]]:
         """`GET /cluster/status` of each node that answers."""
-        asked = [self.nodes[name] for name in (names or self.names)]
-        answers = await asyncio.gather(*(node.ask("/cluster/status", within_s=within_s) for node in asked))
-        return {node.name: answer for node, (status, answer) in zip(asked, answers, strict=True) if status == 200}
+        nodes = [self.nodes[name] for name in (names or self.names)]
+        responses = await asyncio.gather(*(node.request("/cluster/status", timeout_s=timeout_s) for node in nodes))
+        return {node.name: answer for node, (status, answer) in zip(nodes, responses, strict=True) if status == 200}
 
-    async def leader(self, *, within_s: float = 1.0) -> tuple[str, int]:
+    async def leader(self, *, timeout_s: float = 1.0) -> tuple[str, int]:
         """Who says of itself that it leads, and in which term; of two, the later term's. ("", 0) for nobody."""
         claims = [(0, "")]
-        for name, said in (await self.statuses(within_s=within_s)).items():
-            if said["is_leader"] and name in said["nodes"]:     # one that was just removed may still lead
-                claims.append((said["nodes"][name]["term"], name))
+        for name, reported in (await self.statuses(timeout_s=timeout_s)).items():
+            if reported["is_leader"] and name in reported["nodes"]:     # one that was just removed may still lead
+                claims.append((reported["nodes"][name]["term"], name))
         term, name = max(claims)
         return name, term
 
-    async def agreed_leader(self, *, within_s: float = START_LIMIT_S) -> str:
+    async def wait_for_leader(self, *, timeout_s: float = START_TIMEOUT_S) -> str:
         """The leader, once every node that is to run answers and knows it. ClusterError where that does not come."""
 
         async def agreed() -> str | None:
-            self.look()
-            wanted = [node.name for node in self.nodes.values() if not node.expected_to_end]
-            said = await self.statuses(wanted)
-            leaders = {next((n for n, s in each["nodes"].items() if s["is_leader"]), "") for each in said.values()}
-            leader = leaders.pop() if len(leaders) == 1 and len(said) == len(wanted) else ""
-            return leader if leader in wanted and said[leader]["is_leader"] else None
+            self.check_exits()
+            wanted = [node.name for node in self.nodes.values() if not node.exit_expected]
+            reported = await self.statuses(wanted)
+            leaders = {next((n for n, s in each["nodes"].items() if s["is_leader"]), "") for each in reported.values()}
+            leader = leaders.pop() if len(leaders) == 1 and len(reported) == len(wanted) else ""
+            return leader if leader in wanted and reported[leader]["is_leader"] else None
 
-        return await eventually(agreed, within_s=within_s, what="one leader that all know", else_see=self.directory)
+        return await eventually(agreed, timeout_s=timeout_s, what="one leader that all know", logs=self.directory)
 
     # -- who belongs to it ---------------------------------------------------------------------------------------------
 
@@ -269,48 +269,48 @@ class Cluster:
         """The voters, as the leader or who is nearest to it says; empty while nobody answers."""
         for node in self.nodes.values():
             if node.pid is not None and not node.paused:
-                status, answer = await node.ask("/cluster/members")
+                status, answer = await node.request("/cluster/members")
                 if status == 200:
                     return {one["id"] for one in answer["members"] if one["role"] == "voter"}
         return set()
 
     async def remove(self, name: str) -> None:
         """Remove a member: its process ends by itself, and that is in order. ClusterError where it does not."""
-        self.nodes[name].expected_to_end = True
+        self.nodes[name].exit_expected = True
 
         async def removed() -> bool:
             for other in self.names:
                 if other != name:
-                    await self.nodes[other].ask(f"/cluster/members/{name}", method="DELETE", within_s=6.0)
+                    await self.nodes[other].request(f"/cluster/members/{name}", method="DELETE", timeout_s=6.0)
                     voters = await self.voters()
                     return bool(voters) and name not in voters
             return False
 
-        await eventually(removed, within_s=START_LIMIT_S, what=f"{name} to be removed", else_see=self.directory)
+        await eventually(removed, timeout_s=START_TIMEOUT_S, what=f"{name} to be removed", logs=self.directory)
         if self.nodes[name].pid is not None:
             await self.nodes[name].stop()
 
     async def add(self, name: str) -> None:
         """Add a node that was started with `join`, and wait until it votes. ClusterError where that does not come."""
-        place = self.nodes[name].place
-        asked = {"id": name, "raft": place.raft, "http": place.http}
+        address = self.nodes[name].address
+        member = {"id": name, "raft": address.raft, "http": address.http}
 
         async def added() -> bool:
             if name in await self.voters():
                 return True
             for other in self.names:
                 if other != name:
-                    await self.nodes[other].ask("/cluster/members", method="POST", document=asked, within_s=6.0)
+                    await self.nodes[other].request("/cluster/members", method="POST", document=member, timeout_s=6.0)
                     break
             return False
 
-        async def answers() -> bool:
-            return (await self.nodes[name].ask("/livez"))[0] == 200
+        async def is_live() -> bool:
+            return (await self.nodes[name].request("/livez"))[0] == 200
 
-        await eventually(answers, within_s=START_LIMIT_S, what=f"{name} to answer", else_see=self.directory)
-        await eventually(added, within_s=START_LIMIT_S, what=f"{name} to vote", else_see=self.directory)
+        await eventually(is_live, timeout_s=START_TIMEOUT_S, what=f"{name} to answer", logs=self.directory)
+        await eventually(added, timeout_s=START_TIMEOUT_S, what=f"{name} to vote", logs=self.directory)
 
 
-def _end_with_parent() -> None:
+def _die_with_parent() -> None:
     """In the child, before it becomes a node: let the kernel kill it when the run ends."""
     _libc.prctl(PR_SET_PDEATHSIG, signal.SIGKILL)

@@ -9,20 +9,20 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from fastkv.chaos.cluster import Cluster, ClusterError, eventually
-from fastkv.chaos.workload import word_of
+from fastkv.chaos.workload import token_of
 from fastkv.client import AsyncClient
 from fastkv.errors import FastKVError
 
-AGREE_LIMIT_S = 60.0
-SCAN_LIMIT_S = 30.0
-SHOWN = 5
+CONVERGE_TIMEOUT_S = 60.0
+SCAN_TIMEOUT_S = 30.0
+MAX_REPORTED = 5
 
 Content = dict[str, tuple[str | None, int]]
 """What a node holds: each key's value (the word that it was filled from) and revision."""
 
 
 @dataclass
-class Agreement:
+class Convergence:
     """The comparison of all nodes. They agree if `divergence` is empty."""
 
     leader: str = ""
@@ -37,16 +37,16 @@ class Agreement:
     """In the end, on each node."""
 
 
-async def agree(cluster: Cluster, acknowledged: Mapping[str, str]) -> Agreement:
+async def check_convergence(cluster: Cluster, acknowledged: Mapping[str, str]) -> Convergence:
     """Look at every node. `acknowledged` are the keys that were written once, with what they have to hold."""
-    found = Agreement(acknowledged=len(acknowledged))
+    found = Convergence(acknowledged=len(acknowledged))
     began = time.monotonic()
     try:
-        found.leader = await cluster.agreed_leader(within_s=AGREE_LIMIT_S)
+        found.leader = await cluster.wait_for_leader(timeout_s=CONVERGE_TIMEOUT_S)
         found.settled_s = time.monotonic() - began
         what = "a listing of all nodes during which no key changes"
         contents, found.divergence = await eventually(
-            lambda: _compared(cluster), within_s=AGREE_LIMIT_S, what=what, else_see=cluster.directory
+            lambda: _compare_nodes(cluster), timeout_s=CONVERGE_TIMEOUT_S, what=what, logs=cluster.directory
         )
     except ClusterError as error:
         found.divergence.append(str(error))
@@ -57,14 +57,14 @@ async def agree(cluster: Cluster, acknowledged: Mapping[str, str]) -> Agreement:
     return found
 
 
-async def _compared(cluster: Cluster) -> tuple[dict[str, Content], list[str]] | None:
+async def _compare_nodes(cluster: Cluster) -> tuple[dict[str, Content], list[str]] | None:
     """Each node's content, and the differences. None if a key has changed meanwhile: some end after the load has."""
     before = await _equal_indexes(cluster)
     differing = compare_states(before)
     contents: dict[str, Content] = {}
-    for name, place in cluster.network.places.items():
+    for name, address in cluster.network.addresses.items():
         try:
-            contents[name] = await _content(place.raft)
+            contents[name] = await _content(address.raft)
         except FastKVError as error:
             differing.append(f"{name} cannot be read: {error}")
     after = await _equal_indexes(cluster)
@@ -77,20 +77,20 @@ async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:
     """`GET /health` of every node, once all have applied the same entries."""
 
     async def equal() -> dict[str, dict[str, Any]] | None:
-        answers = await asyncio.gather(*(node.ask("/health") for node in cluster.nodes.values()))
-        states = {name: answer for name, (_, answer) in zip(cluster.names, answers, strict=True)}
+        responses = await asyncio.gather(*(node.request("/health") for node in cluster.nodes.values()))
+        states = {name: body for name, (_, body) in zip(cluster.names, responses, strict=True)}
         indexes = {state.get("applied_index") for state in states.values()}
         return states if len(indexes) == 1 and None not in indexes else None
 
     what = "all nodes at the same entry"
-    return await eventually(equal, within_s=AGREE_LIMIT_S, what=what, else_see=cluster.directory)
+    return await eventually(equal, timeout_s=CONVERGE_TIMEOUT_S, what=what, logs=cluster.directory)
 
 
 async def _content(endpoint: str) -> Content:
     """All keys and values of one node's own store."""
-    async with AsyncClient(endpoint, timeout=SCAN_LIMIT_S, follow_leader=False) as client:
+    async with AsyncClient(endpoint, timeout=SCAN_TIMEOUT_S, follow_leader=False) as client:
         return {
-            item.key.decode(): (word_of(item.text), item.revision)
+            item.key.decode(): (token_of(item.text), item.revision)
             async for item in client.scan(consistency="stale")
         }
 
@@ -116,7 +116,7 @@ def compare_contents(contents: Mapping[str, Content]) -> list[str]:
         keys = contents[first].keys() | contents[other].keys()
         odd = sorted(key for key in keys if contents[first].get(key) != contents[other].get(key))
         if odd:
-            shown = ", ".join(repr(key) for key in odd[:SHOWN])
+            shown = ", ".join(repr(key) for key in odd[:MAX_REPORTED])
             differing.append(f"{first} and {other} differ in {len(odd)} keys: {shown}")
     return differing
 
@@ -124,10 +124,10 @@ def compare_contents(contents: Mapping[str, Content]) -> list[str]:
 def lost(acknowledged: Mapping[str, str], content: Content) -> list[str]:
     """Acknowledged keys that a node lacks, or has with another value."""
     found = []
-    for key, word in acknowledged.items():
+    for key, token in acknowledged.items():
         held = content.get(key)
         if held is None:
             found.append(f"{key!r} is not there")
-        elif held[0] != word:
-            found.append(f"{key!r} holds {held[0]!r}, not {word!r}")
+        elif held[0] != token:
+            found.append(f"{key!r} holds {held[0]!r}, not {token!r}")
     return found

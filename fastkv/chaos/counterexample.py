@@ -19,7 +19,7 @@ from dataclasses import dataclass, field, replace
 from fastkv.chaos.operations import FOREVER, UNSEEN, Operation
 from fastkv.chaos.wing_gong import MISSING, Ambiguous, State, Verdict, check_key, text
 
-SOMETHING = State("\0something", UNSEEN)
+UNKNOWN_STATE = State("\0something", UNSEEN)
 """The key is there, with a value and at a revision that nobody was told."""
 
 
@@ -38,7 +38,7 @@ class Window:
         """The states that the key may have been in at its beginning; but for those that explain no more than others."""
         return _starts(self.before, self.operations)
 
-    def impossible(self) -> bool:
+    def is_violation(self) -> bool:
         """Whether no order explains it, from whichever state."""
         ops = [*self.operations, *self.hidden]
         try:
@@ -49,7 +49,7 @@ class Window:
     def without(self, *left_out: Operation) -> Window:
         """The same window without some of its operations."""
         dropped = {id(op) for op in left_out}
-        hidden = [_opened(op) for op in left_out if _may_change(op)]
+        hidden = [_as_open(op) for op in left_out if _may_change(op)]
         kept = [op for op in self.operations if id(op) not in dropped]
         return replace(self, operations=kept, hidden=[*self.hidden, *hidden])
 
@@ -57,15 +57,15 @@ class Window:
 def smallest_window(ops: Iterable[Operation]) -> Window:
     """The window of one key's history, which is not linearizable."""
     whole = [op for op in ops if not op.failed and (_may_change(op) or not op.open)]
-    prefix = _cut_end(sorted(whole, key=lambda op: op.called))
-    return _reduced(_cut_beginning(prefix))
+    prefix = _trim_end(sorted(whole, key=lambda op: op.called))
+    return _minimize(_trim_start(prefix))
 
 
 def _may_change(op: Operation) -> bool:
     return op.f != "get" and op.outcome is not False
 
 
-def _opened(op: Operation) -> Operation:
+def _as_open(op: Operation) -> Operation:
     return replace(op, returned=FOREVER, outcome=None, revision=UNSEEN)
 
 
@@ -79,13 +79,13 @@ def _window(ops: Iterable[Operation], before: Sequence[Operation] = ()) -> Windo
 # -- the end -----------------------------------------------------------------------------------------------------------
 
 
-def _cut_end(ops: Sequence[Operation]) -> list[Operation]:
+def _trim_end(ops: Sequence[Operation]) -> list[Operation]:
     """Leave out everything after the first answer that has no explanation."""
     ends = sorted({op.returned for op in ops if not op.open})
     low, high = 0, len(ends) - 1
     while low < high:
         middle = (low + high) // 2
-        if _window(_until(ops, ends[middle])).impossible():
+        if _window(_until(ops, ends[middle])).is_violation():
             high = middle
         else:
             low = middle + 1
@@ -93,13 +93,13 @@ def _cut_end(ops: Sequence[Operation]) -> list[Operation]:
 
 
 def _until(ops: Sequence[Operation], end: int) -> list[Operation]:
-    return [op if op.returned <= end else _opened(op) for op in ops if op.called <= end]
+    return [op if op.returned <= end else _as_open(op) for op in ops if op.called <= end]
 
 
 # -- the beginning -----------------------------------------------------------------------------------------------------
 
 
-def _cut_beginning(ops: Sequence[Operation]) -> Window:
+def _trim_start(ops: Sequence[Operation]) -> Window:
     """Nothing from before the last moment from which on there is no explanation."""
     best = _window(ops)
     if any(op.f == "incr" for op in ops) and any(op.f == "cas" for op in ops):
@@ -109,7 +109,7 @@ def _cut_beginning(ops: Sequence[Operation]) -> Window:
     while low <= high:
         middle = (low + high) // 2
         tried = _since(ops, moments[middle])
-        if tried.impossible():
+        if tried.is_violation():
             best, low = tried, middle + 1
         else:
             high = middle - 1
@@ -119,12 +119,12 @@ def _cut_beginning(ops: Sequence[Operation]) -> Window:
 def _since(ops: Sequence[Operation], begin: int) -> Window:
     before = [op for op in ops if op.called < begin and _may_change(op)]
     kept = [op for op in ops if op.called >= begin]
-    under_way = [_opened(op) for op in before if op.returned >= begin]
-    return _window([*under_way, *kept], before)
+    in_flight = [_as_open(op) for op in before if op.returned >= begin]
+    return _window([*in_flight, *kept], before)
 
 
 def _starts(before: Sequence[Operation], kept: Sequence[Operation]) -> list[State]:
-    starts = [MISSING, SOMETHING] if before else [MISSING]
+    starts = [MISSING, UNKNOWN_STATE] if before else [MISSING]
     written = {op.revision: op for op in kept if not op.open and _may_change(op) and op.revision > 0}
     seen = _seen(kept)
     lowest = min([*written, *seen], default=0)
@@ -149,14 +149,14 @@ def _seen(ops: Iterable[Operation]) -> dict[int, set[str | None]]:
             seen[op.revision].add(text(op.outcome))
         elif op.f == "cas" and (revision := op.expected if op.outcome else op.revision) > 0:
             seen[revision] |= set()
-    return {revision: values or {SOMETHING.value} for revision, values in seen.items()}
+    return {revision: values or {UNKNOWN_STATE.value} for revision, values in seen.items()}
 
 
 def _may_have_left(before: Sequence[Operation], value: str | None, revision: int) -> bool:
     return any(
         op.f not in ("del", "end")
         and (op.open or op.revision == revision)
-        and (op.f == "incr" or value in (SOMETHING.value, text(op.argument)))
+        and (op.f == "incr" or value in (UNKNOWN_STATE.value, text(op.argument)))
         for op in before
     )
 
@@ -164,7 +164,7 @@ def _may_have_left(before: Sequence[Operation], value: str | None, revision: int
 # -- what is between ---------------------------------------------------------------------------------------------------
 
 
-def _reduced(window: Window) -> Window:
+def _minimize(window: Window) -> Window:
     """As much left out as can be: halves, then quarters, … and at last single operations (Zeller's delta debugging).
 
     An operation that is needed stays needed when others are left out, so one look at each size is enough.
@@ -174,7 +174,7 @@ def _reduced(window: Window) -> Window:
         at = 0
         while at < len(window.operations):
             fewer = window.without(*window.operations[at : at + size])
-            if fewer.impossible():
+            if fewer.is_violation():
                 window = fewer
             else:
                 at += size

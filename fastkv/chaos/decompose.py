@@ -1,7 +1,7 @@
 """Transactions, and keys that end, as operations of single keys: what the search for an order knows.
 
 * A *txn* is one read or put for each of its keys, all under way at the same time. Its puts have one revision, and its
-  reads saw what there was just before: `torn` looks whether that is so.
+  reads saw what there was just before: `find_torn_txn` looks whether that is so.
 * If a txn has no answer and somebody has read what it wrote, then all of it was done, by the time of that read.
 * A *ttl* is a put, and an *end*: from its deadline on, the key may be gone, as long as it has that value.
 """
@@ -17,23 +17,23 @@ from typing import Any
 from fastkv.chaos.operations import FOREVER, Operation
 
 NS_PER_MS = 1_000_000
-ROUNDED_MS = 5
+ROUNDING_MS = 5
 """The cluster's time is in whole milliseconds, and each new leader may round it once more."""
 
 
-def ending(op: Operation, ttl_ms: int) -> list[Operation]:
+def split_ttl(op: Operation, ttl_ms: int) -> list[Operation]:
     """A put of a key that lives so long: the put, and its end, which comes no sooner than so long after the call."""
     put = replace(op, f="put")
     if op.failed:
         return [put]
-    called = op.called + max(0, ttl_ms - ROUNDED_MS) * NS_PER_MS
+    called = op.called + max(0, ttl_ms - ROUNDING_MS) * NS_PER_MS
     return [put, Operation(op.client, op.key, "end", called, FOREVER, op.argument, node=op.node, op_id=op.op_id)]
 
 
-def split(op: Operation, asked: Mapping[str, str | None], read: Mapping[str, Any]) -> list[Operation]:
+def split_txn(op: Operation, request: Mapping[str, str | None], read: Mapping[str, Any]) -> list[Operation]:
     """A transaction: what it does to each of its keys. `read` has [value, revision] of those that it only reads."""
     parts = []
-    for key, value in asked.items():
+    for key, value in request.items():
         if value is not None:
             parts.append(replace(op, key=key, f="put", argument=value, outcome=None if op.open or op.failed else True))
         elif op.open or op.failed:
@@ -43,14 +43,14 @@ def split(op: Operation, asked: Mapping[str, str | None], read: Mapping[str, Any
     return parts
 
 
-def settled(history: Iterable[Operation]) -> list[Operation]:
+def resolve_observed_txns(history: Iterable[Operation]) -> list[Operation]:
     """The same history, in which a transaction without an answer has one if somebody has read what it wrote."""
     history = list(history)
-    open_ones: dict[int, list[Operation]] = defaultdict(list)
+    open_puts: dict[int, list[Operation]] = defaultdict(list)
     for op in history:
         if op.open and op.f == "put":
-            open_ones[op.op_id].append(op)
-    wrote = {(op.key, op.argument): op_id for op_id, ops in open_ones.items() if len(ops) > 1 for op in ops}
+            open_puts[op.op_id].append(op)
+    wrote = {(op.key, op.argument): op_id for op_id, ops in open_puts.items() if len(ops) > 1 for op in ops}
     seen: dict[int, tuple[int, int]] = {}
     for op in sorted(history, key=lambda op: op.returned):
         if op.f == "get" and not op.open and not op.failed and op.outcome is not None:
@@ -65,7 +65,7 @@ def settled(history: Iterable[Operation]) -> list[Operation]:
     ]
 
 
-def torn(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
+def find_torn_txn(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
     """A write that came between what a transaction read and what it wrote, and that read; None if there is none."""
     writes: dict[str, dict[int, Operation]] = defaultdict(dict)
     revisions: dict[int, int] = {}
@@ -83,7 +83,7 @@ def torn(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
         if not read.op_id or read.op_id not in revisions:
             continue                # a plain read
         known = ordered.get(read.key, [])
-        behind = bisect_right(known, read.revision)
-        if behind < len(known) and known[behind] < revisions[read.op_id]:
-            return writes[read.key][known[behind]], read
+        following = bisect_right(known, read.revision)
+        if following < len(known) and known[following] < revisions[read.op_id]:
+            return writes[read.key][known[following]], read
     return None

@@ -1,6 +1,6 @@
 """The faults, each a function: begin the fault, hold it for a while, undo it.
 
-A fault is told its `Step`: how long it lasts, and numbers from which it picks whom it meets. It returns whom it met.
+A fault is told its `FaultStep`: how long it lasts, and numbers from which it picks whom it meets. It returns whom it met.
 Whatever happens in between, it leaves no rule and no paused process behind.
 """
 
@@ -24,7 +24,7 @@ STATUS_S = 0.7
 T = TypeVar("T")
 
 
-class Step(NamedTuple):
+class FaultStep(NamedTuple):
     """A fault that is due, with its random draws."""
 
     gap_s: float
@@ -42,7 +42,7 @@ def pick(among: Sequence[T], number: float) -> T:
 
 
 @dataclass
-class World:
+class FaultContext:
     """The cluster that faults act on."""
 
     cluster: Cluster
@@ -52,16 +52,16 @@ class World:
 
     async def leader(self) -> str:
         """The leader; the fault waits until there is one."""
-        return await self.cluster.agreed_leader()
+        return await self.cluster.wait_for_leader()
 
-    async def one(self, role: str, number: float) -> str:
+    async def pick_node(self, role: str, number: float) -> str:
         """The leader, a follower, or any node."""
         leader = await self.leader()
         if role == "leader":
             return leader
         return pick([name for name in self.cluster.names if role == "any" or name != leader], number)
 
-    async def ruled(self, rules: dict[tuple[str, str], Rule], hold_s: float) -> None:
+    async def apply_rules(self, rules: dict[tuple[str, str], Rule], hold_s: float) -> None:
         """Apply rules of the network for a while."""
         network = self.cluster.network
         try:
@@ -74,97 +74,97 @@ class World:
 # -- processes ---------------------------------------------------------------------------------------------------------
 
 
-async def kill_leader(world: World, step: Step) -> str:
+async def kill_leader(context: FaultContext, step: FaultStep) -> str:
     """kill -9, and a new start after a while."""
-    return await _kill(world, step, "leader")
+    return await _kill(context, step, "leader")
 
 
-async def kill_follower(world: World, step: Step) -> str:
+async def kill_follower(context: FaultContext, step: FaultStep) -> str:
     """kill -9, and a new start after a while."""
-    return await _kill(world, step, "follower")
+    return await _kill(context, step, "follower")
 
 
-async def _kill(world: World, step: Step, role: str) -> str:
-    name = await world.one(role, step.first)
+async def _kill(context: FaultContext, step: FaultStep, role: str) -> str:
+    name = await context.pick_node(role, step.first)
     killed = time.monotonic()
-    await world.cluster.nodes[name].kill()
-    await world.hold(step.hold_s)
-    world.cluster.nodes[name].start()
+    await context.cluster.nodes[name].kill()
+    await context.hold(step.hold_s)
+    context.cluster.nodes[name].start()
     if role == "leader":
-        world.leader_kills.append((killed, time.monotonic()))
+        context.leader_kills.append((killed, time.monotonic()))
     return name
 
 
-async def kill_all(world: World, step: Step) -> str:
+async def kill_all(context: FaultContext, step: FaultStep) -> str:
     """kill -9 for every node at once: acknowledged writes are on the disks."""
-    nodes = list(world.cluster.nodes.values())
+    nodes = list(context.cluster.nodes.values())
     await asyncio.gather(*(node.kill() for node in nodes))
-    await world.hold(step.hold_s)
+    await context.hold(step.hold_s)
     for node in nodes:
         node.start()
     return "all"
 
 
-async def pause_leader(world: World, step: Step) -> str:
+async def pause_leader(context: FaultContext, step: FaultStep) -> str:
     """SIGSTOP for longer than an election takes: another one leads when it goes on."""
-    return await _pause(world, step, "leader")
+    return await _pause(context, step, "leader")
 
 
-async def pause_follower(world: World, step: Step) -> str:
+async def pause_follower(context: FaultContext, step: FaultStep) -> str:
     """SIGSTOP: the follower reads everything late."""
-    return await _pause(world, step, "follower")
+    return await _pause(context, step, "follower")
 
 
-async def _pause(world: World, step: Step, role: str) -> str:
-    node = world.cluster.nodes[await world.one(role, step.first)]
+async def _pause(context: FaultContext, step: FaultStep, role: str) -> str:
+    node = context.cluster.nodes[await context.pick_node(role, step.first)]
     try:
         node.signal(signal.SIGSTOP)
-        await world.hold(step.hold_s)
+        await context.hold(step.hold_s)
     finally:
         node.signal(signal.SIGCONT)
     return node.name
 
 
-async def pause_followers(world: World, step: Step) -> str:
+async def pause_followers(context: FaultContext, step: FaultStep) -> str:
     """SIGSTOP all followers and kill the leader, whose last status waits for them; then restart every node.
 
     A follower that treats that status as current makes the time lag, and the restart then expires keys early.
     """
-    leader = world.cluster.nodes[await world.leader()]
-    followers = [node for node in world.cluster.nodes.values() if node is not leader]
+    leader = context.cluster.nodes[await context.leader()]
+    followers = [node for node in context.cluster.nodes.values() if node is not leader]
     try:
         for node in followers:
             node.signal(signal.SIGSTOP)
-        await world.hold(STATUS_S)
+        await context.hold(STATUS_S)
         await leader.kill()
-        await world.hold(step.hold_s)
+        await context.hold(step.hold_s)
     finally:
         for node in followers:
             node.signal(signal.SIGCONT)
     leader.start()
-    await world.leader()
-    await world.hold(STATUS_S)
-    return await kill_all(world, step._replace(hold_s=0.0))
+    await context.leader()
+    await context.hold(STATUS_S)
+    return await kill_all(context, step._replace(hold_s=0.0))
 
 
-async def rolling_restart(world: World, step: Step) -> str:
+async def rolling_restart(context: FaultContext, step: FaultStep) -> str:
     """Every node in turn is stopped cleanly and started again."""
-    for node in world.cluster.nodes.values():
+    for node in context.cluster.nodes.values():
         status = await node.stop()
         if status != 0:
-            world.cluster.ended_by_themselves.append(f"{node.name} was asked to stop, and ended with status {status}")
+            context.cluster.unexpected_exits.append(f"{node.name} was asked to stop, and ended with status {status}")
         node.start()
-        await world.leader()
+        await context.leader()
     return "all, one by one"
 
 
-async def replace_member(world: World, step: Step) -> str:
+async def replace_member(context: FaultContext, step: FaultStep) -> str:
     """A member is removed, its disk emptied, and it comes back as a new member under the same name."""
-    cluster = world.cluster
-    node = cluster.nodes[await world.one("any", step.first)]
+    cluster = context.cluster
+    node = cluster.nodes[await context.pick_node("any", step.first)]
     await cluster.remove(node.name)
     node.wipe()
-    await world.hold(step.hold_s)
+    await context.hold(step.hold_s)
     node.start(join=True)
     await cluster.add(node.name)
     return node.name
@@ -183,103 +183,103 @@ def _between(one: Sequence[str], other: Sequence[str], rule: Rule) -> dict[tuple
     return rules
 
 
-async def slow_links(world: World, step: Step) -> str:
+async def slow_links(context: FaultContext, step: FaultStep) -> str:
     """All frames from and to a node take 5 to 45 ms longer."""
-    name = await world.one("any", step.first)
+    name = await context.pick_node("any", step.first)
     rule = Rule(delay_s=0.005 + 0.04 * step.second)
-    await world.ruled(_between([name], world.cluster.names, rule), step.hold_s)
+    await context.apply_rules(_between([name], context.cluster.names, rule), step.hold_s)
     return f"{name}, {rule.delay_s * 1000:.0f} ms"
 
 
-async def lossy_links(world: World, step: Step) -> str:
+async def lossy_links(context: FaultContext, step: FaultStep) -> str:
     """All links lose 1 to 6 % of what they carry."""
     rule = Rule(loss=0.01 + 0.05 * step.second)
-    await world.ruled(_between(world.cluster.names, world.cluster.names, rule), step.hold_s)
+    await context.apply_rules(_between(context.cluster.names, context.cluster.names, rule), step.hold_s)
     return f"all, {rule.loss:.0%}"
 
 
-async def half_open(world: World, step: Step) -> str:
+async def half_open(context: FaultContext, step: FaultStep) -> str:
     """The connections between two nodes, or from clients to a node, stay up and deliver nothing."""
-    leader = await world.leader()
-    others = [name for name in world.cluster.names if name != leader]
+    leader = await context.leader()
+    others = [name for name in context.cluster.names if name != leader]
     one, other = (leader, CLIENT) if step.first < 0.5 else (leader, pick(others, step.second))
-    network = world.cluster.network
+    network = context.cluster.network
     try:
-        await network.deaden(one, other)
-        await world.hold(step.hold_s)
+        await network.make_half_open(one, other)
+        await context.hold(step.hold_s)
     finally:
-        await network.revive()
+        await network.close_half_open()
     return f"{one} and {other or 'clients'}"
 
 
 # -- links that are cut ------------------------------------------------------------------------------------------------
 
 
-async def one_way(world: World, step: Step) -> str:
+async def one_way(context: FaultContext, step: FaultStep) -> str:
     """One direction between the leader and a follower is cut; the other works."""
-    leader = await world.leader()
-    follower = pick([name for name in world.cluster.names if name != leader], step.first)
+    leader = await context.leader()
+    follower = pick([name for name in context.cluster.names if name != leader], step.first)
     source, target = (leader, follower) if step.second < 0.5 else (follower, leader)
-    await world.ruled({(source, target): BLOCKED}, step.hold_s)
+    await context.apply_rules({(source, target): BLOCKED}, step.hold_s)
     return f"{source} to {target}"
 
 
-async def isolate_leader(world: World, step: Step) -> str:
+async def isolate_leader(context: FaultContext, step: FaultStep) -> str:
     """The leader is cut off from the other nodes, but not from clients."""
-    leader = await world.leader()
-    await world.ruled(_between([leader], world.cluster.names, BLOCKED), step.hold_s)
+    leader = await context.leader()
+    await context.apply_rules(_between([leader], context.cluster.names, BLOCKED), step.hold_s)
     return leader
 
 
-async def isolate_node(world: World, step: Step) -> str:
+async def isolate_node(context: FaultContext, step: FaultStep) -> str:
     """A node is cut off from all others and from clients."""
-    name = await world.one("any", step.first)
-    await world.ruled(_between([name], [*world.cluster.names, CLIENT], BLOCKED), step.hold_s)
+    name = await context.pick_node("any", step.first)
+    await context.apply_rules(_between([name], [*context.cluster.names, CLIENT], BLOCKED), step.hold_s)
     return name
 
 
-async def split(world: World, step: Step) -> str:
+async def split(context: FaultContext, step: FaultStep) -> str:
     """The nodes fall into a majority and a minority."""
-    names = world.cluster.names
+    names = context.cluster.names
     start = int(step.first * len(names))
-    turned = [*names[start:], *names[:start]]
-    minority = turned[: (len(names) - 1) // 2]
-    await world.ruled(_between(minority, [name for name in names if name not in minority], BLOCKED), step.hold_s)
+    rotated = [*names[start:], *names[:start]]
+    minority = rotated[: (len(names) - 1) // 2]
+    await context.apply_rules(_between(minority, [name for name in names if name not in minority], BLOCKED), step.hold_s)
     return " and ".join(sorted(minority))
 
 
-async def bridge(world: World, step: Step) -> str:
+async def bridge(context: FaultContext, step: FaultStep) -> str:
     """Two halves that hear each other only through one node, which hears everybody."""
-    leader = await world.leader()
-    followers = [name for name in world.cluster.names if name != leader]
+    leader = await context.leader()
+    followers = [name for name in context.cluster.names if name != leader]
     middle = pick(followers, step.first)
     ends = [leader, *(name for name in followers if name != middle)]
     half = len(ends) // 2
-    await world.ruled(_between(ends[:half], ends[half:], BLOCKED), step.hold_s)
+    await context.apply_rules(_between(ends[:half], ends[half:], BLOCKED), step.hold_s)
     return f"over {middle}"
 
 
-async def cut_clients(world: World, step: Step) -> str:
+async def cut_clients(context: FaultContext, step: FaultStep) -> str:
     """Clients do not reach the leader, and the nodes do not notice."""
-    leader = await world.leader()
-    await world.ruled(_between([leader], [CLIENT], BLOCKED), step.hold_s)
+    leader = await context.leader()
+    await context.apply_rules(_between([leader], [CLIENT], BLOCKED), step.hold_s)
     return leader
 
 
-async def flapping(world: World, step: Step) -> str:
+async def flapping(context: FaultContext, step: FaultStep) -> str:
     """The leader is cut off and connected again, several times a second."""
-    leader = await world.leader()
+    leader = await context.leader()
     for _ in range(max(2, int(step.hold_s / (2 * FLAP_S)))):
-        await world.ruled(_between([leader], world.cluster.names, BLOCKED), FLAP_S)
-        await world.hold(FLAP_S)
+        await context.apply_rules(_between([leader], context.cluster.names, BLOCKED), FLAP_S)
+        await context.hold(FLAP_S)
     return leader
 
 
 class Fault(NamedTuple):
     """A fault, and the abilities of the network that it needs."""
 
-    act: Callable[[World, Step], Awaitable[str]]
-    meets_traffic: bool = False
+    inject: Callable[[FaultContext, FaultStep], Awaitable[str]]
+    needs_traffic: bool = False
     """It counts only where something was kept from its target."""
     needs: str | None = None
     """The ability that the network must have."""
@@ -296,13 +296,13 @@ FAULTS = {
     "replace-member": Fault(replace_member),
     "slow-links": Fault(slow_links, needs=DELAY),
     "lossy-links": Fault(lossy_links, needs=LOSS),
-    "half-open": Fault(half_open, meets_traffic=True, needs=HALF_OPEN),
-    "one-way": Fault(one_way, meets_traffic=True),
-    "isolate-leader": Fault(isolate_leader, meets_traffic=True),
-    "isolate-node": Fault(isolate_node, meets_traffic=True),
-    "split": Fault(split, meets_traffic=True),
-    "bridge": Fault(bridge, meets_traffic=True),
-    "cut-clients": Fault(cut_clients, meets_traffic=True),
-    "flapping": Fault(flapping, meets_traffic=True),
+    "half-open": Fault(half_open, needs_traffic=True, needs=HALF_OPEN),
+    "one-way": Fault(one_way, needs_traffic=True),
+    "isolate-leader": Fault(isolate_leader, needs_traffic=True),
+    "isolate-node": Fault(isolate_node, needs_traffic=True),
+    "split": Fault(split, needs_traffic=True),
+    "bridge": Fault(bridge, needs_traffic=True),
+    "cut-clients": Fault(cut_clients, needs_traffic=True),
+    "flapping": Fault(flapping, needs_traffic=True),
 }
 """All there are, by the names that verdicts and charts use."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from fastkv.chaos.counterexample import SOMETHING, Window
+from fastkv.chaos.counterexample import UNKNOWN_STATE, Window
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.wing_gong import MISSING, State
 
@@ -24,19 +24,19 @@ def operation_lines(ops: Sequence[Operation], *, begin: int = 0, per_ms: int = N
             f"{(op.called - begin) / per_ms:,.3f}",
             "…" if op.open else f"{(op.returned - begin) / per_ms:,.3f}",
             op.client,
-            f"{asked(op)} -> {answered(op)}",
-            _whence(op),
+            f"{format_request(op)} -> {format_response(op)}",
+            _origin(op),
         )
         for op in ops
     ]
     widths = [max((len(row[column]) for row in rows), default=0) for column in range(4)]
     return [
-        f"{start:>{widths[0]}} .. {end:>{widths[1]}} ms  {client:<{widths[2]}}  {what:<{widths[3]}}  {whence}".rstrip()
-        for start, end, client, what, whence in rows
+        f"{start:>{widths[0]}} .. {end:>{widths[1]}} ms  {client:<{widths[2]}}  {what:<{widths[3]}}  {origin}".rstrip()
+        for start, end, client, what, origin in rows
     ]
 
 
-def asked(op: Operation) -> str:
+def format_request(op: Operation) -> str:
     """The request of an operation, as text."""
     return {
         "get": "get",
@@ -48,22 +48,22 @@ def asked(op: Operation) -> str:
     }[op.f]
 
 
-def answered(op: Operation) -> str:
+def format_response(op: Operation) -> str:
     """The answer of an operation, as text."""
     if op.failed:
         return "not done"
     if op.open:
         return "unknown"
     if op.outcome is None:
-        said = "no key"
+        result = "no key"
     elif isinstance(op.outcome, bool):
-        said = "done" if op.outcome else "refused"
+        result = "done" if op.outcome else "refused"
     else:
-        said = repr(op.outcome)
-    return f"{said} (revision {op.revision})" if op.revision > 0 else said
+        result = repr(op.outcome)
+    return f"{result} (revision {op.revision})" if op.revision > 0 else result
 
 
-def _whence(op: Operation) -> str:
+def _origin(op: Operation) -> str:
     term = "" if op.term is None else f"term {op.term}"
     return ", ".join(filter(None, (op.node, term)))
 
@@ -71,5 +71,5 @@ def _whence(op: Operation) -> str:
 def _state(state: State) -> str:
     if state == MISSING:
         return "no key"
-    value = "any value" if state.value == SOMETHING.value else repr(state.value)
+    value = "any value" if state.value == UNKNOWN_STATE.value else repr(state.value)
     return f"{value} (revision {state.revision})" if state.revision > 0 else f"{value}"

@@ -40,8 +40,8 @@ from fastkv.errors import FastKVError
 FIELDS = ("client", "op_id", "t", "ev", "f", "key", "in", "out", "node", "rev", "term")
 Input = str | int | list[int | str] | dict[str, str | None] | None
 Output = str | int | bool | dict[str, list[str | int | None]] | None
-LIFE = re.compile(r"^(.*)\.(\d+)$")
-ANSWERS = ("ok", "fail", "info")
+INCARNATION = re.compile(r"^(.*)\.(\d+)$")
+COMPLETIONS = ("ok", "fail", "info")
 FIELD_SET = frozenset(FIELDS)
 NONE = type(None)
 TYPES: dict[str, tuple[type, ...]] = {
@@ -121,17 +121,17 @@ class Recorder:
         term: int | None = None,
     ) -> None:  # fmt: skip
         """It was answered. `rev` is the revision that the answer carries, and may be left out only for a del."""
-        self._answer(op_id, "ok", out, node, rev, term)
+        self._complete(op_id, "ok", out, node, rev, term)
 
     def fail(self, op_id: int, *, node: str | None = None, term: int | None = None) -> None:
         """The operation was not done, and never will be. If that is not certain, use `info`."""
-        self._answer(op_id, "fail", None, node, None, term)
+        self._complete(op_id, "fail", None, node, None, term)
 
     def info(self, op_id: int, *, node: str | None = None, term: int | None = None) -> str:
         """The outcome is unknown. Returns the name under which the client goes on."""
-        client = self._answer(op_id, "info", None, node, None, term)
-        life = LIFE.match(client)
-        return f"{life[1]}.{int(life[2]) + 1}" if life else f"{client}.1"
+        client = self._complete(op_id, "info", None, node, None, term)
+        incarnation = INCARNATION.match(client)
+        return f"{incarnation[1]}.{int(incarnation[2]) + 1}" if incarnation else f"{client}.1"
 
     def close(self) -> None:
         """Close the file. Operations without an answer stay open for ever."""
@@ -148,7 +148,7 @@ class Recorder:
     ) -> None:
         self.close()
 
-    def _answer(
+    def _complete(
         self, op_id: int, ev: str, out: Output, node: str | None, rev: int | None, term: int | None
     ) -> str:
         with self._lock:
@@ -177,13 +177,13 @@ def read_history(path: Path | str) -> list[Operation]:
     with open(path, "rb") as file:
         for number, line in enumerate(file, 1):
             try:
-                reader.add(_parsed(line))
+                reader.add(_parse_line(line))
             except ValueError as error:
                 raise HistoryError(number, str(error)) from None
-    return sorted(reader.on_single_keys(), key=lambda op: op.called)
+    return sorted(reader.single_key_operations(), key=lambda op: op.called)
 
 
-def _parsed(line: bytes) -> dict[str, Any]:
+def _parse_line(line: bytes) -> dict[str, Any]:
     """A line's fields, each of the type that it has to have."""
     try:
         fields = orjson.loads(line)
@@ -205,8 +205,8 @@ def _parsed(line: bytes) -> dict[str, Any]:
     return fields
 
 
-def _puts(asked: dict[str, str | None]) -> set[str]:
-    return {key for key, value in asked.items() if value is not None}
+def _puts(request: dict[str, str | None]) -> set[str]:
+    return {key for key, value in request.items() if value is not None}
 
 
 class _Reader:
@@ -214,24 +214,24 @@ class _Reader:
 
     def __init__(self) -> None:
         self.operations: dict[int, Operation] = {}
-        self._under_way: dict[str, int] = {}
+        self._in_flight: dict[str, int] = {}
         self._times: dict[str, int] = {}
-        self._gone: set[str] = set()
-        self._asked: dict[int, Any] = {}
+        self._retired: set[str] = set()
+        self._inputs: dict[int, Any] = {}
         """Of each ttl and txn, what it was asked with."""
         self._read: dict[int, Any] = {}
 
-    def on_single_keys(self) -> list[Operation]:
+    def single_key_operations(self) -> list[Operation]:
         """All operations, with those that are more than one as `parts` makes them."""
         found: list[Operation] = []
         for op_id, op in self.operations.items():
             if op.f == "ttl":
-                found += decompose.ending(op, self._asked[op_id])
+                found += decompose.split_ttl(op, self._inputs[op_id])
             elif op.f == "txn":
-                found += decompose.split(op, self._asked[op_id], self._read.get(op_id, {}))
+                found += decompose.split_txn(op, self._inputs[op_id], self._read.get(op_id, {}))
             else:
                 found.append(op)
-        return decompose.settled(found) if self._asked else found
+        return decompose.resolve_observed_txns(found) if self._inputs else found
 
     def add(self, line: dict[str, Any]) -> None:
         """ValueError where a line cannot follow on those before."""
@@ -242,40 +242,40 @@ class _Reader:
         _check_function(line["f"])
         if ev == "invoke":
             self._invoke(line)
-        elif ev in ANSWERS:
-            self._answer(line)
+        elif ev in COMPLETIONS:
+            self._complete(line)
         else:
-            raise ValueError(f"'ev' cannot be {ev!r}; it is one of invoke, {', '.join(ANSWERS)}")
+            raise ValueError(f"'ev' cannot be {ev!r}; it is one of invoke, {', '.join(COMPLETIONS)}")
 
     def _invoke(self, line: dict[str, Any]) -> None:
         client, op_id, f, value = line["client"], line["op_id"], line["f"], line["in"]
         if op_id in self.operations:
             raise ValueError(f"there was an operation {op_id} already")
-        if client in self._under_way:
-            raise ValueError(f"client {client!r} has operation {self._under_way[client]} under way")
-        if client in self._gone:
+        if client in self._in_flight:
+            raise ValueError(f"client {client!r} has operation {self._in_flight[client]} under way")
+        if client in self._retired:
             raise ValueError(f"client {client!r} goes on after an operation of unknown outcome; it needs a new name")
         _check_input(f, value)
         expected, argument = value if f == "cas" else (0, value)
         if f == "ttl":
-            self._asked[op_id], argument = value
+            self._inputs[op_id], argument = value
         elif f == "txn":
-            self._asked[op_id], argument = value, None
-        self._under_way[client] = op_id
+            self._inputs[op_id], argument = value, None
+        self._in_flight[client] = op_id
         self.operations[op_id] = Operation(
             client, line["key"], f, line["t"], FOREVER, argument, expected, node=line["node"], op_id=op_id
         )
 
-    def _answer(self, line: dict[str, Any]) -> None:
+    def _complete(self, line: dict[str, Any]) -> None:
         op_id, ev = line["op_id"], line["ev"]
         op = self.operations.get(op_id)
         if op is None:
             raise ValueError(f"an answer to operation {op_id}, which was never invoked")
         if (line["client"], line["f"], line["key"]) != (op.client, op.f, op.key):
             raise ValueError(f"operation {op_id} was a {op.f} of {op.key!r} by client {op.client!r}")
-        if self._under_way.get(op.client) != op_id:
+        if self._in_flight.get(op.client) != op_id:
             raise ValueError(f"a second answer to operation {op_id}")
-        del self._under_way[op.client]
+        del self._in_flight[op.client]
         op.node = line["node"] or op.node
         op.term = line["term"]
         if ev == "ok":
@@ -283,11 +283,11 @@ class _Reader:
             _check_output(op.f, out, revision)
             if op.f == "txn":
                 self._read[op_id], out = out, True
-                if out_of_place := self._asked[op_id].keys() ^ self._read[op_id].keys() ^ _puts(self._asked[op_id]):
-                    raise ValueError(f"the txn has read, or not read, {sorted(out_of_place)[0]!r}")
+                if mismatched := self._inputs[op_id].keys() ^ self._read[op_id].keys() ^ _puts(self._inputs[op_id]):
+                    raise ValueError(f"the txn has read, or not read, {sorted(mismatched)[0]!r}")
             op.returned, op.outcome = line["t"], out
             op.revision = UNSEEN if revision is None else revision
         elif ev == "fail":
             op.returned, op.failed = line["t"], True
         else:
-            self._gone.add(op.client)
+            self._retired.add(op.client)

@@ -16,7 +16,7 @@ from fastkv.config import HostPort, parse_host_port
 LINE_LIMIT_BYTES = 1 << 16
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """An answer over HTTP."""
 
     status: int
@@ -30,7 +30,7 @@ class Answer(NamedTuple):
         return parsed
 
 
-class DoorError(Exception):
+class HttpClientError(Exception):
     """No answer. `sent`: whether the node may have got the request."""
 
     def __init__(self, reason: BaseException | str, *, sent: bool) -> None:
@@ -38,7 +38,7 @@ class DoorError(Exception):
         self.sent = sent
 
 
-class HttpDoor:
+class HttpClient:
     """Requests to one node, one at a time. A connection that fails is made anew by the next request."""
 
     def __init__(self, address: str) -> None:
@@ -55,24 +55,24 @@ class HttpDoor:
         body: bytes = b"",
         headers: Mapping[str, str] | None = None,
         *,
-        within_s: float = 1.0,
-    ) -> Answer:
-        """Ask, and wait for the answer. DoorError where none comes in time."""
+        timeout_s: float = 1.0,
+    ) -> Response:
+        """Ask, and wait for the answer. HttpClientError where none comes in time."""
         sent = False
         try:
-            async with asyncio.timeout(within_s):
-                reader, writer = await self._connected()
+            async with asyncio.timeout(timeout_s):
+                reader, writer = await self._connect()
                 sent = True
                 writer.write(self._head(method, path, body, headers or {}) + body)
-                return await self._answer(reader)
+                return await self._read_response(reader)
         except (OSError, EOFError, ValueError, TimeoutError) as error:
             self.close()
-            raise DoorError(error, sent=sent) from None
+            raise HttpClientError(error, sent=sent) from None
         except BaseException:
             self.close()        # the answer to this one must not be taken for the next one's
             raise
 
-    async def _connected(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
         if self._reader is None or self._writer is None or self._reader.at_eof():
             self.close()
             self._reader, self._writer = await asyncio.open_connection(*self.address, limit=LINE_LIMIT_BYTES)
@@ -83,14 +83,14 @@ class HttpDoor:
         lines = "".join(f"{name}: {value}\r\n" for name, value in fields.items())
         return f"{method} {path} HTTP/1.1\r\n{lines}\r\n".encode()
 
-    async def _answer(self, reader: asyncio.StreamReader) -> Answer:
+    async def _read_response(self, reader: asyncio.StreamReader) -> Response:
         head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
         status = int(head[0].split()[1])
         fields = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in head[1:])}
         body = await reader.readexactly(int(fields["content-length"]))
         if fields.get("connection", "").lower() == "close":
             self.close()
-        return Answer(status, body)
+        return Response(status, body)
 
     def close(self) -> None:
         """Hang up."""

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.revision_checker import contradiction
-from fastkv.chaos.wing_gong import Ambiguous, Search, Verdict, check_key, steps_for
+from fastkv.chaos.wing_gong import Ambiguous, Search, Verdict, check_key, default_max_steps
 
 __all__ = ["KeyResult", "Result", "Verdict", "by_key", "check", "check_key"]
 
@@ -75,7 +75,7 @@ def by_key(history: Iterable[Operation]) -> dict[str, list[Operation]]:
 
 
 def _checked(ops: list[Operation], max_steps: int | None) -> KeyResult:
-    steps = steps_for(len(ops)) if max_steps is None else max_steps
+    steps = default_max_steps(len(ops)) if max_steps is None else max_steps
     try:
         verdict = Search(ops).run(steps)
     except Ambiguous as reason:

@@ -7,29 +7,29 @@ from collections.abc import Awaitable, Callable
 
 from fastkv.chaos import resources
 from fastkv.chaos.cluster import Cluster
-from fastkv.chaos.run_record import Reign
+from fastkv.chaos.run_record import LeaderPeriod
 
-LEADER_EVERY_S = 0.1
-LEADER_WITHIN_S = 0.3
-RESOURCES_EVERY_S = 1.0
+LEADER_INTERVAL_S = 0.1
+LEADER_TIMEOUT_S = 0.3
+RESOURCES_INTERVAL_S = 1.0
 
 
-class Lookout:
+class ClusterMonitor:
     """`now` gives the run's time."""
 
     def __init__(self, cluster: Cluster, now: Callable[[], float]) -> None:
         self._cluster = cluster
         self._now = now
         self._tasks: list[asyncio.Task[None]] = []
-        self.reigns: list[Reign] = []
-        self.samples: list[resources.Sample] = []
+        self.leaders: list[LeaderPeriod] = []
+        self.samples: list[resources.ResourceSample] = []
 
     def start(self) -> None:
         """Begin to look."""
         loop = asyncio.get_running_loop()
         self._tasks = [
-            loop.create_task(self._every(LEADER_EVERY_S, self._look_for_leader)),
-            loop.create_task(self._every(RESOURCES_EVERY_S, self._look_at_resources)),
+            loop.create_task(self._every(LEADER_INTERVAL_S, self._poll_leader)),
+            loop.create_task(self._every(RESOURCES_INTERVAL_S, self._sample_resources)),
         ]
 
     async def stop(self) -> None:
@@ -40,18 +40,18 @@ class Lookout:
             if isinstance(outcome, Exception):
                 raise outcome
 
-    async def _every(self, seconds: float, look: Callable[[], Awaitable[None]]) -> None:
+    async def _every(self, seconds: float, poll: Callable[[], Awaitable[None]]) -> None:
         while True:
-            await look()
+            await poll()
             await asyncio.sleep(seconds)
 
-    async def _look_for_leader(self) -> None:
-        self._cluster.look()
-        leader, term = await self._cluster.leader(within_s=LEADER_WITHIN_S)
-        if not self.reigns or (leader, term) != self.reigns[-1][1:]:
-            self.reigns.append(Reign(self._now(), leader, term))
+    async def _poll_leader(self) -> None:
+        self._cluster.check_exits()
+        leader, term = await self._cluster.leader(timeout_s=LEADER_TIMEOUT_S)
+        if not self.leaders or (leader, term) != self.leaders[-1][1:]:
+            self.leaders.append(LeaderPeriod(self._now(), leader, term))
 
-    async def _look_at_resources(self) -> None:
+    async def _sample_resources(self) -> None:
         for name, node in self._cluster.nodes.items():
             pid = node.pid
             seen = None if pid is None else resources.sample(self._now(), name, pid, node.data_path)

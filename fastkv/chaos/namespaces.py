@@ -19,7 +19,7 @@ import shutil
 import subprocess
 from collections.abc import Sequence
 
-from fastkv.chaos.network import LOSS, MissingError, Place
+from fastkv.chaos.network import LOSS, NodeAddress, PrerequisiteError
 from fastkv.chaos.proxy import CLIENT, PASS, Rule
 
 CLONE_NEWNET = 0x40000000
@@ -39,58 +39,58 @@ table inet chaos {
 
 
 def check() -> None:
-    """MissingError where this machine or this user cannot do it."""
+    """PrerequisiteError where this machine or this user cannot do it."""
     missing = sorted({package for tool, package in TOOLS.items() if shutil.which(tool) is None})
     if missing:
-        raise MissingError(
+        raise PrerequisiteError(
             f"--network namespaces needs {' and '.join(missing)}: sudo apt-get install {' '.join(missing)}"
         )
     if os.geteuid() != 0:
-        raise MissingError("--network namespaces needs root: start it with sudo, or take --network proxies")
+        raise PrerequisiteError("--network namespaces needs root: start it with sudo, or take --network proxies")
 
 
 def enter() -> None:
-    """Move this process, and all that it starts from now on, into a new, empty network. MissingError where refused."""
+    """Move this process, and all that it starts from now on, into a new, empty network. PrerequisiteError where refused."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.unshare(CLONE_NEWNET) != 0:
         reason = os.strerror(ctypes.get_errno())
-        raise MissingError(
+        raise PrerequisiteError(
             f"no network namespace can be made here ({reason}): a container needs --privileged; or take proxies"
         )
     _run("ip", "link", "set", "lo", "up")
 
 
-class Namespaces:
+class NamespaceNetwork:
     """A network of namespaces. The process has to be in one of its own: see `enter`."""
 
-    abilities = frozenset({LOSS})
+    capabilities = frozenset({LOSS})
 
     def __init__(self, names: Sequence[str]) -> None:
-        self.places = {
-            name: Place(f"10.0.0.{10 + number}", RAFT_PORT, HTTP_PORT, RAFT_PORT) for number, name in enumerate(names)
+        self.addresses = {
+            name: NodeAddress(f"10.0.0.{10 + number}", RAFT_PORT, HTTP_PORT, RAFT_PORT) for number, name in enumerate(names)
         }
         self._holders: dict[str, subprocess.Popen[bytes]] = {}
         self._ruled: set[str] = set()
         self._dropped = 0
 
     async def start(self) -> None:
-        """Make the bridge, the namespaces and the devices. MissingError where that is refused."""
+        """Make the bridge, the namespaces and the devices. PrerequisiteError where that is refused."""
         _run("ip", "link", "add", BRIDGE, "type", "bridge")
         _run("ip", "addr", "add", f"{CLIENTS_ADDRESS}/24", "dev", BRIDGE)
         _run("ip", "link", "set", BRIDGE, "up")
-        for number, (name, place) in enumerate(self.places.items()):
+        for number, (name, address) in enumerate(self.addresses.items()):
             holder = self._holders[name] = _hold()
             device = f"node{number}"
             _run("ip", "link", "add", device, "type", "veth", "peer", "name", "eth0", "netns", str(holder.pid))
             _run("ip", "link", "set", device, "master", BRIDGE, "up")
-            for command in (f"addr add {place.host}/24 dev eth0", "link set lo up", "link set eth0 up"):
+            for command in (f"addr add {address.host}/24 dev eth0", "link set lo up", "link set eth0 up"):
                 _run(*self.command(name, ("ip", *command.split())))
             _run(*self.command(name, ("nft", "-f", "-")), text=TABLE)
 
     async def close(self) -> None:
         """Remove the devices, and end what keeps the namespaces, which the kernel then removes in its own time."""
         for device in (*(f"node{number}" for number in range(len(self._holders))), BRIDGE):
-            with contextlib.suppress(MissingError):     # it was never made where `start` failed
+            with contextlib.suppress(PrerequisiteError):     # it was never made where `start` failed
                 _run("ip", "link", "del", device)
         for holder in self._holders.values():
             for pipe in (holder.stdin, holder.stdout):
@@ -105,7 +105,7 @@ class Namespaces:
 
     async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
         """See `network.Network.set`. Delays are no ability of this network."""
-        lines: dict[str, list[str]] = {name: [] for name in self.places}
+        lines: dict[str, list[str]] = {name: [] for name in self.addresses}
         for (source, target), rule in rules.items():
             if rule != PASS:
                 node, text = self._line(source, target, rule)
@@ -119,11 +119,11 @@ class Namespaces:
         part = "" if rule.blocked else f"numgen random mod 1000 < {round(rule.loss * 1000)} "
         if target == CLIENT:
             return source, f"add rule inet chaos output ip daddr {CLIENTS_ADDRESS} {part}counter drop"
-        address = CLIENTS_ADDRESS if source == CLIENT else self.places[source].host
-        return target, f"add rule inet chaos input ip saddr {address} {part}counter drop"
+        source_ip = CLIENTS_ADDRESS if source == CLIENT else self.addresses[source].host
+        return target, f"add rule inet chaos input ip saddr {source_ip} {part}counter drop"
 
     async def _load(self, node: str, lines: list[str]) -> None:
-        dropped = await self._counted(node)
+        dropped = await self._dropped_packets(node)
         self._dropped += dropped        # not in one line: others of these are under way, and would be forgotten
         await self._nft(node, "; ".join(("flush table inet chaos", *lines)))
 
@@ -134,10 +134,10 @@ class Namespaces:
         )  # fmt: skip
         out, error = await process.communicate()
         if process.returncode != 0:
-            raise MissingError(f"nft failed: {error.decode().strip().splitlines()[0]}")
+            raise PrerequisiteError(f"nft failed: {error.decode().strip().splitlines()[0]}")
         return out
 
-    async def _counted(self, node: str) -> int:
+    async def _dropped_packets(self, node: str) -> int:
         """Packets that this node's rules have dropped since they were made."""
         listed = json.loads(await self._nft(node, "-j", "list table inet chaos"))["nftables"]
         parts = [part for item in listed if "rule" in item for part in item["rule"]["expr"]]
@@ -145,13 +145,13 @@ class Namespaces:
 
     async def withheld(self) -> int:
         """Packets."""
-        return self._dropped + sum(await asyncio.gather(*(self._counted(node) for node in self._ruled)))
+        return self._dropped + sum(await asyncio.gather(*(self._dropped_packets(node) for node in self._ruled)))
 
-    async def deaden(self, one: str, other: str) -> int:
+    async def make_half_open(self, one: str, other: str) -> int:
         """No ability of this network."""
         raise NotImplementedError
 
-    async def revive(self) -> None:
+    async def close_half_open(self) -> None:
         """Nothing is ever half-open here."""
 
 
@@ -167,4 +167,4 @@ def _run(*command: str, text: str = "") -> None:
     done = subprocess.run(command, input=text.encode(), capture_output=True, check=False)
     if done.returncode != 0:
         reason = done.stderr.decode(errors="replace").strip() or f"status {done.returncode}"
-        raise MissingError(f"`{' '.join(command)}` failed: {reason.splitlines()[0]}")
+        raise PrerequisiteError(f"`{' '.join(command)}` failed: {reason.splitlines()[0]}")

@@ -1,6 +1,6 @@
 """The network of a run, as faults see it: rules for each direction between two nodes, and each node's addresses.
 
-`Proxies` needs no rights: a proxy in front of each node (`links`). `namespaces.Namespaces` gives each node a network
+`ProxyNetwork` needs no rights: a proxy in front of each node (`links`). `namespaces.NamespaceNetwork` gives each node a network
 stack of its own, and cuts packets. Clients are on the network, too: under the name `links.CLIENT`.
 """
 
@@ -17,25 +17,25 @@ from fastkv.errors import FastKVError
 DELAY, LOSS, HALF_OPEN = "delay", "loss", "half-open"
 
 
-class MissingError(FastKVError):
+class PrerequisiteError(FastKVError):
     """A tool or a right that a run needs is not there; the text says which, and how to get it."""
 
     code = "MISSING"
 
 
 @dataclass(frozen=True, slots=True)
-class Place:
+class NodeAddress:
     """Where a node listens, and where everybody else reaches its raw-TCP port."""
 
     host: str
     raft_port: int
     http_port: int
-    reached_port: int
+    advertised_port: int
 
     @property
     def raft(self) -> str:
         """The raw-TCP address that others dial."""
-        return f"{self.host}:{self.reached_port}"
+        return f"{self.host}:{self.advertised_port}"
 
     @property
     def http(self) -> str:
@@ -46,12 +46,12 @@ class Place:
 class Network(Protocol):
     """The network between the nodes and the clients of a run."""
 
-    places: dict[str, Place]
-    abilities: frozenset[str]
+    addresses: dict[str, NodeAddress]
+    capabilities: frozenset[str]
     """Which of `DELAY`, `LOSS` and `HALF_OPEN` it can do; every network can block."""
 
     async def start(self) -> None:
-        """Set the network up. OSError or MissingError if that fails."""
+        """Set the network up. OSError or PrerequisiteError if that fails."""
 
     async def close(self) -> None:
         """Remove the network."""
@@ -59,10 +59,10 @@ class Network(Protocol):
     async def set(self, rules: dict[tuple[str, str], Rule]) -> None:
         """Replace all rules by these, for each (source, target)."""
 
-    async def deaden(self, one: str, other: str) -> int:
+    async def make_half_open(self, one: str, other: str) -> int:
         """Make the connections between two nodes half-open, and return their number."""
 
-    async def revive(self) -> None:
+    async def close_half_open(self) -> None:
         """End the half-open connections."""
 
     async def withheld(self) -> int:
@@ -72,17 +72,17 @@ class Network(Protocol):
         """The command that runs `command` on this node."""
 
 
-class Proxies:
+class ProxyNetwork:
     """A network on 127.0.0.1, by proxies in this process."""
 
-    abilities = frozenset({DELAY, LOSS, HALF_OPEN})
+    capabilities = frozenset({DELAY, LOSS, HALF_OPEN})
 
     def __init__(self, names: Sequence[str], *, seed: int = 0) -> None:
         ports = free_ports(3 * len(names))
-        self.places = {
-            name: Place("127.0.0.1", *ports[3 * number : 3 * number + 3]) for number, name in enumerate(names)
+        self.addresses = {
+            name: NodeAddress("127.0.0.1", *ports[3 * number : 3 * number + 3]) for number, name in enumerate(names)
         }
-        self.links = Links({n: (place.reached_port, place.raft_port) for n, place in self.places.items()}, seed=seed)
+        self.links = Links({n: (address.advertised_port, address.raft_port) for n, address in self.addresses.items()}, seed=seed)
         self._ruled: set[tuple[str, str]] = set()
 
     async def start(self) -> None:
@@ -101,13 +101,13 @@ class Proxies:
             self.links.set(*pair, rule)
         self._ruled = set(rules)
 
-    async def deaden(self, one: str, other: str) -> int:
-        """See `Network.deaden`."""
-        return self.links.deaden(one, other)
+    async def make_half_open(self, one: str, other: str) -> int:
+        """See `Network.make_half_open`."""
+        return self.links.make_half_open(one, other)
 
-    async def revive(self) -> None:
-        """See `Network.revive`."""
-        self.links.revive()
+    async def close_half_open(self) -> None:
+        """See `Network.close_half_open`."""
+        self.links.close_half_open()
 
     async def withheld(self) -> int:
         """Bytes."""

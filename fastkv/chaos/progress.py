@@ -9,31 +9,31 @@ import sys
 import time
 from typing import TextIO
 
-LINE_EVERY_S = 10.0
+LINE_INTERVAL_S = 10.0
 WIDTH = 110
 
 
 class Progress:
-    """The progress of a run: `say` reports an event, `state` the current figures."""
+    """The progress of a run: `log` reports an event, `update` the current figures."""
 
     def __init__(self, stream: TextIO | None = None) -> None:
         self._stream = stream or sys.stderr
         self._terminal = self._stream.isatty()
-        self._said_at = time.monotonic()
+        self._last_line_at = time.monotonic()
         self._shown = False
 
-    def say(self, text: str) -> None:
+    def log(self, text: str) -> None:
         """Print a line that stays."""
         self._clear()
         self._write(text + "\n")
 
-    def state(self, text: str) -> None:
+    def update(self, text: str) -> None:
         """How it goes now: replaces the last one on a terminal; elsewhere it is said now and then."""
         if self._terminal:
             self._write("\r" + text[:WIDTH].ljust(WIDTH))
             self._shown = True
-        elif time.monotonic() - self._said_at >= LINE_EVERY_S:
-            self._said_at = time.monotonic()
+        elif time.monotonic() - self._last_line_at >= LINE_INTERVAL_S:
+            self._last_line_at = time.monotonic()
             self._write(text + "\n")
 
     def _clear(self) -> None:

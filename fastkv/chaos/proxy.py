@@ -3,8 +3,8 @@
 Nodes are told (in `cluster.nodes`) to reach each other at the proxies' ports, and listen on their own
 (`server.raft_port`). Whoever dials says in HELLO who it is, so each direction between two nodes has a rule of its own.
 What a rule holds back is delivered later and in order, as TCP delivers what a network has lost; nothing is dropped from
-within a connection. Only one that was made half-open (`deaden`) loses all that is sent on it, and is cut in the end
-(`revive`), as if one of its machines had been replaced unseen.
+within a connection. Only one that was made half-open (`make_half_open`) loses all that is sent on it, and is cut in the end
+(`close_half_open`), as if one of its machines had been replaced unseen.
 
 Everything belongs to one event loop. Delays of less than a millisecond need one whose timers are that fine:
 `precise_loop`.
@@ -68,12 +68,12 @@ class Links:
         """Listen. OSError where a port is taken."""
         loop = asyncio.get_running_loop()
         for node, (port, _) in self._nodes.items():
-            self._servers.append(await loop.create_server(partial(_Dialled, self, node), self._host, port))
+            self._servers.append(await loop.create_server(partial(_AcceptedSocket, self, node), self._host, port))
 
-    async def connect(self, node: str) -> _End:
+    async def connect(self, node: str) -> _Socket:
         """A connection to the node itself. OSError where it does not listen."""
         loop = asyncio.get_running_loop()
-        _, end = await loop.create_connection(_End, self._host, self._nodes[node][1])
+        _, end = await loop.create_connection(_Socket, self._host, self._nodes[node][1])
         return end
 
     def rule(self, source: str, target: str) -> Rule:
@@ -101,25 +101,25 @@ class Links:
             next_s *= 2
         return waited
 
-    def deaden(self, one: str, other: str) -> int:
+    def make_half_open(self, one: str, other: str) -> int:
         """Make the connections that are up between two nodes half-open; how many. New ones are as ever."""
-        dead = [pipe for pipe in self.pipes if {pipe.source, pipe.target} == {one, other}]
-        for pipe in dead:
-            pipe.deaden()
-        return len(dead) // 2
+        half_open = [pipe for pipe in self.pipes if {pipe.source, pipe.target} == {one, other}]
+        for pipe in half_open:
+            pipe.make_half_open()
+        return len(half_open) // 2
 
-    def revive(self) -> None:
+    def close_half_open(self) -> None:
         """Cut every half-open connection: whoever still holds one learns at last that nobody is there."""
         for pipe in list(self.pipes):
-            if pipe.dead:
-                pipe.cut()
+            if pipe.half_open:
+                pipe.close()
 
     async def close(self) -> None:
         """Stop listening, and cut every connection."""
         for server in self._servers:
             server.close()
         for pipe in list(self.pipes):
-            pipe.cut()
+            pipe.close()
         for server in self._servers:
             await server.wait_closed()
 
@@ -127,10 +127,10 @@ class Links:
 class Pipe:
     """One direction of a proxied connection: bytes wait here until their time has come."""
 
-    def __init__(self, links: Links, source: str, target: str, sender: _End, receiver: _End) -> None:
+    def __init__(self, links: Links, source: str, target: str, sender: _Socket, receiver: _Socket) -> None:
         self.source = source
         self.target = target
-        self.dead = False
+        self.half_open = False
         self._links = links
         self._sender = sender
         self._receiver = receiver
@@ -141,12 +141,12 @@ class Pipe:
         self._ending = False
         links.pipes.add(self)
 
-    def take(self, data: bytes) -> None:
+    def receive(self, data: bytes) -> None:
         """Bytes have arrived from the sender."""
         rule = self._links.rule(self.source, self.target)
-        if rule.blocked or self.dead:
+        if rule.blocked or self.half_open:
             self._links.withheld += len(data)
-        if self.dead:
+        if self.half_open:
             return
         self._held.append((self._loop.time(), self._links.retransmissions_s(rule), data))
         self._held_bytes += len(data)
@@ -175,9 +175,9 @@ class Pipe:
         arrived, retransmissions_s, _ = self._held[0]
         return arrived + rule.delay_s + (retransmissions_s if rule.loss else 0.0)
 
-    def deaden(self) -> None:
+    def make_half_open(self) -> None:
         """Drop everything from now on, without closing either side."""
-        self.dead = True
+        self.half_open = True
         self._links.withheld += self._held_bytes
         self._held.clear()
         self._held_bytes = 0
@@ -185,16 +185,16 @@ class Pipe:
 
     def end(self) -> None:
         """The sender has closed: so will the receiver's side, behind what is held."""
-        if not self.dead:
+        if not self.half_open:
             self._ending = True
             self.deliver()
 
     def reset(self) -> None:
         """The sender's side has failed: so does the receiver's."""
-        if not self.dead:
-            self.cut()
+        if not self.half_open:
+            self.close()
 
-    def cut(self) -> None:
+    def close(self) -> None:
         """Both sides are closed at once, and what is held is lost."""
         self._links.pipes.discard(self)
         self._held.clear()
@@ -204,7 +204,7 @@ class Pipe:
         self._receiver.end()
 
 
-class _End(asyncio.Protocol):
+class _Socket(asyncio.Protocol):
     """One of the two sockets of a proxied connection."""
 
     transport: asyncio.Transport
@@ -220,7 +220,7 @@ class _End(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         assert self.outgoing is not None
-        self.outgoing.take(data)
+        self.outgoing.receive(data)
 
     def connection_lost(self, error: Exception | None) -> None:
         if self.outgoing is None:
@@ -247,7 +247,7 @@ class _End(asyncio.Protocol):
         self.transport.close()
 
 
-class _Dialled(_End):
+class _AcceptedSocket(_Socket):
     """The socket that somebody has dialled: whoever it is says so first."""
 
     def __init__(self, links: Links, target: str) -> None:
@@ -260,13 +260,13 @@ class _Dialled(_End):
 
     def data_received(self, data: bytes) -> None:
         if self.outgoing is not None:
-            self.outgoing.take(data)
+            self.outgoing.receive(data)
             return
         self._first += data
-        if self._connecting is None and (source := self._introduced(data)) is not None:
+        if self._connecting is None and (source := self._identify_source(data)) is not None:
             self._connecting = asyncio.get_running_loop().create_task(self._connect(source))
 
-    def _introduced(self, data: bytes) -> str | None:
+    def _identify_source(self, data: bytes) -> str | None:
         """Who dials; None while HELLO is not here as a whole."""
         try:
             for opcode, _, _, _, body in self._reader.feed(data):
@@ -285,10 +285,10 @@ class _Dialled(_End):
         self.outgoing = Pipe(self._links, source, self._target, self, other)
         other.outgoing = Pipe(self._links, self._target, source, other, self)
         if self.transport.is_closing():
-            self.outgoing.cut()
-            other.outgoing.cut()
+            self.outgoing.close()
+            other.outgoing.close()
             return
-        self.outgoing.take(self._first)
+        self.outgoing.receive(self._first)
         self._first = b""
 
 

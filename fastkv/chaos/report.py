@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from fastkv.chaos import anomalies as finding
-from fastkv.chaos.anomalies import Finding
+from fastkv.chaos.anomalies import Anomaly
 from fastkv.chaos.counterexample import Window, smallest_window
 from fastkv.chaos.formatting import operation_lines, window_lines
 from fastkv.chaos.linearizability import Result, Verdict, check
@@ -28,7 +28,7 @@ class Report:
     keys: int
     key: str | None = None
     """The key that decided it, where it was one."""
-    finding: Finding | None = None
+    anomaly: Anomaly | None = None
     reason: str = ""
     window_lines: list[str] = field(default_factory=list)
     """The smallest part of the history that cannot be, a line an operation."""
@@ -47,12 +47,12 @@ class Report:
             return [counts, "linearizable: yes"]
         if self.verdict is Verdict.UNKNOWN:
             return [counts, f"linearizable: not known, which is no pass{where}: {self.reason}"]
-        assert self.finding is not None
-        told = [f"linearizable: NO: {self.finding.kind.value}{where}: {self.reason}"]
-        return [counts, *told, *(f"  {line}" for line in self.window_lines)]
+        assert self.anomaly is not None
+        summary = [f"linearizable: NO: {self.anomaly.kind.value}{where}: {self.reason}"]
+        return [counts, *summary, *(f"  {line}" for line in self.window_lines)]
 
 
-def judge(history: Sequence[Operation], *, max_steps: int | None = None) -> Report:
+def check_history(history: Sequence[Operation], *, max_steps: int | None = None) -> Report:
     """Check a history, and explain a violation."""
     result = check(history, max_steps=max_steps)
     answered = sum(not op.open and not op.failed for op in history)
@@ -64,18 +64,18 @@ def judge(history: Sequence[Operation], *, max_steps: int | None = None) -> Repo
         assert result.key is not None
         return Report(result.verdict, *counts, result.key, None, result.keys[result.key].reason)
     begin = min(op.called for op in history)
-    found, lines = _explained(history, result, begin)
+    found, lines = _explain(history, result, begin)
     return Report(result.verdict, *counts, result.key, found, found.reason, lines)
 
 
-def _explained(history: Sequence[Operation], result: Result, begin: int) -> tuple[Finding, list[str]]:
+def _explain(history: Sequence[Operation], result: Result, begin: int) -> tuple[Anomaly, list[str]]:
     if result.contradiction is not None:
         shown = [f"key {op.key!r}: {line}" for op, line in zip(
             result.contradiction, operation_lines(result.contradiction, begin=begin), strict=True)]  # fmt: skip
-        return finding.contradicting(*result.contradiction), shown
+        return finding.revision_anomaly(*result.contradiction), shown
     ops = [op for op in history if op.key == result.key]
     window = smallest_window(ops)
-    found = finding.find(window, ops)
+    found = finding.classify(window, ops)
     return found, [*window_lines(window, begin=begin), *_written_before(window, ops, begin)]
 
 

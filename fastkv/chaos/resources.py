@@ -15,28 +15,28 @@ from typing import NamedTuple
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 MIB = 1 << 20
-JUDGED_FROM_S = 600.0
-LEAST_SAMPLES = 10
+MIN_RUN_S = 600.0
+MIN_SAMPLES = 10
 """Of one node in a quarter; fewer make no median."""
 
 
-class Bound(NamedTuple):
+class GrowthLimit(NamedTuple):
     """How much a figure may grow from the second quarter to the last: by a part of itself, and so much more."""
 
-    part: float
-    more: int
+    relative: float
+    absolute: int
 
 
-BOUNDS = {
-    "memory_bytes": Bound(0.10, 16 * MIB),
-    "open_files": Bound(0.0, 16),
-    "threads": Bound(0.0, 1),
-    "disk_bytes": Bound(0.25, 32 * MIB),
+GROWTH_LIMITS = {
+    "memory_bytes": GrowthLimit(0.10, 16 * MIB),
+    "open_files": GrowthLimit(0.0, 16),
+    "threads": GrowthLimit(0.0, 1),
+    "disk_bytes": GrowthLimit(0.25, 32 * MIB),
 }
 """Disk and memory have what the load itself leaves behind: keys that are written once, and stay."""
 
 
-class Sample(NamedTuple):
+class ResourceSample(NamedTuple):
     """The resources of one node at one moment.
 
     Its memory is what is resident without pages of files, as the store's are: the system takes those back at any time.
@@ -50,7 +50,7 @@ class Sample(NamedTuple):
     disk_bytes: int
 
 
-def sample(t: float, node: str, pid: int, directory: Path) -> Sample | None:
+def sample(t: float, node: str, pid: int, directory: Path) -> ResourceSample | None:
     """Look at a process and its data directory; None where the process has gone."""
     proc = Path(f"/proc/{pid}")
     try:
@@ -59,7 +59,7 @@ def sample(t: float, node: str, pid: int, directory: Path) -> Sample | None:
         threads = len(os.listdir(proc / "task"))
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None
-    return Sample(t, node, (resident - of_files) * PAGE_BYTES, open_files, threads, _disk_bytes(directory))
+    return ResourceSample(t, node, (resident - of_files) * PAGE_BYTES, open_files, threads, _disk_bytes(directory))
 
 
 def _disk_bytes(directory: Path) -> int:
@@ -74,26 +74,26 @@ def _disk_bytes(directory: Path) -> int:
     return taken
 
 
-def growth(samples: Iterable[Sample], seconds: float) -> tuple[list[str], list[str]]:
+def growth(samples: Iterable[ResourceSample], seconds: float) -> tuple[list[str], list[str]]:
     """Resources that grew beyond their bounds, and nodes with too few samples. Both are empty for a short run."""
-    if seconds < JUDGED_FROM_S:
+    if seconds < MIN_RUN_S:
         return [], []
-    of_node: dict[str, list[Sample]] = defaultdict(list)
+    of_node: dict[str, list[ResourceSample]] = defaultdict(list)
     for one in samples:
         of_node[one.node].append(one)
     grown, too_few = [], []
     for node, own in sorted(of_node.items()):
         early, late = _quarter(own, seconds, 1), _quarter(own, seconds, 3)
-        if min(len(early), len(late)) < LEAST_SAMPLES:
+        if min(len(early), len(late)) < MIN_SAMPLES:
             too_few.append(f"{node} was looked at {len(own)} times only")
             continue
-        for name, bound in BOUNDS.items():
+        for name, limit in GROWTH_LIMITS.items():
             before = statistics.median(getattr(one, name) for one in early)
             after = statistics.median(getattr(one, name) for one in late)
-            if after > before * (1 + bound.part) + bound.more:
+            if after > before * (1 + limit.relative) + limit.absolute:
                 grown.append(f"{name} of {node} grew from {before:,.0f} to {after:,.0f}")
     return grown, too_few
 
 
-def _quarter(samples: Sequence[Sample], seconds: float, number: int) -> list[Sample]:
+def _quarter(samples: Sequence[ResourceSample], seconds: float, number: int) -> list[ResourceSample]:
     return [one for one in samples if number * seconds / 4 <= one.t < (number + 1) * seconds / 4]

@@ -12,25 +12,25 @@ import heapq
 from collections import defaultdict
 from collections.abc import Iterable
 
-from fastkv.chaos.decompose import torn
+from fastkv.chaos.decompose import find_torn_txn
 from fastkv.chaos.operations import Operation
 
 
 def contradiction(history: Iterable[Operation]) -> tuple[Operation, Operation] | None:
     """Two operations whose revisions contradict each other, in the order of their calls; None if there are none."""
     answered = (op for op in history if not op.failed and not op.open)
-    told = [op for op in answered if op.revision > 0 and (op.f != "del" or op.outcome is True)]
-    return _given_twice(told) or _goes_back(told) or torn(told)
+    ops = [op for op in answered if op.revision > 0 and (op.f != "del" or op.outcome is True)]
+    return _duplicate_revision(ops) or _revision_regression(ops) or find_torn_txn(ops)
 
 
 def _writes(op: Operation) -> bool:
     return op.f != "get" and op.outcome is not False
 
 
-def _given_twice(told: list[Operation]) -> tuple[Operation, Operation] | None:
+def _duplicate_revision(ops: list[Operation]) -> tuple[Operation, Operation] | None:
     """One revision of two writes, or of two keys, which only a transaction may give."""
     owners: dict[int, dict[str, Operation]] = defaultdict(dict)
-    for op in sorted(told, key=lambda op: not _writes(op)):
+    for op in sorted(ops, key=lambda op: not _writes(op)):
         keys = owners[op.revision]
         owner = keys.get(op.key) or next(iter(keys.values()), None)
         together = owner is not None and owner.key != op.key and _writes(op) and op.op_id == owner.op_id > 0
@@ -41,13 +41,13 @@ def _given_twice(told: list[Operation]) -> tuple[Operation, Operation] | None:
     return None
 
 
-def _goes_back(told: list[Operation]) -> tuple[Operation, Operation] | None:
+def _revision_regression(ops: list[Operation]) -> tuple[Operation, Operation] | None:
     """A write that was called after another operation had returned with the same or a higher revision."""
     returned: list[tuple[int, int]] = []
     newest: Operation | None = None
-    for number, op in enumerate(told := sorted(told, key=lambda op: op.called)):
+    for number, op in enumerate(ops := sorted(ops, key=lambda op: op.called)):
         while returned and returned[0][0] < op.called:
-            over = told[heapq.heappop(returned)[1]]
+            over = ops[heapq.heappop(returned)[1]]
             if newest is None or over.revision > newest.revision:
                 newest = over
         if newest is not None and _writes(op) and op.revision <= newest.revision:

@@ -17,33 +17,33 @@ from pathlib import Path
 from fastkv.chaos import report as verdict
 from fastkv.chaos.chart import draw
 from fastkv.chaos.cluster import Cluster, ClusterError
-from fastkv.chaos.convergence import agree
-from fastkv.chaos.faults import FAULTS, Step, World
+from fastkv.chaos.convergence import check_convergence
+from fastkv.chaos.faults import FAULTS, FaultContext, FaultStep
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.linearizability import Verdict
-from fastkv.chaos.monitor import Lookout
-from fastkv.chaos.namespaces import Namespaces
-from fastkv.chaos.network import MissingError, Network, Proxies
+from fastkv.chaos.monitor import ClusterMonitor
+from fastkv.chaos.namespaces import NamespaceNetwork
+from fastkv.chaos.network import Network, PrerequisiteError, ProxyNetwork
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.progress import Progress
-from fastkv.chaos.run_checker import Judgement, judge, too_little
-from fastkv.chaos.run_record import LeaderKill, RunRecord, Taken
+from fastkv.chaos.run_checker import RunResult, check_run, missing_coverage
+from fastkv.chaos.run_record import InjectedFault, LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES, schedule
 from fastkv.chaos.timeline import timeline
-from fastkv.chaos.watch_checker import Told
+from fastkv.chaos.watch_checker import WatchLog
 from fastkv.chaos.watchers import Watchers
-from fastkv.chaos.workload import HOT, Load
+from fastkv.chaos.workload import HOT_PREFIX, Workload
 
 HISTORY = "history.jsonl"
-BEFORE_S = 0.5
+WARM_UP_S = 0.5
 """How long clients work before the first fault can come."""
-LONGEST_EXTRA_S = 120.0
+MAX_EXTENSION_S = 120.0
 """How much longer than asked for a run may last, where it has not tried enough yet: a slow machine is no excuse."""
-LOOK_EVERY_S = 0.1
+POLL_INTERVAL_S = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Plan:
+class RunPlan:
     """The plan of a run, and the directory for its results."""
 
     mode: str
@@ -54,26 +54,26 @@ class Plan:
     directory: Path
 
 
-async def run(plan: Plan, progress: Progress) -> Judgement:
-    """Run it, and judge it. ClusterError where the cluster does not even start; MissingError where a tool is not there.
+async def run(plan: RunPlan, progress: Progress) -> RunResult:
+    """Run it, and judge it. ClusterError where the cluster does not even start; PrerequisiteError where a tool is not there.
 
     Cancelled, it leaves no process behind, and no verdict.
     """
     names = [f"node-{number}" for number in range(1, plan.nodes + 1)]
-    network: Network = Namespaces(names) if plan.network == "namespaces" else Proxies(names, seed=plan.seed)
+    network: Network = NamespaceNetwork(names) if plan.network == "namespaces" else ProxyNetwork(names, seed=plan.seed)
     record = RunRecord(plan.mode, plan.seed, names, plan.network)
     cluster = Cluster(plan.directory, network, log_bytes=MODES[plan.mode].log_bytes)
-    told = Told(HOT)
+    watch_log = WatchLog(HOT_PREFIX)
     try:
         await network.start()
-        progress.say(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
+        progress.log(f"{plan.mode}, seed {plan.seed}: starting {plan.nodes} nodes in {plan.directory}")
         await cluster.start()
         with Recorder(plan.directory / HISTORY) as recorder:
-            watchers = Watchers(cluster.endpoints, told, plan.seed)
+            watchers = Watchers(cluster.endpoints, watch_log, plan.seed)
             watchers.start()
             try:
-                await _Run(plan, record, cluster, recorder, progress).carry_out()
-                if not record.agreement.divergence:
+                await _Run(plan, record, cluster, recorder, progress).execute()
+                if not record.convergence.divergence:
                     await watchers.catch_up()
             finally:
                 await watchers.stop()
@@ -81,14 +81,14 @@ async def run(plan: Plan, progress: Progress) -> Judgement:
     finally:
         cluster.kill_all()
         await network.close()
-    progress.state("searching the history for what cannot be")
+    progress.update("searching the history for what cannot be")
     history = read_history(plan.directory / HISTORY)
-    record.linearizable, record.explanation = examined(history)
-    record.changes_told, record.past_reads = len(told.changes), told.past_reads
-    record.told_wrongly = told.violations(history)
-    judgement = judge(record)
-    _leave(plan, record, judgement, progress)
-    return judgement
+    record.linearizable, record.explanation = check_linearizability(history)
+    record.changes_told, record.past_reads = len(watch_log.changes), watch_log.past_reads
+    record.watch_violations = watch_log.violations(history)
+    result = check_run(record)
+    _write_results(plan, record, result, progress)
+    return result
 
 
 async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
@@ -97,30 +97,30 @@ async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
         try:
             status = await node.stop()
         except ClusterError as error:
-            record.ended_by_themselves.append(str(error))
+            record.unexpected_exits.append(str(error))
         else:
             if status != 0:
                 text = f"{node.name} was asked to stop, and ended with status {status}; see {node.log_path}"
-                record.ended_by_themselves.append(text)
+                record.unexpected_exits.append(text)
 
 
-def examined(history: Sequence[Operation]) -> tuple[bool | None, str]:
+def check_linearizability(history: Sequence[Operation]) -> tuple[bool | None, str]:
     """Whether a history is linearizable, None where nobody can tell; and what shows that it is not."""
-    report = verdict.judge(history)
+    report = verdict.check_history(history)
     known = {Verdict.LINEARIZABLE: True, Verdict.VIOLATION: False}.get(report.verdict)
     return known, "" if known else "\n".join(report.lines())
 
 
-def _leave(plan: Plan, record: RunRecord, judgement: Judgement, progress: Progress) -> None:
+def _write_results(plan: RunPlan, record: RunRecord, result: RunResult, progress: Progress) -> None:
     """The files beside the history."""
     drawn = timeline(record)
     (plan.directory / "timeline.json").write_text(json.dumps(drawn) + "\n")
-    (plan.directory / "verdict.json").write_text(json.dumps(judgement.as_dict(), indent=2) + "\n")
+    (plan.directory / "verdict.json").write_text(json.dumps(result.as_dict(), indent=2) + "\n")
     try:
         draw(drawn, plan.directory / "timeline.png")
-    except MissingError as missing:
-        progress.say(str(missing))
-    if judgement.passed:
+    except PrerequisiteError as missing:
+        progress.log(str(missing))
+    if result.passed:
         shutil.rmtree(plan.directory / "data")
 
 
@@ -128,7 +128,7 @@ class _Run:
     """The time in which clients and faults are at work, and the look at the cluster after it."""
 
     def __init__(
-        self, plan: Plan, record: RunRecord, cluster: Cluster, recorder: Recorder, progress: Progress
+        self, plan: RunPlan, record: RunRecord, cluster: Cluster, recorder: Recorder, progress: Progress
     ) -> None:
         self._plan = plan
         self._mode = MODES[plan.mode]
@@ -136,102 +136,102 @@ class _Run:
         self._cluster = cluster
         self._progress = progress
         self._began = time.monotonic()
-        self._world = World(cluster)
-        self._load = Load(cluster, self._mode.crowd, recorder, seed=plan.seed, seconds=plan.seconds)
-        self._lookout = Lookout(cluster, self._now)
-        self._doing = ""
+        self._context = FaultContext(cluster)
+        self._workload = Workload(cluster, self._mode.workload, recorder, seed=plan.seed, seconds=plan.seconds)
+        self._monitor = ClusterMonitor(cluster, self._now)
+        self._last_fault = ""
 
     def _now(self) -> float:
         return time.monotonic() - self._began
 
-    async def carry_out(self) -> None:
+    async def execute(self) -> None:
         """Carry out the whole run."""
         record, cluster = self._record, self._cluster
         self._began = time.monotonic()
-        self._load.start()
-        self._lookout.start()
+        self._workload.start()
+        self._monitor.start()
         try:
-            await self._let_loose()
+            await self._run_faults()
             record.seconds = self._now()
-            self._progress.state("waiting for the last answers")
-            await self._load.stop()
+            self._progress.update("waiting for the last answers")
+            await self._workload.stop()
         except BaseException:
-            await self._load.abort()
+            await self._workload.abort()
             raise
         finally:
-            await self._lookout.stop()
-        self._take_down()
-        self._progress.state("looking whether all nodes agree")
-        record.agreement = await agree(cluster, self._load.once)
-        if not record.agreement.divergence:
-            await self._load.read_back(cluster.endpoints)
-        cluster.look()
-        record.ended_by_themselves += cluster.ended_by_themselves
+            await self._monitor.stop()
+        self._record_observations()
+        self._progress.update("looking whether all nodes agree")
+        record.convergence = await check_convergence(cluster, self._workload.once)
+        if not record.convergence.divergence:
+            await self._workload.read_back(cluster.endpoints)
+        cluster.check_exits()
+        record.unexpected_exits += cluster.unexpected_exits
 
-    def _take_down(self) -> None:
+    def _record_observations(self) -> None:
         """Add the observations to the record, by the run's own time."""
         record, began = self._record, self._began
-        record.samples = [s._replace(began=s.began - began, ended=s.ended - began) for s in self._load.samples]
-        record.kills = [LeaderKill(killed - began, again - began) for killed, again in self._world.leader_kills]
-        record.overlapping = self._load.overlapping
-        record.reigns, record.resources = self._lookout.reigns, self._lookout.samples
+        record.samples = [s._replace(began=s.began - began, ended=s.ended - began) for s in self._workload.samples]
+        record.kills = [LeaderKill(killed - began, again - began) for killed, again in self._context.leader_kills]
+        record.overlapping = self._workload.overlapping
+        record.leaders, record.resources = self._monitor.leaders, self._monitor.samples
 
     # -- faults --------------------------------------------------------------------------------------------------------
 
-    async def _let_loose(self) -> None:
+    async def _run_faults(self) -> None:
         """Fault after fault until the time is up, and enough was tried."""
-        faults = asyncio.create_task(self._faults())
+        faults = asyncio.create_task(self._inject_faults())
         try:
             while not faults.done():
-                self._load.look()
-                self._show()
-                await asyncio.wait((faults,), timeout=LOOK_EVERY_S)
+                self._workload.raise_if_failed()
+                self._show_progress()
+                await asyncio.wait((faults,), timeout=POLL_INTERVAL_S)
             await faults
         except ClusterError as error:
-            self._record.trouble.append(f"{error}, {self._doing}")
+            self._record.errors.append(f"{error}, {self._last_fault}")
         finally:
             faults.cancel()
             await asyncio.gather(faults, return_exceptions=True)
 
-    async def _faults(self) -> None:
+    async def _inject_faults(self) -> None:
         plan = self._plan
-        await asyncio.sleep(BEFORE_S)
-        for step in schedule(self._mode, plan.seed, self._cluster.network.abilities):
-            if self._now() + step.gap_s + step.hold_s > plan.seconds and self._tried_enough():
+        await asyncio.sleep(WARM_UP_S)
+        for step in schedule(self._mode, plan.seed, self._cluster.network.capabilities):
+            if self._now() + step.gap_s + step.hold_s > plan.seconds and self._is_conclusive():
                 break
-            if self._now() > plan.seconds + LONGEST_EXTRA_S:
+            if self._now() > plan.seconds + MAX_EXTENSION_S:
                 break
             await asyncio.sleep(step.gap_s)
-            await self._take(step)
+            await self._inject(step)
         await asyncio.sleep(max(0.0, plan.seconds - self._now()))
 
-    def _tried_enough(self) -> bool:
+    def _is_conclusive(self) -> bool:
         """Whether there were enough faults and operations for a verdict."""
         record = self._record
         record.seconds = max(self._now(), self._plan.seconds)
-        record.overlapping = self._load.overlapping
-        record.agreement.acknowledged = len(self._load.once)
-        return not too_little(record)
+        record.overlapping = self._workload.overlapping
+        record.convergence.acknowledged = len(self._workload.once)
+        return not missing_coverage(record)
 
-    async def _take(self, step: Step) -> None:
+    async def _inject(self, step: FaultStep) -> None:
         """Carry out one fault, and wait until the cluster has recovered."""
         fault, network = FAULTS[step.kind], self._cluster.network
         before, began = await network.withheld(), self._now()
-        self._doing = f"after {step.kind} at {began:.1f} s"
-        who = await fault.act(self._world, step)
+        self._last_fault = f"after {step.kind} at {began:.1f} s"
+        who = await fault.inject(self._context, step)
         withheld = await network.withheld() - before
-        await self._cluster.agreed_leader()
-        counts = withheld > 0 or not fault.meets_traffic
-        taken = Taken(step.kind, who, began, self._now(), withheld, counts)
-        self._record.taken.append(taken)
+        await self._cluster.wait_for_leader()
+        counts = withheld > 0 or not fault.needs_traffic
+        injected = InjectedFault(step.kind, who, began, self._now(), withheld, counts)
+        self._record.injected.append(injected)
         without = "" if counts else ", which met no traffic"
-        self._progress.say(f"{taken.began:7.1f} s  {taken.kind} ({who}), {taken.ended - taken.began:.1f} s{without}")
+        self._progress.log(f"{injected.began:7.1f} s  {injected.kind} ({who}), {injected.ended - injected.began:.1f} s{without}")
 
-    def _show(self) -> None:
-        counted = self._load.outcomes
-        reigns = self._lookout.reigns
-        self._progress.state(
-            f"{self._now():6.0f} of {self._plan.seconds:.0f} s, {len(self._load.samples):,} operations "
-            f"({counted['failed']} failed, {counted['unknown']} unknown), {len(self._record.taken)} faults, "
-            f"leader {(reigns[-1].leader if reigns else '') or 'none'}"
+    def _show_progress(self) -> None:
+        counted = self._workload.outcomes
+        leaders = self._monitor.leaders
+        self._progress.update(
+            f"{self._now():6.0f} of {self._plan.seconds:.0f} s, {len(self._workload.samples):,} operations "
+            f"({counted['failed']} failed, {counted['unknown']} unknown), {len(self._record.injected)} faults, "
+            f"leader {(leaders[-1].leader if leaders else '') or 'none'}"
         )

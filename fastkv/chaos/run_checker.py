@@ -16,21 +16,21 @@ from typing import Any
 from fastkv.chaos.resources import growth
 from fastkv.chaos.run_record import LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES
-from fastkv.chaos.workload import Sample
+from fastkv.chaos.workload import OperationSample
 
 PASS, FAIL, NOT_ENOUGH = "PASS", "FAIL", "NOT ENOUGH"
-ANSWERED_S = 1.0
-LEAST_FAULTS = 3
-SECONDS_A_FAULT = 20.0
+AVAILABILITY_LIMIT_S = 1.0
+MIN_FAULTS = 3
+SECONDS_PER_FAULT = 20.0
 """A longer run has to have more faults: one in so many seconds."""
-LEAST_OVERLAPPING = 50
-LEAST_ACKNOWLEDGED = 50
-GAP_LOOKED_AT_S = 1.0
+MIN_OVERLAPPING = 50
+MIN_ACKNOWLEDGED = 50
+MIN_GAP_WINDOW_S = 1.0
 """After a leader was killed, the gap is looked for in the time until it is started again, and at least for so long."""
 
 
 @dataclass(frozen=True)
-class Figures:
+class RunStats:
     """The figures of a run."""
 
     seconds: float
@@ -42,7 +42,7 @@ class Figures:
     acknowledged_lost: int
     linearizable: str
     availability: float
-    """The part of the operations of clients that know all nodes that was answered within `ANSWERED_S`."""
+    """The part of the operations of clients that know all nodes that was answered within `AVAILABILITY_LIMIT_S`."""
     availability_by_kind: dict[str, float]
     longest_write_gap_s: float
     median_gap_after_leader_kill_ms: float | None
@@ -58,11 +58,11 @@ class Figures:
 
 
 @dataclass(frozen=True)
-class Judgement:
+class RunResult:
     """The verdict on a run, its reasons and its figures."""
 
     outcome: str
-    figures: Figures
+    figures: RunStats
     violations: list[str] = field(default_factory=list)
     missing: list[str] = field(default_factory=list)
     """Of what there was too little."""
@@ -78,87 +78,87 @@ class Judgement:
         return asdict(self)
 
 
-def judge(record: RunRecord) -> Judgement:
+def check_run(record: RunRecord) -> RunResult:
     """Judge a run."""
-    grown, seldom_seen = growth(record.resources, record.seconds)
+    grown, undersampled = growth(record.resources, record.seconds)
     violations = [
-        *(f"acknowledged, and lost: {text}" for text in record.agreement.lost),
-        *(f"the nodes differ: {text}" for text in record.agreement.divergence),
-        *record.told_wrongly,
-        *record.ended_by_themselves,
-        *record.trouble,
+        *(f"acknowledged, and lost: {text}" for text in record.convergence.lost),
+        *(f"the nodes differ: {text}" for text in record.convergence.divergence),
+        *record.watch_violations,
+        *record.unexpected_exits,
+        *record.errors,
         *grown,
     ]
     if record.linearizable is False:
         violations.insert(0, "the history is not linearizable")
-    missing = [*too_little(record), *seldom_seen]
+    missing = [*missing_coverage(record), *undersampled]
     if record.linearizable is None:
         missing.append("the history was not checked to its end")
     outcome = FAIL if violations else NOT_ENOUGH if missing else PASS
-    return Judgement(outcome, _figures(record), violations, missing, record.explanation)
+    return RunResult(outcome, _figures(record), violations, missing, record.explanation)
 
 
-def too_little(record: RunRecord) -> list[str]:
+def missing_coverage(record: RunRecord) -> list[str]:
     """The faults and operations of which a verdict needs more."""
     missing = []
-    counted = Counter(taken.kind for taken in record.taken if taken.counts)
-    least = max(LEAST_FAULTS, int(record.seconds / SECONDS_A_FAULT))
+    counted = Counter(injected.kind for injected in record.injected if injected.counts)
+    least = max(MIN_FAULTS, int(record.seconds / SECONDS_PER_FAULT))
     if counted.total() < least:
         missing.append(f"{counted.total()} faults were taken, and {least} are the least")
-    missing += [f"there was no {kind}" for kind in MODES[record.mode].must if not counted[kind]]
-    if record.overlapping < LEAST_OVERLAPPING:
-        missing.append(f"{record.overlapping} operations overlapped on a key, and {LEAST_OVERLAPPING} are the least")
-    if record.agreement.acknowledged < LEAST_ACKNOWLEDGED and not record.agreement.lost:
-        missing.append(f"{record.agreement.acknowledged} keys were written once and acknowledged, "
-                       f"and {LEAST_ACKNOWLEDGED} are the least")  # fmt: skip
+    missing += [f"there was no {kind}" for kind in MODES[record.mode].required if not counted[kind]]
+    if record.overlapping < MIN_OVERLAPPING:
+        missing.append(f"{record.overlapping} operations overlapped on a key, and {MIN_OVERLAPPING} are the least")
+    if record.convergence.acknowledged < MIN_ACKNOWLEDGED and not record.convergence.lost:
+        missing.append(f"{record.convergence.acknowledged} keys were written once and acknowledged, "
+                       f"and {MIN_ACKNOWLEDGED} are the least")  # fmt: skip
     return missing
 
 
-def _figures(record: RunRecord) -> Figures:
+def _figures(record: RunRecord) -> RunStats:
     outcomes = Counter(sample.outcome for sample in record.samples)
     acks = acknowledgements(record.samples)
     gaps = [gap_after(kill, acks) for kill in record.kills]
     by_kind = {kind: availability(record.samples, kind) for kind in sorted({s.kind for s in record.samples})}
-    return Figures(
+    return RunStats(
         seconds=record.seconds,
         operations=len(record.samples),
         ok=outcomes["ok"],
         failed=outcomes["failed"],
         unknown=outcomes["unknown"],
         acknowledged_writes=len(acks),
-        acknowledged_lost=len(record.agreement.lost),
+        acknowledged_lost=len(record.convergence.lost),
         linearizable={True: "yes", False: "no", None: "unknown"}[record.linearizable],
         availability=by_kind.get("all", 0.0),
         availability_by_kind=by_kind,
         longest_write_gap_s=max((b - a for a, b in pairwise([0.0, *acks, record.seconds])), default=0.0),
         median_gap_after_leader_kill_ms=statistics.median(gaps) * 1000 if gaps else None,
         leader_kills=len(record.kills),
-        leader_changes=max(0, len({reign.term for reign in record.reigns if reign.leader}) - 1),
-        faults=dict(Counter(taken.kind for taken in record.taken if taken.counts)),
-        faults_without_effect=sum(not taken.counts for taken in record.taken),
+        leader_changes=max(0, len({period.term for period in record.leaders if period.leader}) - 1),
+        faults=dict(Counter(injected.kind for injected in record.injected if injected.counts)),
+        faults_without_effect=sum(not injected.counts for injected in record.injected),
         overlapping=record.overlapping,
-        settled_s=record.agreement.settled_s,
-        keys=record.agreement.keys,
+        settled_s=record.convergence.settled_s,
+        keys=record.convergence.keys,
         changes_told=record.changes_told,
         past_reads=record.past_reads,
     )
 
 
-def acknowledgements(samples: Sequence[Sample]) -> list[float]:
+def acknowledgements(samples: Sequence[OperationSample]) -> list[float]:
     """When writes were acknowledged, in order."""
     return sorted(sample.ended for sample in samples if sample.outcome == "ok" and sample.f != "get")
 
 
-def availability(samples: Sequence[Sample], kind: str) -> float:
+def availability(samples: Sequence[OperationSample], kind: str) -> float:
     """The part of the operations of such clients that was answered in time; 0 where there were none."""
     own = [sample for sample in samples if sample.kind == kind]
-    answered = sum(sample.outcome == "ok" and sample.ended - sample.began <= ANSWERED_S for sample in own)
+    answered = sum(sample.outcome == "ok" and sample.ended - sample.began <= AVAILABILITY_LIMIT_S for sample in own)
     return answered / len(own) if own else 0.0
 
 
 def gap_after(kill: LeaderKill, acks: Sequence[float]) -> float:
     """The longest time without an acknowledged write from when a leader was killed."""
-    until = max(kill.restarted, kill.killed + GAP_LOOKED_AT_S)
+    until = max(kill.restarted, kill.killed + MIN_GAP_WINDOW_S)
     first = bisect_right(acks, kill.killed)
     last = bisect_right(acks, until)
     moments = [kill.killed, *acks[first:last]]

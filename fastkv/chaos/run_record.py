@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from fastkv.chaos import resources
-from fastkv.chaos.convergence import Agreement
-from fastkv.chaos.workload import Sample
+from fastkv.chaos.convergence import Convergence
+from fastkv.chaos.workload import OperationSample
 
 
-class Taken(NamedTuple):
+class InjectedFault(NamedTuple):
     """A fault that was carried out."""
 
     kind: str
@@ -23,7 +23,7 @@ class Taken(NamedTuple):
     """Whether it did anything: a cut link over which nothing was sent meanwhile is no fault."""
 
 
-class Reign(NamedTuple):
+class LeaderPeriod(NamedTuple):
     """The time from which a node led; an empty name if none did."""
 
     t: float
@@ -48,21 +48,21 @@ class RunRecord:
     network: str
     seconds: float = 0.0
     """How long clients and faults were at work."""
-    samples: list[Sample] = field(default_factory=list)
-    taken: list[Taken] = field(default_factory=list)
+    samples: list[OperationSample] = field(default_factory=list)
+    injected: list[InjectedFault] = field(default_factory=list)
     kills: list[LeaderKill] = field(default_factory=list)
-    reigns: list[Reign] = field(default_factory=list)
-    resources: list[resources.Sample] = field(default_factory=list)
+    leaders: list[LeaderPeriod] = field(default_factory=list)
+    resources: list[resources.ResourceSample] = field(default_factory=list)
     overlapping: int = 0
-    agreement: Agreement = field(default_factory=Agreement)
+    convergence: Convergence = field(default_factory=Convergence)
     linearizable: bool | None = None
     """None: the search did not come to an end."""
     explanation: str = ""
     """Of a history that is not linearizable: the smallest part of it that shows so."""
     changes_told: int = 0
     past_reads: int = 0
-    told_wrongly: list[str] = field(default_factory=list)
+    watch_violations: list[str] = field(default_factory=list)
     """How watches, and reads of the past, have broken their promises."""
-    ended_by_themselves: list[str] = field(default_factory=list)
-    trouble: list[str] = field(default_factory=list)
+    unexpected_exits: list[str] = field(default_factory=list)
+    errors: list[str] = field(default_factory=list)
     """What kept the run from going on as it was meant to."""

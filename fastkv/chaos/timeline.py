@@ -6,17 +6,17 @@ from collections.abc import Sequence
 from typing import Any
 
 from fastkv.chaos.run_record import RunRecord
-from fastkv.chaos.workload import Sample
+from fastkv.chaos.workload import OperationSample
 
 POINTS = 240
-LEAST_BUCKET_S = 0.25
+MIN_BUCKET_S = 0.25
 
 
 def timeline(record: RunRecord) -> dict[str, Any]:
     """The run as plain values."""
-    bucket_s = max(LEAST_BUCKET_S, record.seconds / POINTS)
+    bucket_s = max(MIN_BUCKET_S, record.seconds / POINTS)
     count = max(1, int(record.seconds / bucket_s) + 1)
-    filled: list[list[Sample]] = [[] for _ in range(count)]
+    filled: list[list[OperationSample]] = [[] for _ in range(count)]
     for sample in record.samples:
         filled[min(max(int(sample.ended / bucket_s), 0), count - 1)].append(sample)
     return {
@@ -26,13 +26,13 @@ def timeline(record: RunRecord) -> dict[str, Any]:
         "network": record.network,
         "seconds": record.seconds,
         "buckets": [_bucket(number * bucket_s, bucket_s, samples) for number, samples in enumerate(filled)],
-        "faults": [taken._asdict() for taken in record.taken],
-        "leaders": [reign._asdict() for reign in record.reigns],
+        "faults": [injected._asdict() for injected in record.injected],
+        "leaders": [period._asdict() for period in record.leaders],
         "resources": [sample._asdict() for sample in record.resources],
     }
 
 
-def _bucket(t: float, bucket_s: float, samples: Sequence[Sample]) -> dict[str, float | None]:
+def _bucket(t: float, bucket_s: float, samples: Sequence[OperationSample]) -> dict[str, float | None]:
     latencies = sorted((s.ended - s.began) * 1000 for s in samples if s.outcome == "ok")
     return {
         "t": t,

@@ -13,11 +13,11 @@ from itertools import islice
 
 from fastkv.chaos.operations import WRITES, Operation
 
-SHOWN = 5
+MAX_REPORTED = 5
 
 
 @dataclass
-class Stretch:
+class RevisionRange:
     """The revisions behind `after`, up to `last`, that one watcher has heard of without a break."""
 
     watcher: str
@@ -28,7 +28,7 @@ class Stretch:
     """Those that it has heard of at the last revision."""
 
 
-class Told:
+class WatchLog:
     """All changes of the keys that begin with `prefix`, as far as any watcher was told of them."""
 
     def __init__(self, prefix: str) -> None:
@@ -36,50 +36,50 @@ class Told:
         self.changes: dict[tuple[int, str], str | None] = {}
         """The value behind each change, by revision and key; None if the key is gone."""
         self.past_reads = 0
-        self.wrong: list[str] = []
+        self.errors: list[str] = []
         """What was seen to be wrong at once."""
-        self._stretches: list[Stretch] = []
+        self._spans: list[RevisionRange] = []
 
-    def begin(self, watcher: str, after: int) -> Stretch:
+    def begin(self, watcher: str, after: int) -> RevisionRange:
         """Note that a watch has begun behind a revision."""
-        self._stretches.append(Stretch(watcher, after, after))
-        return self._stretches[-1]
+        self._spans.append(RevisionRange(watcher, after, after))
+        return self._spans[-1]
 
-    def hear(self, stretch: Stretch, revision: int, key: str, value: str | None) -> None:
+    def record_event(self, span: RevisionRange, revision: int, key: str, value: str | None) -> None:
         """Note a change that a watcher was told of."""
-        if revision > stretch.last:
-            stretch.last, stretch.keys = revision, set()
-        if revision < stretch.last or revision == stretch.after or key in stretch.keys:
-            self.wrong.append(f"{stretch.watcher} was told of {key!r} at revision {revision} again, or too late")
+        if revision > span.last:
+            span.last, span.keys = revision, set()
+        if revision < span.last or revision == span.after or key in span.keys:
+            self.errors.append(f"{span.watcher} was told of {key!r} at revision {revision} again, or too late")
             return
-        stretch.keys.add(key)
-        stretch.count += 1
+        span.keys.add(key)
+        span.count += 1
         if (first := self.changes.setdefault((revision, key), value)) != value:
-            self.wrong.append(f"watchers were told {first!r} and {value!r} of {key!r} at revision {revision}")
+            self.errors.append(f"watchers were told {first!r} and {value!r} of {key!r} at revision {revision}")
 
-    def read(self, revision: int, key: str, value: str | None) -> None:
+    def record_read(self, revision: int, key: str, value: str | None) -> None:
         """Note what a read as of the revision of a change has found."""
         self.past_reads += 1
-        if (told := self.changes[revision, key]) != value:
-            self.wrong.append(f"{key!r} as of revision {revision} was read as {value!r}, and told as {told!r}")
+        if (delivered := self.changes[revision, key]) != value:
+            self.errors.append(f"{key!r} as of revision {revision} was read as {value!r}, and told as {delivered!r}")
 
     def violations(self, history: Sequence[Operation]) -> list[str]:
         """The first few of each kind."""
         writes = [op for op in history if op.f in WRITES and op.key.startswith(self.prefix) and not op.failed]
         writes = [op for op in writes if op.outcome is not False]
-        kinds = (self.wrong, self._missed(), self._not_told(writes), self._not_written(writes))
-        return [text for kind in kinds for text in islice(kind, SHOWN)]
+        kinds = (self.errors, self._missed(), self._not_delivered(writes), self._not_written(writes))
+        return [text for kind in kinds for text in islice(kind, MAX_REPORTED)]
 
     def _missed(self) -> Iterator[str]:
         revisions = sorted(revision for revision, _ in self.changes)
-        for one in self._stretches:
+        for one in self._spans:
             missed = bisect_right(revisions, one.last) - bisect_right(revisions, one.after) - one.count
             if missed:
                 yield f"{one.watcher} missed {missed} of the changes from revision {one.after + 1} to {one.last}"
 
-    def _not_told(self, writes: list[Operation]) -> Iterator[str]:
+    def _not_delivered(self, writes: list[Operation]) -> Iterator[str]:
         for op in writes:
-            watched = any(one.after < op.revision <= one.last for one in self._stretches)
+            watched = any(one.after < op.revision <= one.last for one in self._spans)
             if watched and self.changes.get((op.revision, op.key), False) != op.argument:
                 yield f"no watcher was told of the {op.f} of {op.key!r} at revision {op.revision}"
 

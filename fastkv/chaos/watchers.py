@@ -1,4 +1,4 @@
-"""The watchers of a run: they follow the hot keys through all faults, and read their past. `told` judges them."""
+"""The watchers of a run: they follow the hot keys through all faults, and read their past. `watch_log` judges them."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ import random
 from collections import deque
 
 from fastkv.chaos.client_adapters import TIMEOUT_S
-from fastkv.chaos.watch_checker import Stretch, Told
-from fastkv.chaos.workload import HOT, word_of
+from fastkv.chaos.watch_checker import RevisionRange, WatchLog
+from fastkv.chaos.workload import HOT_PREFIX, token_of
 from fastkv.client import AsyncClient
 from fastkv.errors import Compacted, FastKVError, NotDone
 
-LAST_KEY = f"{HOT}last"
+LAST_KEY = f"{HOT_PREFIX}last"
 """Written at the end: whoever hears of it has heard everything."""
 CATCH_UP_S = 60.0
 PAUSE_S = 0.05
@@ -24,9 +24,9 @@ RECENT = 500
 class Watchers:
     """Two of them: one goes where the leader is, the other stays with any node for as long as that serves it."""
 
-    def __init__(self, endpoints: str, told: Told, seed: int) -> None:
+    def __init__(self, endpoints: str, watch_log: WatchLog, seed: int) -> None:
         self._endpoints = endpoints
-        self._told = told
+        self._watch_log = watch_log
         self._rng = random.Random(f"watchers {seed}")
         self._clients = {
             "the watcher at the leader": AsyncClient(endpoints, timeout=TIMEOUT_S),
@@ -40,14 +40,14 @@ class Watchers:
         """Begin to watch, and to read."""
         for name, kv in self._clients.items():
             self._following[asyncio.create_task(self._follow(name, kv))] = name
-            self._reading.append(asyncio.create_task(self._read_the_past(kv)))
+            self._reading.append(asyncio.create_task(self._read_past_revisions(kv)))
 
     async def catch_up(self) -> None:
         """Wait until the watchers have heard all there is. The cluster has to be well."""
         async with AsyncClient(self._endpoints, timeout=CATCH_UP_S) as kv:
             await kv.put(LAST_KEY, "")
-        _, behind = await asyncio.wait(self._following, timeout=CATCH_UP_S)
-        self._told.wrong += [f"{self._following[task]} never heard of the last write" for task in behind]
+        _, lagging = await asyncio.wait(self._following, timeout=CATCH_UP_S)
+        self._watch_log.errors += [f"{self._following[task]} never heard of the last write" for task in lagging]
 
     async def stop(self) -> None:
         """End all of it. An error that no watch and no read may end with counts against the cluster."""
@@ -59,7 +59,7 @@ class Watchers:
             await kv.close()
         for outcome in outcomes:
             if isinstance(outcome, FastKVError):
-                self._told.wrong.append(f"a watch or a read of the past ended with {outcome.code}: {outcome}")
+                self._watch_log.errors.append(f"a watch or a read of the past ended with {outcome.code}: {outcome}")
             elif isinstance(outcome, Exception):
                 raise outcome
 
@@ -67,24 +67,24 @@ class Watchers:
         """Watch until the last key is there; anew if no node has the changes any more."""
         while True:
             try:
-                async with kv.watch(prefix=HOT) as watch:
+                async with kv.watch(prefix=HOT_PREFIX) as watch:
                     assert watch.revision is not None, "the watch has begun"
-                    stretch = self._told.begin(name, watch.revision)
+                    span = self._watch_log.begin(name, watch.revision)
                     if not await kv.get(LAST_KEY):
                         async for change in watch:
                             if change.key.decode() == LAST_KEY:
                                 break
-                            self._hear(stretch, change.revision, change.key.decode(), change.text)
+                            self._record_event(span, change.revision, change.key.decode(), change.text)
                 return
             except (Compacted, NotDone):
                 await asyncio.sleep(PAUSE_S)
 
-    def _hear(self, stretch: Stretch, revision: int, key: str, value: str | None) -> None:
-        self._told.hear(stretch, revision, key, word_of(value))
-        if (revision, key) in self._told.changes:
+    def _record_event(self, span: RevisionRange, revision: int, key: str, value: str | None) -> None:
+        self._watch_log.record_event(span, revision, key, token_of(value))
+        if (revision, key) in self._watch_log.changes:
             self._recent.append((revision, key))
 
-    async def _read_the_past(self, kv: AsyncClient) -> None:
+    async def _read_past_revisions(self, kv: AsyncClient) -> None:
         while True:
             await asyncio.sleep(PAUSE_S)
             if self._recent:
@@ -93,4 +93,4 @@ class Watchers:
                     item = await kv.get(key, revision=revision)
                 except (Compacted, NotDone):
                     continue
-                self._told.read(revision, key, word_of(item.text))
+                self._watch_log.record_read(revision, key, token_of(item.text))

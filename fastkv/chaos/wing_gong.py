@@ -30,7 +30,7 @@ from typing import NamedTuple
 
 from fastkv.chaos.operations import UNSEEN, Operation
 
-SOMEBODY = -1
+OPEN_WRITE = -1
 """Stands for one of the open writes, in the order of writes."""
 ANY_VALUE = None
 
@@ -68,7 +68,7 @@ class Write(NamedTuple):
     """What SOMEBODY has written, where that was seen."""
 
 
-class Node(NamedTuple):
+class SearchNode(NamedTuple):
     """A place in the search: an order for some of the operations has been chosen."""
 
     called: int
@@ -82,7 +82,7 @@ class Node(NamedTuple):
     """So many of the writes with a place in the order have taken effect."""
 
 
-def steps_for(operations: int) -> int:
+def default_max_steps(operations: int) -> int:
     """How many steps a search of so many operations may take, if nothing else is said."""
     return 100_000 + 20 * operations
 
@@ -93,7 +93,7 @@ def check_key(ops: Iterable[Operation], *, start: State = MISSING, max_steps: in
     Ambiguous where open writes cannot be told apart. ValueError where operations are of several keys.
     """
     search = Search(ops, start)
-    return search.run(steps_for(len(search.ops)) if max_steps is None else max_steps)
+    return search.run(default_max_steps(len(search.ops)) if max_steps is None else max_steps)
 
 
 class Search:
@@ -118,7 +118,7 @@ class Search:
             raise Ambiguous("a put or cas of unknown outcome on a counter")
         self._bit = {i: 1 << n for n, i in enumerate(i for found in self._open.values() for i in found)}
         self.writes = self._order()
-        self._seen = {write.value for write in self.writes if write.op == SOMEBODY and write.value is not None}
+        self._seen = {write.value for write in self.writes if write.op == OPEN_WRITE and write.value is not None}
 
     def _order(self) -> list[Write]:
         """The writes whose revision is known, in its order; with SOMEBODY where it has to be an open one."""
@@ -140,7 +140,7 @@ class Search:
                 if len(could) > 1:
                     raise Ambiguous(f"several writes of {value!r} with unknown outcomes, one of them a cas")
                 values.setdefault(ops[could[0]].expected, ANY_VALUE)
-        writes += [Write(revision, SOMEBODY, values[revision]) for revision in values.keys() - known]
+        writes += [Write(revision, OPEN_WRITE, values[revision]) for revision in values.keys() - known]
         return sorted(writes)
 
     # -- the search ----------------------------------------------------------------------------------------------------
@@ -150,14 +150,14 @@ class Search:
         first = max(self._start.revision, 0)
         if any(a >= b for a, b in pairwise([first, *(write.revision for write in self.writes)])):
             return Verdict.VIOLATION
-        verdict = self._deep(min(max_steps, 1000 + 10 * len(self._answered)))
-        return self._broad(max_steps) if verdict is Verdict.UNKNOWN else verdict
+        verdict = self._depth_first(min(max_steps, 1000 + 10 * len(self._answered)))
+        return self._breadth_first(max_steps) if verdict is Verdict.UNKNOWN else verdict
 
-    def _deep(self, max_steps: int) -> Verdict:
-        stack = [Node(0, (), 0, self._start, 0)]
-        visited: set[Node] = set()
+    def _depth_first(self, max_steps: int) -> Verdict:
+        stack = [SearchNode(0, (), 0, self._start, 0)]
+        visited: set[SearchNode] = set()
         while stack:
-            node, limit = self._settle(stack.pop())
+            node, limit = self._apply_reads(stack.pop())
             if not node.pending:
                 return Verdict.LINEARIZABLE
             if node in visited:
@@ -169,13 +169,13 @@ class Search:
             stack += self._choices(node, limit)
         return Verdict.VIOLATION
 
-    def _broad(self, max_steps: int) -> Verdict:
+    def _breadth_first(self, max_steps: int) -> Verdict:
         """Operation by operation; of the orders that come to the same, those that used the fewest open writes.
 
         Whoever has used up no more of them could go on in every way in which another one can.
         """
-        queue: list[tuple[int, int, int, Node, int]] = []
-        self._push(queue, Node(0, (), 0, self._start, 0), 0)
+        queue: list[tuple[int, int, int, SearchNode, int]] = []
+        self._push(queue, SearchNode(0, (), 0, self._start, 0), 0)
         progress = steps = 0
         here: dict[tuple[int, tuple[int, ...], State, int], list[int]] = {}
         while queue:
@@ -195,13 +195,13 @@ class Search:
                 self._push(queue, following, steps)
         return Verdict.VIOLATION
 
-    def _push(self, queue: list[tuple[int, int, int, Node, int]], node: Node, step: int) -> None:
+    def _push(self, queue: list[tuple[int, int, int, SearchNode, int]], node: SearchNode, step: int) -> None:
         """In the order of answered operations that have taken effect, then of open ones, then of steps."""
-        node, limit = self._settle(node)
+        node, limit = self._apply_reads(node)
         level = node.called - len(node.pending)
         heapq.heappush(queue, (level, node.taken.bit_count(), step, node, limit))
 
-    def _settle(self, node: Node) -> tuple[Node, int]:
+    def _apply_reads(self, node: SearchNode) -> tuple[SearchNode, int]:
         """Take all that changes nothing and fits; with it, the first return of what is left.
 
         What is pending then was called before that, and is all that was. With nothing pending, nothing is left.
@@ -219,52 +219,52 @@ class Search:
                 called += 1
             left = [i for i in pending if not _fits(ops[i], state)]
             if len(left) == len(pending):
-                return Node(called, tuple(pending), node.taken, state, node.done), limit
+                return SearchNode(called, tuple(pending), node.taken, state, node.done), limit
             pending = left
 
-    def _choices(self, node: Node, limit: int) -> list[Node]:
+    def _choices(self, node: SearchNode, limit: int) -> list[SearchNode]:
         """What may happen next, the best last."""
         ops, state, pending = self.ops, node.state, node.pending
         write = self.writes[node.done] if node.done < len(self.writes) else None
-        choices: list[Node] = []
-        if state.value is not None and self._open["end"] and self._something_wants_missing(node, limit, write):
-            choices += self._ended(node, limit)
+        choices: list[SearchNode] = []
+        if state.value is not None and self._open["end"] and self._needs_missing_key(node, limit, write):
+            choices += self._expired(node, limit)
         if state.value is not None:
             unordered = [i for i in pending if i in self._unordered]
             if unordered:
                 # In the place of another one, also of an open one, which can still be done whenever this one could.
                 choices.append(_without(node, min(unordered, key=lambda i: ops[i].returned), MISSING))
-            elif self._something_wants_missing(node, limit, write):
+            elif self._needs_missing_key(node, limit, write):
                 choices += self._deleted(node, limit)
         elif any(ops[i].f == "del" for i in pending):
-            choices += self._by_somebody(node, limit, Write(UNSEEN, SOMEBODY), moved=0)
+            choices += self._apply_open_write(node, limit, Write(UNSEEN, OPEN_WRITE), moved=0)
         if write is None:
             return choices
-        if write.op == SOMEBODY:
-            following = self._by_somebody(node, limit, write, moved=1)
+        if write.op == OPEN_WRITE:
+            following = self._apply_open_write(node, limit, write, moved=1)
         elif write.op in pending:
             after = _after(ops[write.op], state)
             following = [] if after is None else [_without(node, write.op, after, moved=1)]
         else:
             return choices
-        if self._counter and (not following or write.op == SOMEBODY):
+        if self._counter and (not following or write.op == OPEN_WRITE):
             # It may have been another value that was added to.
             choices += self._deleted(node, limit)
-            grown = self._by_somebody(node, limit, Write(UNSEEN, SOMEBODY), moved=0)
-            choices += [after for after in grown if self._is_on_the_way(after, write)]
+            grown = self._apply_open_write(node, limit, Write(UNSEEN, OPEN_WRITE), moved=0)
+            choices += [after for after in grown if self._can_reach(after, write)]
         return choices + following
 
-    def _is_on_the_way(self, node: Node, write: Write) -> bool:
+    def _can_reach(self, node: SearchNode, write: Write) -> bool:
         """Whether a counter may still come to what `write` needs: not where it only grows, and is beyond."""
         op = self.ops[write.op]
-        wanted = write.value if write.op == SOMEBODY else added(text(op.outcome), -int(op.argument or 0))
+        wanted = write.value if write.op == OPEN_WRITE else added(text(op.outcome), -int(op.argument or 0))
         if wanted is None or node.state.value is None or self._shrinks:
             return True
         return int(node.state.value) <= int(wanted)
 
-    def _something_wants_missing(self, node: Node, limit: int, write: Write | None) -> bool:
+    def _needs_missing_key(self, node: SearchNode, limit: int, write: Write | None) -> bool:
         wanting = list(node.pending)
-        if write is not None and write.op == SOMEBODY:
+        if write is not None and write.op == OPEN_WRITE:
             wanting += self._available("cas", node.taken, limit)
         return any(_wants_missing(self.ops[i]) for i in wanting)
 
@@ -276,16 +276,16 @@ class Search:
             if not taken & self._bit[i]:
                 yield i
 
-    def _deleted(self, node: Node, limit: int) -> list[Node]:
+    def _deleted(self, node: SearchNode, limit: int) -> list[SearchNode]:
         """The key is deleted by an open del, if there is one, and if there is a key."""
         if node.state.value is None:
             return []
         return [self._take(node, i, MISSING, 0) for i in self._available("del", node.taken, limit)][:1]
 
-    def _ended(self, node: Node, limit: int) -> list[Node]:
+    def _expired(self, node: SearchNode, limit: int) -> list[SearchNode]:
         """The key is gone because its time was over: that of its value, or of one that an open write has stored."""
         ops, state = self.ops, node.state
-        found: list[Node] = []
+        found: list[SearchNode] = []
         for i in self._available("end", node.taken, limit):
             if ops[i].argument == state.value:
                 return [*found, self._take(node, i, MISSING, 0)]
@@ -296,10 +296,10 @@ class Search:
                         break
         return found
 
-    def _by_somebody(self, node: Node, limit: int, write: Write, moved: int) -> list[Node]:
+    def _apply_open_write(self, node: SearchNode, limit: int, write: Write, moved: int) -> list[SearchNode]:
         """An open write takes effect as `write`: one of each kind of which it may be."""
         ops, state = self.ops, node.state
-        found: dict[object, Node] = {}
+        found: dict[object, SearchNode] = {}
         for i in self._available("incr", node.taken, limit):
             amount = ops[i].argument
             value = None if amount in found else added(state.value, amount)
@@ -316,9 +316,9 @@ class Search:
             found |= self._seen_elsewhere(node, limit, write, moved)
         return list(found.values())
 
-    def _seen_elsewhere(self, node: Node, limit: int, write: Write, moved: int) -> dict[object, Node]:
+    def _seen_elsewhere(self, node: SearchNode, limit: int, write: Write, moved: int) -> dict[object, SearchNode]:
         """An open put of a value that was seen, but has other puts to explain that: one of each value."""
-        found: dict[object, Node] = {}
+        found: dict[object, SearchNode] = {}
         for i in self._available("put", node.taken, limit):
             value = text(self.ops[i].argument)
             if value not in found:
@@ -327,17 +327,17 @@ class Search:
                     found[value] = self._take(node, i, State(value, write.revision), moved)
         return found
 
-    def _take(self, node: Node, i: int, state: State, moved: int) -> Node:
-        return Node(node.called, node.pending, node.taken | self._bit[i], state, node.done + moved)
+    def _take(self, node: SearchNode, i: int, state: State, moved: int) -> SearchNode:
+        return SearchNode(node.called, node.pending, node.taken | self._bit[i], state, node.done + moved)
 
 
 def _when(op: Operation) -> int:
     return op.called
 
 
-def _without(node: Node, i: int, state: State, moved: int = 0) -> Node:
+def _without(node: SearchNode, i: int, state: State, moved: int = 0) -> SearchNode:
     pending = tuple(j for j in node.pending if j != i)
-    return Node(node.called, pending, node.taken, state, node.done + moved)
+    return SearchNode(node.called, pending, node.taken, state, node.done + moved)
 
 
 # -- the model ---------------------------------------------------------------------------------------------------------

@@ -18,8 +18,8 @@ from fastkv.cli.output import Exit, exit_on_error, fail, print_json
 
 if TYPE_CHECKING:
     from fastkv.chaos.report import Report
-    from fastkv.chaos.run import Plan
-    from fastkv.chaos.run_checker import Judgement
+    from fastkv.chaos.run import RunPlan
+    from fastkv.chaos.run_checker import RunResult
 
 MODES = {
     "random-failures": "Kill, pause, restart and replace nodes, and make links slow, lossy or half-open.",
@@ -85,8 +85,8 @@ def _run_mode(
 ) -> None:
     require_server()
     from fastkv.chaos import namespaces
-    from fastkv.chaos.network import MissingError
-    from fastkv.chaos.run import Plan
+    from fastkv.chaos.network import PrerequisiteError
+    from fastkv.chaos.run import RunPlan
 
     seed = random.randrange(SEED_LIMIT) if seed is None else seed
     with exit_on_error(as_json=as_json):
@@ -95,8 +95,8 @@ def _run_mode(
                 namespaces.check()
                 namespaces.enter()
             directory = _output_directory(output, f"{mode}-{seed}")
-            verdict = _execute(Plan(mode, seconds, seed, nodes, network, directory))
-        except MissingError as missing:
+            verdict = _execute(RunPlan(mode, seconds, seed, nodes, network, directory))
+        except PrerequisiteError as missing:
             fail(str(missing), missing.code, Exit.USAGE, as_json=as_json)
         except OSError as error:
             fail(f"cannot run: {error}", "FAILED", Exit.FAILED, as_json=as_json)
@@ -121,7 +121,7 @@ def _output_directory(output: Path | None, name: str) -> Path:
     return output.absolute()
 
 
-def _execute(plan: Plan) -> Judgement:
+def _execute(plan: RunPlan) -> RunResult:
     """Execute the run on a new event loop. Raises KeyboardInterrupt on Ctrl-C or SIGTERM."""
     import uvloop
 
@@ -188,7 +188,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
       fastkv chaos check history.jsonl --json
     """
     from fastkv.chaos.history import HistoryError, read_history
-    from fastkv.chaos.report import judge
+    from fastkv.chaos.report import check_history
 
     try:
         operations = read_history(history)
@@ -196,7 +196,7 @@ def check(history: Path, max_steps: int | None, as_json: bool) -> None:
         fail(f"cannot read {history}: {error.strerror}", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
     except HistoryError as error:
         fail(f"{history}, {error}", error.code, Exit.USAGE, as_json=as_json, line=error.line)
-    report = judge(operations, max_steps=max_steps)
+    report = check_history(operations, max_steps=max_steps)
     if report.answered == 0:
         fail(f"{history} has no completed operation", "INVALID_HISTORY", Exit.USAGE, as_json=as_json)
     if as_json:
@@ -216,7 +216,7 @@ def _as_json(report: Report) -> dict[str, Any]:
         "open": report.open,
         "keys": report.keys,
         "key": report.key,
-        "violation": None if report.finding is None else report.finding.kind.value,
+        "violation": None if report.anomaly is None else report.anomaly.kind.value,
         "reason": report.reason or None,
         "window": report.window_lines,
     }

@@ -12,7 +12,7 @@ import sys
 import time
 from pathlib import Path
 
-from fastkv.chaos.namespaces import Namespaces, enter
+from fastkv.chaos.namespaces import NamespaceNetwork, enter
 from fastkv.chaos.proxy import CLIENT, Rule
 
 NAMES = ["a", "b", "c"]
@@ -44,11 +44,11 @@ for host, word in zip(sys.argv[2::2], sys.argv[3::2]):
 class Listeners:
     """Somebody in each namespace, and here, who writes down what arrives."""
 
-    def __init__(self, network: Namespaces, directory: Path) -> None:
+    def __init__(self, network: NamespaceNetwork, directory: Path) -> None:
         self._network = network
         self._directory = directory
         self._said = 0
-        self.hosts = {CLIENT: "10.0.0.1", **{name: place.host for name, place in network.places.items()}}
+        self.hosts = {CLIENT: "10.0.0.1", **{name: address.host for name, address in network.addresses.items()}}
         self.processes = [
             subprocess.Popen(self._command(name, LISTEN, self.hosts[name], str(PORT), str(self._file(name))))
             for name in self.hosts
@@ -100,7 +100,7 @@ class Listeners:
 
 async def run(directory: Path) -> dict[str, object]:
     """Every rule in turn."""
-    network = Namespaces(NAMES)
+    network = NamespaceNetwork(NAMES)
     await network.start()
     listeners = Listeners(network, directory)
     try:
@@ -117,7 +117,7 @@ def devices() -> list[str]:
     return [line.split()[1] for line in listed.splitlines()]
 
 
-async def under_rules(network: Namespaces, listeners: Listeners) -> dict[str, object]:
+async def under_rules(network: NamespaceNetwork, listeners: Listeners) -> dict[str, object]:
     """Who is deaf to whom."""
     found: dict[str, object] = {"free": await listeners.deaf()}
     await network.set({("a", "b"): BLOCKED})

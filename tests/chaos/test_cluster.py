@@ -17,7 +17,7 @@ import pytest
 
 from fastkv.chaos import convergence, resources
 from fastkv.chaos.cluster import Cluster, ClusterError, eventually, settings
-from fastkv.chaos.network import Proxies
+from fastkv.chaos.network import ProxyNetwork
 from fastkv.client import AsyncClient
 from tests.e2e.cluster import TOLERANT_ELECTION_MS
 
@@ -38,7 +38,7 @@ def with_cluster(directory: Path, act: Callable[[Cluster], Awaitable[None]]) -> 
     """Three nodes behind proxies, and what a test does with them."""
 
     async def run() -> None:
-        network = Proxies(NAMES)
+        network = ProxyNetwork(NAMES)
         with mock.patch("fastkv.chaos.cluster.settings", tolerant_settings):
             cluster = Cluster(directory, network)
         try:
@@ -54,7 +54,7 @@ def with_cluster(directory: Path, act: Callable[[Cluster], Awaitable[None]]) -> 
 
 def test_processes_come_and_go(tmp_path: Path) -> None:
     async def act(cluster: Cluster) -> None:
-        leader = await cluster.agreed_leader()
+        leader = await cluster.wait_for_leader()
         assert (await cluster.leader())[0] == leader
         node = cluster.nodes[leader]
         first = node.pid
@@ -62,17 +62,17 @@ def test_processes_come_and_go(tmp_path: Path) -> None:
         assert resources.sample(0.0, leader, first, node.data_path) is not None
         await node.kill()
         assert node.pid is None
-        assert await cluster.agreed_leader() != leader, "only nodes that are to run are asked"
+        assert await cluster.wait_for_leader() != leader, "only nodes that are to run are asked"
         node.start()
-        again = await cluster.agreed_leader()
+        again = await cluster.wait_for_leader()
         paused = cluster.nodes[again]
         paused.signal(signal.SIGSTOP)
-        assert (await paused.ask("/livez", within_s=0.2))[0] == 0
+        assert (await paused.request("/livez", timeout_s=0.2))[0] == 0
         paused.signal(signal.SIGCONT)
-        await cluster.agreed_leader()
+        await cluster.wait_for_leader()
         assert await node.stop() == 0
-        cluster.look()
-        assert cluster.ended_by_themselves == [], "whoever was ended has not ended by itself"
+        cluster.check_exits()
+        assert cluster.unexpected_exits == [], "whoever was ended has not ended by itself"
 
     with_cluster(tmp_path, act)
 
@@ -84,14 +84,14 @@ def test_who_ends_by_itself_is_noticed_once(tmp_path: Path) -> None:
         os.kill(pid, signal.SIGKILL)        # not by the run
 
         async def noticed() -> bool:
-            cluster.look()
-            return bool(cluster.ended_by_themselves)
+            cluster.check_exits()
+            return bool(cluster.unexpected_exits)
 
-        await eventually(noticed, within_s=LIMIT_S, what="the end to be noticed", else_see=tmp_path)
-        cluster.look()
-        (text,) = cluster.ended_by_themselves
+        await eventually(noticed, timeout_s=LIMIT_S, what="the end to be noticed", logs=tmp_path)
+        cluster.check_exits()
+        (text,) = cluster.unexpected_exits
         assert "node-2 ended by itself with status -9" in text
-        assert await cluster.agreed_leader() in ("node-1", "node-3")
+        assert await cluster.wait_for_leader() in ("node-1", "node-3")
 
     with_cluster(tmp_path, act)
 
@@ -102,7 +102,7 @@ def test_a_member_is_replaced(tmp_path: Path) -> None:
             for number in range(300):
                 await kv.put(f"once/{number}", f"w:{number}:1000".ljust(1000))
         assert await cluster.voters() == set(NAMES)
-        leader = await cluster.agreed_leader()
+        leader = await cluster.wait_for_leader()
         node = cluster.nodes[leader]
         await cluster.remove(leader)
         assert await cluster.voters() == set(NAMES) - {leader}
@@ -111,10 +111,10 @@ def test_a_member_is_replaced(tmp_path: Path) -> None:
         node.start(join=True)
         await cluster.add(leader)
         assert await cluster.voters() == set(NAMES)
-        found = await convergence.agree(cluster, {})
+        found = await convergence.check_convergence(cluster, {})
         assert found.divergence == []
         assert found.keys == 300
-        assert cluster.ended_by_themselves == []
+        assert cluster.unexpected_exits == []
 
     with_cluster(tmp_path, act)
 
@@ -133,7 +133,7 @@ def test_a_key_that_ends_while_the_nodes_are_listed_is_no_difference(tmp_path, m
                 return content
 
             monkeypatch.setattr(convergence, "_content", listed_and_ended)
-            found = await convergence.agree(cluster, {})
+            found = await convergence.check_convergence(cluster, {})
         assert (found.divergence, found.keys) == ([], 0)
 
     with_cluster(tmp_path, act)
@@ -144,7 +144,7 @@ def test_what_does_not_come_is_said_with_where_to_look(tmp_path: Path) -> None:
         return None
 
     with pytest.raises(ClusterError, match=rf"not within 0 s: a miracle; see {tmp_path}"):
-        asyncio.run(eventually(never, within_s=0.1, what="a miracle", else_see=tmp_path))
+        asyncio.run(eventually(never, timeout_s=0.1, what="a miracle", logs=tmp_path))
 
 
 RUN = """

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from fastkv.chaos.anomalies import Kind, find
+from fastkv.chaos.anomalies import AnomalyKind, classify
 from fastkv.chaos.counterexample import Window, smallest_window
 from fastkv.chaos.formatting import window_lines
 from fastkv.chaos.linearizability import Verdict, check
@@ -19,9 +19,9 @@ PUTS = [put(f"v{i}", 10 * i, 10 * i + 5, i + 1) for i in range(40)]
 
 
 def assert_minimal(window: Window) -> None:
-    assert window.impossible()
+    assert window.is_violation()
     for each in window.operations:
-        assert not window.without(each).impossible(), each
+        assert not window.without(each).is_violation(), each
 
 
 @pytest.mark.parametrize("name", BAD)
@@ -79,52 +79,52 @@ def test_what_was_under_way_where_a_window_begins_may_have_been_before_or_after(
 
 # -- the kinds ---------------------------------------------------------------------------------------------------------
 
-KINDS: dict[str, tuple[Kind, list[Operation]]] = {
+KINDS: dict[str, tuple[AnomalyKind, list[Operation]]] = {
     "seen again": (
-        Kind.STALE_READ, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), get("b", 6, 7, 2)],
+        AnomalyKind.STALE_READ, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), get("b", 6, 7, 2)],
     ),
     "a cas on what a read did not see": (
-        Kind.STALE_READ, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), cas("c", 2, 6, 7, 3)],
+        AnomalyKind.STALE_READ, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), cas("c", 2, 6, 7, 3)],
     ),
     "never seen again": (
-        Kind.LOST_WRITE, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), get("a", 6, 7, 1)],
+        AnomalyKind.LOST_WRITE, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), get("a", 6, 7, 1)],
     ),
     "nothing is there any more": (
-        Kind.LOST_WRITE, [put("a", 0, 1, 1), get(None, 2, 3, 0), get(None, 4, 5, 0)],
+        AnomalyKind.LOST_WRITE, [put("a", 0, 1, 1), get(None, 2, 3, 0), get(None, 4, 5, 0)],
     ),
-    "its revision was given again": (Kind.LOST_WRITE, [put("a", 0, 1, 5), put("b", 2, 3, 5), get("b", 4, 5, 5)]),
+    "its revision was given again": (AnomalyKind.LOST_WRITE, [put("a", 0, 1, 5), put("b", 2, 3, 5), get("b", 4, 5, 5)]),
     "nobody looked again": (
-        Kind.STALE_OR_LOST, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1)],
+        AnomalyKind.STALE_OR_LOST, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1)],
     ),
     "overwritten before anybody looked": (
-        Kind.STALE_OR_LOST, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), put("c", 6, 7, 3)],
+        AnomalyKind.STALE_OR_LOST, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 1), put("c", 6, 7, 3)],
     ),
     "what was not acknowledged is seen and gone": (
-        Kind.DIRTY_READ,
+        AnomalyKind.DIRTY_READ,
         [put("a", 0, 1, 1), unanswered("put", 2, "b"), get("b", 3, 4, 2), get("a", 5, 6, 1), get("a", 7, 8, 1)],
     ),
     "two cas at one revision": (
-        Kind.LOST_UPDATE, [put("a", 0, 1, 1), cas("b", 1, 2, 5, 2), cas("c", 1, 2, 5, 3)],
+        AnomalyKind.LOST_UPDATE, [put("a", 0, 1, 1), cas("b", 1, 2, 5, 2), cas("c", 1, 2, 5, 3)],
     ),
     "a cas at a revision that is over": (
-        Kind.LOST_UPDATE, [put("a", 0, 1, 1), put("b", 2, 3, 2), cas("c", 1, 4, 5, 3)],
+        AnomalyKind.LOST_UPDATE, [put("a", 0, 1, 1), put("b", 2, 3, 2), cas("c", 1, 4, 5, 3)],
     ),
-    "two increments, one sum": (Kind.LOST_UPDATE, [incr(1, 0, 5, 1), incr(1, 2, 6, 2)]),
-    "a put at two revisions": (Kind.DUPLICATE_APPLY, [put("a", 0, 1, 1), get("a", 2, 3, 2)]),
+    "two increments, one sum": (AnomalyKind.LOST_UPDATE, [incr(1, 0, 5, 1), incr(1, 2, 6, 2)]),
+    "a put at two revisions": (AnomalyKind.DUPLICATE_APPLY, [put("a", 0, 1, 1), get("a", 2, 3, 2)]),
     "a put again, over a later one": (
-        Kind.DUPLICATE_APPLY, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 3)],
+        AnomalyKind.DUPLICATE_APPLY, [put("a", 0, 1, 1), put("b", 2, 3, 2), get("a", 4, 5, 3)],
     ),
     "an open put at two revisions": (
-        Kind.DUPLICATE_APPLY, [unanswered("put", 0, "a"), get("a", 1, 2, 1), get("a", 5, 6, 3)],
+        AnomalyKind.DUPLICATE_APPLY, [unanswered("put", 0, "a"), get("a", 1, 2, 1), get("a", 5, 6, 3)],
     ),
-    "an increment that counts twice": (Kind.DUPLICATE_APPLY, [incr(1, 0, 1, 1), get("2", 2, 3, 2)]),
+    "an increment that counts twice": (AnomalyKind.DUPLICATE_APPLY, [incr(1, 0, 1, 1), get("2", 2, 3, 2)]),
     "an open increment that counts twice": (
-        Kind.DUPLICATE_APPLY, [incr(1, 0, 1, 1), unanswered("incr", 2, 1), incr(4, 5, 6, 4)],
+        AnomalyKind.DUPLICATE_APPLY, [incr(1, 0, 1, 1), unanswered("incr", 2, 1), incr(4, 5, 6, 4)],
     ),
-    "a value that nobody wrote": (Kind.FROM_NOWHERE, [put("a", 0, 1, 1), get("ghost", 2, 3, 2)]),
-    "a value from the future": (Kind.FROM_NOWHERE, [get("a", 0, 1, 1), put("a", 2, 3, 1)]),
-    "a write that had failed": (Kind.FAILED_BUT_DONE, [op("put", 0, 1, argument="a", failed=True), get("a", 2, 3, 1)]),
-    "one revision, two writes": (Kind.REVISIONS, [put("a", 0, 9, 5), put("b", 0, 9, 5)]),
+    "a value that nobody wrote": (AnomalyKind.UNWRITTEN_VALUE, [put("a", 0, 1, 1), get("ghost", 2, 3, 2)]),
+    "a value from the future": (AnomalyKind.UNWRITTEN_VALUE, [get("a", 0, 1, 1), put("a", 2, 3, 1)]),
+    "a write that had failed": (AnomalyKind.FAILED_WRITE_APPLIED, [op("put", 0, 1, argument="a", failed=True), get("a", 2, 3, 1)]),
+    "one revision, two writes": (AnomalyKind.REVISIONS, [put("a", 0, 9, 5), put("b", 0, 9, 5)]),
 }  # fmt: skip
 
 
@@ -132,7 +132,7 @@ KINDS: dict[str, tuple[Kind, list[Operation]]] = {
 def test_a_violation_is_named_where_the_window_proves_it(name: str) -> None:
     kind, history = KINDS[name]
     assert check(history).verdict is Verdict.VIOLATION
-    found = find(smallest_window(history), history)
+    found = classify(smallest_window(history), history)
     assert found.kind is kind, found
 
 

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from fastkv.chaos.client_adapters import WebDoor
-from fastkv.chaos.http_client import Answer, DoorError, HttpDoor
+from fastkv.chaos.client_adapters import HttpAdapter
+from fastkv.chaos.http_client import HttpClient, HttpClientError, Response
 from fastkv.chaos.ports import free_ports
 from fastkv.errors import NotDone, OutcomeUnknown
 
@@ -67,18 +67,18 @@ async def test_requests_share_a_connection() -> None:
         return answer(200, b'{"n": %d}' % len(heads))
 
     async with server(serve) as address:
-        door = HttpDoor(address)
-        assert (await door.request("GET", "/a", within_s=30)).json() == {"n": 1}
-        assert await door.request("GET", "/b", headers={"X-It": "y"}, within_s=30) == Answer(200, b'{"n": 2}')
+        client = HttpClient(address)
+        assert (await client.request("GET", "/a", timeout_s=30)).json() == {"n": 1}
+        assert await client.request("GET", "/b", headers={"X-It": "y"}, timeout_s=30) == Response(200, b'{"n": 2}')
         assert heads[1].startswith(b"GET /b HTTP/1.1\r\n")
         assert b"X-It: y\r\n" in heads[1]
-        door.close()
+        client.close()
 
 
 async def test_who_does_not_listen_was_sent_nothing() -> None:
     (port,) = free_ports(1)
-    with pytest.raises(DoorError) as failed:
-        await HttpDoor(f"127.0.0.1:{port}").request("GET", "/")
+    with pytest.raises(HttpClientError) as failed:
+        await HttpClient(f"127.0.0.1:{port}").request("GET", "/")
     assert not failed.value.sent
 
 
@@ -87,11 +87,11 @@ async def test_a_node_that_hangs_up_may_have_done_it() -> None:
         return None
 
     async with server(hang_up) as address:
-        door = HttpDoor(address)
-        with pytest.raises(DoorError) as failed:
-            await door.request("PUT", "/", within_s=30)
+        client = HttpClient(address)
+        with pytest.raises(HttpClientError) as failed:
+            await client.request("PUT", "/", timeout_s=30)
         assert failed.value.sent
-        door.close()
+        client.close()
 
 
 async def test_an_answer_that_comes_too_late_is_nobody_s() -> None:
@@ -106,15 +106,15 @@ async def test_an_answer_that_comes_too_late_is_nobody_s() -> None:
         return answer(200, b'{"asked": %d}' % asked)
 
     async with server(serve) as address:
-        door = HttpDoor(address)
-        assert (await door.request("GET", "/", within_s=30)).json()["asked"] == 1
-        with pytest.raises(DoorError) as failed:
-            await door.request("GET", "/", within_s=0.1)
+        client = HttpClient(address)
+        assert (await client.request("GET", "/", timeout_s=30)).json()["asked"] == 1
+        with pytest.raises(HttpClientError) as failed:
+            await client.request("GET", "/", timeout_s=0.1)
         assert failed.value.sent
         await until(lambda: asked == 2)
         release.set()
-        assert (await door.request("GET", "/", within_s=30)).json()["asked"] == 3
-        door.close()
+        assert (await client.request("GET", "/", timeout_s=30)).json()["asked"] == 3
+        client.close()
 
 
 async def test_a_write_goes_on_at_another_node_under_the_same_key() -> None:
@@ -132,12 +132,12 @@ async def test_a_write_goes_on_at_another_node_under_the_same_key() -> None:
         return answer(201, b'{"revision": 7}')
 
     async with server(no_leader) as bad, server(good) as well:
-        door = WebDoor([bad, well], random.Random(1))
-        door._at = 0
-        assert await door.put("k", "v", None) == 7
+        client = HttpAdapter([bad, well], random.Random(1))
+        client._current = 0
+        assert await client.put("k", "v", None) == 7
         assert len(keys) == 2
         assert keys[0] == keys[1]
-        await door.close()
+        await client.close()
 
 
 @pytest.mark.parametrize(
@@ -153,9 +153,9 @@ async def test_only_what_says_so_was_not_done(
     for name, value in (("TIMEOUT_S", 30.0), ("TRY_S", 30.0), ("PAUSE_S", (60.0, 60.0))):    # one try each
         monkeypatch.setattr(f"fastkv.chaos.client_adapters.{name}", value)
     async with server(serve) as address:
-        door = WebDoor([address], random.Random(1))
+        client = HttpAdapter([address], random.Random(1))
         with pytest.raises(error):
-            await door.put("k", "v", None)
+            await client.put("k", "v", None)
         with pytest.raises(NotDone):
-            await door.get("k", "linearizable")
-        await door.close()
+            await client.get("k", "linearizable")
+        await client.close()

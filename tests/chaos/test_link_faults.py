@@ -61,14 +61,14 @@ def test_how_often_is_lost_what_a_rule_says() -> None:
 async def test_a_half_open_connection_swallows_everything_and_is_cut_in_the_end() -> None:
     async with running() as network:
         dead, other = await network.dial_as("a"), await network.dial_as("b")
-        assert network.links.deaden("a", "target") == 1
+        assert network.links.make_half_open("a", "target") == 1
         dead[1].write(b"anybody there?")
         await until(lambda: network.links.withheld == len(b"anybody there?"))
         await echoed(other, b"still here")
         assert b"anybody there?" not in network.node.received
         fresh = await network.dial_as("a")      # a new connection is as good as ever
         await echoed(fresh, b"hello")
-        network.links.revive()
+        network.links.close_half_open()
         assert await ended(dead) == b"", "what was swallowed is gone for good"
         await echoed(fresh, b"hello again")
 
@@ -76,20 +76,20 @@ async def test_a_half_open_connection_swallows_everything_and_is_cut_in_the_end(
 async def test_nobody_hears_of_the_end_of_who_is_at_a_half_open_connection() -> None:
     async with running() as network:
         streams = await network.dial_as("a")
-        network.links.deaden("target", "a")
+        network.links.make_half_open("target", "a")
         (pipe,) = network.pipes("a", "target")
         streams[1].close()
         await until(pipe._sender.transport.is_closing)
         await network.barrier()
         assert not network.node.ended.is_set()
-        network.links.revive()
+        network.links.close_half_open()
         await asyncio.wait_for(network.node.ended.wait(), LIMIT_S)
 
 
 async def test_clients_connections_can_be_half_open() -> None:
     async with running() as network:
         client, node = await network.dial(hello(CLIENT_ROLE, "")), await network.dial_as("a")
-        assert network.links.deaden(CLIENT, "target") == 1
+        assert network.links.make_half_open(CLIENT, "target") == 1
         client[1].write(b"ping")
         await until(lambda: network.links.withheld == 4)
         await echoed(node, b"pong")

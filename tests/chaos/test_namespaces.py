@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos import namespaces
-from fastkv.chaos.network import MissingError
+from fastkv.chaos.network import PrerequisiteError
 
 ROOT = Path(__file__).parents[2]
 LIMIT_S = 110
@@ -21,7 +21,7 @@ LIMIT_S = 110
 def _why_not() -> str:
     try:
         namespaces.check()
-    except MissingError as missing:
+    except PrerequisiteError as missing:
         return str(missing)
     tried = subprocess.run(["unshare", "--net", "true"], capture_output=True, text=True, check=False)
     return "" if tried.returncode == 0 else f"no network namespace can be made here: {tried.stderr.strip()}"
@@ -51,9 +51,9 @@ def test_each_direction_is_cut_by_itself_and_nothing_is_left_behind(tmp_path: Pa
 
 def test_what_is_missing_is_said_with_how_to_get_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "which", lambda tool: None if tool in ("nft", "ip") else f"/usr/bin/{tool}")
-    with pytest.raises(MissingError, match=r"needs iproute2 and nftables: sudo apt-get install iproute2 nftables"):
+    with pytest.raises(PrerequisiteError, match=r"needs iproute2 and nftables: sudo apt-get install iproute2 nftables"):
         namespaces.check()
     monkeypatch.setattr(shutil, "which", lambda tool: f"/usr/bin/{tool}")
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(MissingError, match="needs root"):
+    with pytest.raises(PrerequisiteError, match="needs root"):
         namespaces.check()

@@ -17,10 +17,10 @@ class Terminal(io.StringIO):
 
 def test_on_a_terminal_a_line_is_written_over() -> None:
     terminal = Terminal()
-    told = Progress(terminal)
-    told.state("1 of 9 s")
-    told.state("2 of 9 s, much longer")
-    told.say("a fault")
+    reporter = Progress(terminal)
+    reporter.update("1 of 9 s")
+    reporter.update("2 of 9 s, much longer")
+    reporter.log("a fault")
     shown = terminal.getvalue()
     assert shown.count("\n") == 1
     assert "\r1 of 9 s" in shown
@@ -32,9 +32,9 @@ def test_elsewhere_the_state_is_said_now_and_then(monkeypatch: pytest.MonkeyPatc
     now = 100.0
     monkeypatch.setattr(progress.time, "monotonic", lambda: now)
     stream = io.StringIO()
-    told = Progress(stream)
+    reporter = Progress(stream)
     for second in range(25):
         now = 100.0 + second
-        told.state(f"{second} of 30 s")
-    told.say("a fault")
+        reporter.update(f"{second} of 30 s")
+    reporter.log("a fault")
     assert stream.getvalue().splitlines() == ["10 of 30 s", "20 of 30 s", "a fault"]

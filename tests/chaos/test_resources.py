@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from fastkv.chaos.resources import BOUNDS, JUDGED_FROM_S, MIB, Sample, growth, sample
+from fastkv.chaos.resources import GROWTH_LIMITS, MIB, MIN_RUN_S, ResourceSample, growth, sample
 
-FLAT = Sample(0.0, "node-1", 100 * MIB, 60, 6, 200 * MIB)
-SECONDS = JUDGED_FROM_S
+FLAT = ResourceSample(0.0, "node-1", 100 * MIB, 60, 6, 200 * MIB)
+SECONDS = MIN_RUN_S
 
 
-def series(**last: int) -> list[Sample]:
+def series(**last: int) -> list[ResourceSample]:
     """A sample a second: flat, but for what it has come to in the last quarter."""
     return [FLAT._replace(t=float(t), **(last if t >= SECONDS * 3 / 4 else {})) for t in range(int(SECONDS))]
 
@@ -24,10 +24,10 @@ def test_what_is_flat_has_not_grown() -> None:
     assert growth(series(), SECONDS) == ([], [])
 
 
-@pytest.mark.parametrize("name", BOUNDS)
+@pytest.mark.parametrize("name", GROWTH_LIMITS)
 def test_what_is_beyond_its_bound_has_grown_and_what_is_at_it_has_not(name: str) -> None:
     before = getattr(FLAT, name)
-    most = int(before * (1 + BOUNDS[name].part)) + BOUNDS[name].more
+    most = int(before * (1 + GROWTH_LIMITS[name].relative)) + GROWTH_LIMITS[name].absolute
     assert growth(series(**{name: most}), SECONDS) == ([], [])
     grown, _ = growth(series(**{name: most + 2}), SECONDS)
     assert grown == [f"{name} of node-1 grew from {before:,.0f} to {most + 2:,.0f}"]

@@ -19,14 +19,14 @@ import yaml
 
 from fastkv.chaos import linearizability
 from fastkv.chaos.cluster import Cluster
-from fastkv.chaos.convergence import agree
+from fastkv.chaos.convergence import check_convergence
 from fastkv.chaos.history import Recorder, read_history
 from fastkv.chaos.linearizability import Verdict
-from fastkv.chaos.run import HISTORY, examined
-from fastkv.chaos.run_checker import FAIL, judge
+from fastkv.chaos.run import HISTORY, check_linearizability
+from fastkv.chaos.run_checker import FAIL, check_run
 from fastkv.chaos.run_record import RunRecord
 from fastkv.chaos.scenarios import MODES
-from fastkv.chaos.workload import filled
+from fastkv.chaos.workload import pad_token
 from fastkv.client import AsyncClient
 from fastkv.storage.lmdb.format import NAMED_DATABASES
 from fastkv.wire.client import Record, encode_record
@@ -68,7 +68,7 @@ def check(verdict: dict[str, Any], mode: str) -> None:
     assert figures["changes_told"] > 0
     assert figures["past_reads"] > 0
     assert figures["seconds"] >= SECONDS - ROUNDED_S
-    assert set(MODES[mode].must) <= figures["faults"].keys()
+    assert set(MODES[mode].required) <= figures["faults"].keys()
     assert sum(figures["faults"].values()) >= 3
     assert figures["operations"] == figures["ok"] + figures["failed"] + figures["unknown"]
 
@@ -88,7 +88,7 @@ def test_a_run_leaves_its_files(random_failures: tuple[dict[str, Any], Path]) ->
     drawn = json.loads((directory / "timeline.json").read_text())
     assert drawn["faults"][0]["kind"] == "kill-leader"
     assert {seen["node"] for seen in drawn["resources"]} == {"node-1", "node-2", "node-3"}
-    assert any(reign["leader"] for reign in drawn["leaders"])
+    assert any(period["leader"] for period in drawn["leaders"])
     assert (directory / "timeline.png").read_bytes().startswith(b"\x89PNG")
     assert "Leader in term" in "".join((directory / f"node-{n}.log").read_text() for n in (1, 2, 3))
 
@@ -154,8 +154,8 @@ def test_a_violation_is_in_the_verdict_with_what_shows_it(tmp_path: Path) -> Non
             recorder.ok(recorder.invoke("c", "put", "k", value), True, rev=revision)
         recorder.ok(recorder.invoke("c", "get", "k"), "a", rev=1)
     record = good()
-    record.linearizable, record.explanation = examined(read_history(tmp_path / HISTORY))
-    verdict = judge(record)
+    record.linearizable, record.explanation = check_linearizability(read_history(tmp_path / HISTORY))
+    verdict = check_run(record)
     assert verdict.outcome == FAIL
     assert verdict.violations == ["the history is not linearizable"]
     assert "linearizable: NO" in verdict.explanation
@@ -186,9 +186,9 @@ def test_a_node_whose_data_was_spoiled_is_seen(
 
     async def act(cluster: Cluster) -> None:
         async with AsyncClient(cluster.endpoints, timeout=LIMIT_S) as kv:
-            for key, word in acknowledged.items():
-                await kv.put(key, filled(word))
-        assert (await agree(cluster, acknowledged)).divergence == []
+            for key, token in acknowledged.items():
+                await kv.put(key, pad_token(token))
+        assert (await check_convergence(cluster, acknowledged)).divergence == []
         node = cluster.nodes["node-2"]
         await until_stored(node.data_path / "store", b"once/1")
         await node.stop()
@@ -201,13 +201,13 @@ def test_a_node_whose_data_was_spoiled_is_seen(
         document["storage"]["verify_bytes"] = 0
         config.write_text(yaml.safe_dump(document))
         node.start()
-        record.agreement = await agree(cluster, acknowledged)
+        record.convergence = await check_convergence(cluster, acknowledged)
 
     with_cluster(tmp_path, act)
-    verdict = judge(record)
+    verdict = check_run(record)
     assert verdict.outcome == FAIL
-    assert record.agreement.divergence[0].startswith(f"node-1 and node-2 differ in {differs} key")
-    assert len(record.agreement.lost) == 1
+    assert record.convergence.divergence[0].startswith(f"node-1 and node-2 differ in {differs} key")
+    assert len(record.convergence.lost) == 1
     assert "'once/1'" in verdict.violations[0]
 
 

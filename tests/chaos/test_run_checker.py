@@ -6,12 +6,12 @@ from collections.abc import Callable
 
 import pytest
 
-from fastkv.chaos.convergence import Agreement, compare_contents, compare_states, lost
-from fastkv.chaos.resources import JUDGED_FROM_S
-from fastkv.chaos.resources import Sample as Seen
-from fastkv.chaos.run_checker import FAIL, NOT_ENOUGH, PASS, acknowledgements, availability, gap_after, judge
-from fastkv.chaos.run_record import LeaderKill, Reign, RunRecord, Taken
-from fastkv.chaos.workload import Sample
+from fastkv.chaos.convergence import Convergence, compare_contents, compare_states, lost
+from fastkv.chaos.resources import MIN_RUN_S
+from fastkv.chaos.resources import ResourceSample as ResourceSample
+from fastkv.chaos.run_checker import FAIL, NOT_ENOUGH, PASS, acknowledgements, availability, check_run, gap_after
+from fastkv.chaos.run_record import InjectedFault, LeaderKill, LeaderPeriod, RunRecord
+from fastkv.chaos.workload import OperationSample
 
 
 def good() -> RunRecord:
@@ -19,18 +19,18 @@ def good() -> RunRecord:
     return RunRecord(
         "random-failures", 1, ["node-1", "node-2", "node-3"], "proxies",
         seconds=20.0,
-        samples=[Sample("all", "put", t / 10, t / 10 + 0.005, "ok") for t in range(200)],
-        taken=[Taken(kind, "node-1", t, t + 1, 0, True) for t, kind in enumerate(("kill-leader", "split", "one-way"))],
+        samples=[OperationSample("all", "put", t / 10, t / 10 + 0.005, "ok") for t in range(200)],
+        injected=[InjectedFault(kind, "node-1", t, t + 1, 0, True) for t, kind in enumerate(("kill-leader", "split", "one-way"))],
         kills=[LeaderKill(2.0, 3.0)],
-        reigns=[Reign(0.0, "node-1", 1), Reign(2.1, "", 0), Reign(2.3, "node-2", 2)],
+        leaders=[LeaderPeriod(0.0, "node-1", 1), LeaderPeriod(2.1, "", 0), LeaderPeriod(2.3, "node-2", 2)],
         overlapping=100,
-        agreement=Agreement(leader="node-2", acknowledged=100, keys=100),
+        convergence=Convergence(leader="node-2", acknowledged=100, keys=100),
         linearizable=True,
     )  # fmt: skip
 
 
 def test_a_good_run_passes() -> None:
-    verdict = judge(good())
+    verdict = check_run(good())
     assert (verdict.outcome, verdict.violations, verdict.missing) == (PASS, [], [])
     assert verdict.passed
     figures = verdict.figures
@@ -40,17 +40,17 @@ def test_a_good_run_passes() -> None:
     assert figures.faults == {"kill-leader": 1, "split": 1, "one-way": 1}
 
 
-def growing() -> list[Seen]:
-    return [Seen(t, "node-1", (100 + int(t)) << 20, 50, 5, 1 << 20) for t in map(float, range(int(JUDGED_FROM_S)))]
+def growing() -> list[ResourceSample]:
+    return [ResourceSample(t, "node-1", (100 + int(t)) << 20, 50, 5, 1 << 20) for t in map(float, range(int(MIN_RUN_S)))]
 
 
 BAD: dict[str, Callable[[RunRecord], object]] = {
-    "'once/x' is not there": lambda record: record.agreement.lost.append("'once/x' is not there"),
-    "state hashes differ": lambda record: record.agreement.divergence.append("at entry 7 the state hashes differ"),
+    "'once/x' is not there": lambda record: record.convergence.lost.append("'once/x' is not there"),
+    "state hashes differ": lambda record: record.convergence.divergence.append("at entry 7 the state hashes differ"),
     "not linearizable": lambda record: setattr(record, "linearizable", False),
-    "missed 1 of": lambda record: record.told_wrongly.append("a watcher missed 1 of the changes"),
-    "ended by itself": lambda record: record.ended_by_themselves.append("node-1 ended by itself with status 70"),
-    "not within 60 s": lambda record: record.trouble.append("not within 60 s: one leader that all know"),
+    "missed 1 of": lambda record: record.watch_violations.append("a watcher missed 1 of the changes"),
+    "ended by itself": lambda record: record.unexpected_exits.append("node-1 ended by itself with status 70"),
+    "not within 60 s": lambda record: record.errors.append("not within 60 s: one leader that all know"),
 }
 
 
@@ -58,7 +58,7 @@ BAD: dict[str, Callable[[RunRecord], object]] = {
 def test_what_must_not_be_fails(says: str) -> None:
     record = good()
     BAD[says](record)
-    verdict = judge(record)
+    verdict = check_run(record)
     assert verdict.outcome == FAIL
     assert not verdict.passed
     assert says in "\n".join(verdict.violations)
@@ -66,20 +66,20 @@ def test_what_must_not_be_fails(says: str) -> None:
 
 def test_growth_without_end_fails_a_long_run() -> None:
     record = good()
-    record.seconds = JUDGED_FROM_S
-    record.taken *= 20
-    assert judge(record).outcome == PASS
+    record.seconds = MIN_RUN_S
+    record.injected *= 20
+    assert check_run(record).outcome == PASS
     record.resources = growing()
-    verdict = judge(record)
+    verdict = check_run(record)
     assert verdict.outcome == FAIL
     assert "memory_bytes of node-1 grew" in verdict.violations[0]
 
 
 LACKS: dict[str, Callable[[RunRecord], object]] = {
-    "2 faults were taken": lambda record: record.taken.pop(),
-    "there was no kill-leader": lambda record: record.taken.__setitem__(0, record.taken[1]),
+    "2 faults were taken": lambda record: record.injected.pop(),
+    "there was no kill-leader": lambda record: record.injected.__setitem__(0, record.injected[1]),
     "operations overlapped": lambda record: setattr(record, "overlapping", 10),
-    "written once": lambda record: setattr(record.agreement, "acknowledged", 10),
+    "written once": lambda record: setattr(record.convergence, "acknowledged", 10),
     "not checked to its end": lambda record: setattr(record, "linearizable", None),
 }
 
@@ -88,7 +88,7 @@ LACKS: dict[str, Callable[[RunRecord], object]] = {
 def test_too_little_is_no_pass(says: str) -> None:
     record = good()
     LACKS[says](record)
-    verdict = judge(record)
+    verdict = check_run(record)
     assert verdict.outcome == NOT_ENOUGH
     assert not verdict.passed
     assert says in "\n".join(verdict.missing)
@@ -96,8 +96,8 @@ def test_too_little_is_no_pass(says: str) -> None:
 
 def test_a_fault_that_met_no_traffic_does_not_count() -> None:
     record = good()
-    record.taken = [taken._replace(counts=taken.kind != "split") for taken in record.taken]
-    verdict = judge(record)
+    record.injected = [injected._replace(counts=injected.kind != "split") for injected in record.injected]
+    verdict = check_run(record)
     assert verdict.outcome == NOT_ENOUGH
     assert verdict.figures.faults_without_effect == 1
 
@@ -105,23 +105,23 @@ def test_a_fault_that_met_no_traffic_does_not_count() -> None:
 def test_a_long_run_needs_more_faults() -> None:
     record = good()
     record.seconds = 200.0
-    assert "3 faults were taken, and 10 are the least" in judge(record).missing
+    assert "3 faults were taken, and 10 are the least" in check_run(record).missing
 
 
 def test_a_violation_is_a_failure_also_where_too_little_was_tried() -> None:
     record = good()
-    record.taken.clear()
+    record.injected.clear()
     record.linearizable = False
-    verdict = judge(record)
+    verdict = check_run(record)
     assert verdict.outcome == FAIL
     assert verdict.missing
 
 
 def test_availability_is_what_was_answered_in_time() -> None:
     samples = [
-        Sample("all", "get", 0.0, 0.5, "ok"), Sample("all", "get", 0.0, 1.5, "ok"),
-        Sample("all", "put", 0.0, 0.1, "failed"), Sample("all", "put", 0.0, 0.1, "unknown"),
-        Sample("http", "get", 0.0, 0.1, "ok"),
+        OperationSample("all", "get", 0.0, 0.5, "ok"), OperationSample("all", "get", 0.0, 1.5, "ok"),
+        OperationSample("all", "put", 0.0, 0.1, "failed"), OperationSample("all", "put", 0.0, 0.1, "unknown"),
+        OperationSample("http", "get", 0.0, 0.1, "ok"),
     ]  # fmt: skip
     assert availability(samples, "all") == 0.25
     assert availability(samples, "http") == 1.0
@@ -129,7 +129,7 @@ def test_availability_is_what_was_answered_in_time() -> None:
 
 
 def test_acknowledgements_are_of_writes() -> None:
-    samples = [Sample("all", f, 0.0, t, o) for f, t, o in
+    samples = [OperationSample("all", f, 0.0, t, o) for f, t, o in
                (("put", 3.0, "ok"), ("get", 2.0, "ok"), ("cas", 1.0, "ok"), ("del", 4.0, "unknown"))]  # fmt: skip
     assert acknowledgements(samples) == [1.0, 3.0]
 

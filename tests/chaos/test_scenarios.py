@@ -24,11 +24,11 @@ def test_one_seed_is_one_schedule(name: str) -> None:
 @pytest.mark.parametrize("name", MODES)
 def test_every_deck_is_dealt_whole(name: str) -> None:
     mode = MODES[name]
-    size = sum(card.times for card in mode.deck)
+    size = sum(spec.weight for spec in mode.faults)
     steps = schedule(mode, 3, ALL)
     for _ in range(3):
         dealt = Counter(step.kind for step in islice(steps, size))
-        assert dealt == {card.kind: card.times for card in mode.deck}
+        assert dealt == {spec.kind: spec.weight for spec in mode.faults}
 
 
 @pytest.mark.parametrize("name", MODES)
@@ -36,7 +36,7 @@ def test_a_short_run_has_what_its_verdict_asks_for(name: str) -> None:
     for seed in range(20):
         first = [step.kind for step in islice(schedule(MODES[name], seed, ALL), len(MODES[name].first))]
         assert tuple(first) == MODES[name].first
-        assert set(MODES[name].must) <= set(first)
+        assert set(MODES[name].required) <= set(first)
 
 
 @pytest.mark.parametrize("name", MODES)
@@ -47,6 +47,6 @@ def test_what_a_network_cannot_do_is_not_asked_of_it(name: str) -> None:
 
 
 def test_every_fault_is_in_some_mode_and_every_card_is_a_fault() -> None:
-    cards = [card for mode in MODES.values() for card in mode.deck]
-    assert {card.kind for card in cards} == set(FAULTS)
-    assert all(0 <= card.hold_s[0] <= card.hold_s[1] for card in cards)
+    specs = [spec for mode in MODES.values() for spec in mode.faults]
+    assert {spec.kind for spec in specs} == set(FAULTS)
+    assert all(0 <= spec.hold_s[0] <= spec.hold_s[1] for spec in specs)

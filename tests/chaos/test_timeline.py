@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from fastkv.chaos.chart import draw
-from fastkv.chaos.network import MissingError
-from fastkv.chaos.run_record import Reign
+from fastkv.chaos.network import PrerequisiteError
+from fastkv.chaos.run_record import LeaderPeriod
 from fastkv.chaos.timeline import POINTS, timeline
-from fastkv.chaos.workload import Sample
+from fastkv.chaos.workload import OperationSample
 from tests.chaos.test_run_checker import good
 
 PNG = b"\x89PNG\r\n\x1a\n"
@@ -22,8 +22,8 @@ LARGEST_BYTES = 150 * 1024
 def test_operations_are_counted_where_they_end() -> None:
     record = good()
     record.samples = [
-        Sample("all", "put", 0.0, 0.1, "ok"), Sample("all", "put", 0.1, 0.2, "ok"),
-        Sample("all", "put", 0.2, 5.1, "unknown"), Sample("all", "get", 19.9, 20.5, "failed"),
+        OperationSample("all", "put", 0.0, 0.1, "ok"), OperationSample("all", "put", 0.1, 0.2, "ok"),
+        OperationSample("all", "put", 0.2, 5.1, "unknown"), OperationSample("all", "get", 19.9, 20.5, "failed"),
     ]  # fmt: skip
     buckets = timeline(record)["buckets"]
     assert len(buckets) == 81
@@ -53,7 +53,7 @@ def test_a_picture_is_drawn(tmp_path: Path) -> None:
     pytest.importorskip("matplotlib")
     draw(timeline(good()), tmp_path / "good.png")
     empty = good()
-    empty.samples, empty.taken, empty.reigns = [], [], [Reign(0.0, "", 0)]
+    empty.samples, empty.injected, empty.leaders = [], [], [LeaderPeriod(0.0, "", 0)]
     draw(timeline(empty), tmp_path / "empty.png")
     for name in ("good.png", "empty.png"):
         drawn = (tmp_path / name).read_bytes()
@@ -63,6 +63,6 @@ def test_a_picture_is_drawn(tmp_path: Path) -> None:
 
 def test_without_matplotlib_it_says_how_to_get_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "matplotlib", None)
-    with pytest.raises(MissingError, match=r"pip install 'fastkv-raft\[chaos\]'"):
+    with pytest.raises(PrerequisiteError, match=r"pip install 'fastkv-raft\[chaos\]'"):
         draw(timeline(good()), tmp_path / "timeline.png")
     assert not (tmp_path / "timeline.png").exists()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fastkv.chaos.operations import FOREVER, Operation
-from fastkv.chaos.watch_checker import Told
+from fastkv.chaos.watch_checker import WatchLog
 
 HISTORY = [
     Operation("c", "hot/a", "put", 1, 2, "one", outcome=True, revision=1),
@@ -23,19 +23,19 @@ ONE, TWO_A, TWO_B, DELETED, UNKNOWN, EXPIRED = CHANGES = [
 ]  # fmt: skip
 
 
-def told(*stretches):
+def watch_log(*spans):
     """Each stretch is the revision behind which it begins, and its changes."""
-    found = Told("hot/")
-    for after, changes in stretches:
-        stretch = found.begin("w", after)
+    found = WatchLog("hot/")
+    for after, changes in spans:
+        span = found.begin("w", after)
         for change in changes:
-            found.hear(stretch, *change)
+            found.record_event(span, *change)
     return found
 
 
 def test_a_watch_may_begin_anew_further_on():
-    assert told((0, CHANGES), (0, [ONE]), (4, [UNKNOWN, EXPIRED])).violations(HISTORY) == []
-    assert told((0, [ONE]), (4, [UNKNOWN])).violations(HISTORY) == []
+    assert watch_log((0, CHANGES), (0, [ONE]), (4, [UNKNOWN, EXPIRED])).violations(HISTORY) == []
+    assert watch_log((0, [ONE]), (4, [UNKNOWN])).violations(HISTORY) == []
 
 
 @pytest.mark.parametrize(
@@ -54,14 +54,14 @@ def test_a_watch_may_begin_anew_further_on():
         ([(4, [UNKNOWN, (6, "hot/b", "unknown")])], "at revision 6, which nobody wrote"),
     ],
 )
-def test_a_broken_promise_is_named(stretches, violation):
-    assert violation in told(*stretches).violations(HISTORY)[0]
+def test_a_broken_promise_is_named(spans, violation):
+    assert violation in watch_log(*spans).violations(HISTORY)[0]
 
 
 def test_a_read_of_the_past_has_to_find_what_was_told():
-    found = told((0, CHANGES))
-    found.read(*ONE)
-    found.read(*DELETED)
+    found = watch_log((0, CHANGES))
+    found.record_read(*ONE)
+    found.record_read(*DELETED)
     assert found.violations(HISTORY) == []
-    found.read(1, "hot/a", "two")
+    found.record_read(1, "hot/a", "two")
     assert found.violations(HISTORY) == ["'hot/a' as of revision 1 was read as 'two', and told as 'one'"]

@@ -12,21 +12,21 @@ import pytest
 from fastkv.chaos.client_adapters import Read
 from fastkv.chaos.cluster import Cluster
 from fastkv.chaos.history import Recorder, read_history
-from fastkv.chaos.scenarios import Crowd
-from fastkv.chaos.workload import MOST_OPERATIONS, Load, filled, word_of
+from fastkv.chaos.scenarios import WorkloadSpec
+from fastkv.chaos.workload import MAX_OPERATIONS, Workload, pad_token, token_of
 from fastkv.errors import FastKVError, OutcomeUnknown, PreconditionFailed, ProtocolError, Timeout, Unavailable
 
-NOBODY = Crowd(0, 0, 0, 0.01, (20, 40))
+NO_CLIENTS = WorkloadSpec(0, 0, 0, 0.01, (20, 40))
 
 
 def test_a_value_is_as_long_as_its_word_says_and_tells_when_it_was_damaged() -> None:
-    value = filled("all-1:7:30")
+    value = pad_token("all-1:7:30")
     assert len(value) == 30
-    assert word_of(value) == "all-1:7:30"
-    assert filled("all-1:7:5") == "all-1:7:5 ", "no shorter than its word"
-    assert word_of(None) is None
+    assert token_of(value) == "all-1:7:30"
+    assert pad_token("all-1:7:5") == "all-1:7:5 ", "no shorter than its word"
+    assert token_of(None) is None
     for damaged in (value[:-1], value + "x", value.replace("x", "y"), "", "no number in it"):
-        assert str(word_of(damaged)).startswith("damaged: ")
+        assert str(token_of(damaged)).startswith("damaged: ")
 
 
 class FakeCluster:
@@ -36,10 +36,10 @@ class FakeCluster:
     endpoints = "127.0.0.1:1"
 
     class network:  # noqa: N801
-        places: dict[str, object] = {}  # noqa: RUF012
+        addresses: dict[str, object] = {}  # noqa: RUF012
 
 
-class FakeDoor:
+class FakeAdapter:
     """Answers what the test says."""
 
     kind = "all"
@@ -71,8 +71,8 @@ class FakeDoor:
         return None
 
 
-def load(recorder: Recorder, *, seconds: float = 10.0, crowd: Crowd = NOBODY) -> Load:
-    return Load(cast(Cluster, FakeCluster()), crowd, recorder, seed=1, seconds=seconds)
+def load(recorder: Recorder, *, seconds: float = 10.0, spec: WorkloadSpec = NO_CLIENTS) -> Workload:
+    return Workload(cast(Cluster, FakeCluster()), spec, recorder, seed=1, seconds=seconds)
 
 
 @pytest.mark.parametrize(
@@ -88,7 +88,7 @@ async def test_a_write_fails_only_where_its_error_says_so(
     path = tmp_path_factory.mktemp("history") / "history.jsonl"
     with Recorder(path) as recorder:
         clients = load(recorder)
-        goes_on_as = await clients._put("c", FakeDoor(error), "once/c/1", "c:1:20", None)
+        goes_on_as = await clients._put("c", FakeAdapter(error), "once/c/1", "c:1:20", None)
         assert goes_on_as == ("c" if ev == "fail" else "c.1")
         assert clients.once == {}
         assert [sample.outcome for sample in clients.samples] == [outcome]
@@ -99,16 +99,16 @@ async def test_answers_are_recorded_as_a_checker_reads_them(tmp_path_factory: py
     path = tmp_path_factory.mktemp("history") / "history.jsonl"
     with Recorder(path) as recorder:
         clients = load(recorder)
-        await clients._put("c", FakeDoor(7), "once/c/1", "c:1:20", None)
-        await clients._put("c", FakeDoor(8), "hot/0/1", "c:2:20", 7)
-        await clients._put("c", FakeDoor(PreconditionFailed(revision=9)), "hot/0/1", "c:3:20", 7)
-        await clients._get("c", FakeDoor(Read(filled("c:2:20"), 8)), "hot/0/1", "lease")
-        await clients._get("c", FakeDoor(Read(None, 0)), "hot/0/2", "linearizable")
+        await clients._put("c", FakeAdapter(7), "once/c/1", "c:1:20", None)
+        await clients._put("c", FakeAdapter(8), "hot/0/1", "c:2:20", 7)
+        await clients._put("c", FakeAdapter(PreconditionFailed(revision=9)), "hot/0/1", "c:3:20", 7)
+        await clients._get("c", FakeAdapter(Read(pad_token("c:2:20"), 8)), "hot/0/1", "lease")
+        await clients._get("c", FakeAdapter(Read(None, 0)), "hot/0/2", "linearizable")
         for answer in (-1, 12, None):
-            await clients._delete("c", FakeDoor(answer), "hot/0/1")
-        await clients._put("c", FakeDoor(13), "hot/0/1", "c:4:20", None, 90)
-        read = {"hot/0/1": Read(filled("c:4:20"), 13)}
-        await clients._transact("c", FakeDoor((14, read)), {"hot/0/1": None, "hot/0/2": "c:5:20"})
+            await clients._delete("c", FakeAdapter(answer), "hot/0/1")
+        await clients._put("c", FakeAdapter(13), "hot/0/1", "c:4:20", None, 90)
+        read = {"hot/0/1": Read(pad_token("c:4:20"), 13)}
+        await clients._transact("c", FakeAdapter((14, read)), {"hot/0/1": None, "hot/0/2": "c:5:20"})
         assert clients.once == {"once/c/1": "c:1:20"}
         assert clients.outcomes == {"ok": 10}
     seen = [(op.f, op.argument, op.expected, op.outcome, op.revision) for op in read_history(path)]
@@ -124,25 +124,25 @@ async def test_answers_are_recorded_as_a_checker_reads_them(tmp_path_factory: py
 async def test_what_is_no_error_of_the_store_s_is_not_swallowed(tmp_path_factory: pytest.TempPathFactory) -> None:
     path = tmp_path_factory.mktemp("history") / "history.jsonl"
     with Recorder(path) as recorder, pytest.raises(ZeroDivisionError):
-        await load(recorder)._get("c", FakeDoor(ZeroDivisionError()), "k", "lease")
+        await load(recorder)._get("c", FakeAdapter(ZeroDivisionError()), "k", "lease")
 
 
 async def test_who_uses_a_key_at_once_with_another_overlaps(tmp_path_factory: pytest.TempPathFactory) -> None:
     with Recorder(tmp_path_factory.mktemp("history") / "history.jsonl") as recorder:
         clients = load(recorder)
         rng = random.Random(1)
-        await clients._hot("a", FakeDoor(1), "put", ["hot/0/1"], "a:1:20", rng)
+        await clients._hot("a", FakeAdapter(1), "put", ["hot/0/1"], "a:1:20", rng)
         assert clients.overlapping == 0
         clients._busy["hot/0/1"] = 1
-        await clients._hot("b", FakeDoor(2), "put", ["hot/0/1"], "b:1:20", rng)
+        await clients._hot("b", FakeAdapter(2), "put", ["hot/0/1"], "b:1:20", rng)
         assert clients.overlapping == 1
 
 
 async def test_a_long_run_s_clients_pause_longer(tmp_path_factory: pytest.TempPathFactory) -> None:
     with Recorder(tmp_path_factory.mktemp("history") / "history.jsonl") as recorder:
-        crowd = Crowd(50, 0, 0, 0.01, (20, 40))
-        short, hour = load(recorder, crowd=crowd), load(recorder, seconds=36_000, crowd=crowd)
+        spec = WorkloadSpec(50, 0, 0, 0.01, (20, 40))
+        short, hour = load(recorder, spec=spec), load(recorder, seconds=36_000, spec=spec)
         assert short._pause_s == 0.01
-        assert 50 * 36_000 / hour._pause_s == pytest.approx(MOST_OPERATIONS)
+        assert 50 * 36_000 / hour._pause_s == pytest.approx(MAX_OPERATIONS)
         await short.stop()
         await hour.stop()

@@ -14,7 +14,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from fastkv.chaos.namespaces import Namespaces, enter
+from fastkv.chaos.namespaces import NamespaceNetwork, enter
 from tests.deploy.composed import ROOT
 from tests.e2e.cluster import eventually
 
@@ -36,7 +36,7 @@ def blocks(page: str, heading: str) -> list[list[str]]:
 class Machine:
     """One of the three, with a shell."""
 
-    def __init__(self, network: Namespaces, node_id: str, shared: Path) -> None:
+    def __init__(self, network: NamespaceNetwork, node_id: str, shared: Path) -> None:
         self._network = network
         self._shared = shared
         self.node_id = node_id
@@ -135,7 +135,7 @@ def follow(machines: list[Machine]) -> dict[str, object]:
 
 async def run(directory: Path) -> dict[str, object]:
     """Begin and end the network and the nodes."""
-    network = Namespaces(["none", *NODES])      # the first would be 10.0.0.10
+    network = NamespaceNetwork(["none", *NODES])      # the first would be 10.0.0.10
     await network.start()
     machines = [Machine(network, node_id, directory) for node_id in NODES]
     try:
