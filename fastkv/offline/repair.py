@@ -40,7 +40,8 @@ class RepairPlan:
 def plan_repair(report: CheckReport) -> RepairPlan:
     """Return the repair plan for the corruptions in a report."""
     path, parts = report.path, report.corrupt_parts
-    snapshots = tuple(sorted({_top_level_entry(path, found.path) for found in report.corruptions if found.part == COPY}))
+    corrupt_snapshots = [corruption.path for corruption in report.corruptions if corruption.part == COPY]
+    snapshots = tuple(sorted({_top_level_entry(path, file) for file in corrupt_snapshots}))
     if parts & {LOG, IDENTITY}:
         # The identity goes first: without it, a node refuses to start with the remaining files.
         names = (IDENTITY_FILE, "wal", "store", "store.part", "store.ready", "store.old", "snapshots")
