@@ -11,8 +11,22 @@ ROOT = Path(__file__).parent.parent
 PACKAGE = ROOT / "fastkv"
 PAGES = sorted((ROOT / "docs" / "architecture").glob("*.md"))
 TEXT = "\n".join(page.read_text() for page in PAGES)
-ROOMS = "|".join(sorted(path.name for path in PACKAGE.iterdir() if (path / "__init__.py").exists()))
-FILES = sorted(set(re.findall(rf"`((?:{ROOMS})/[\w/.*]+)[`:]", TEXT)))
+SOURCE_SUFFIXES = {".py", ".pyx", ".pxd"}
+
+
+def source_directories(root: Path) -> list[Path]:
+    """Return the directories under `root` that contain source files at any depth, whether or not they are packages."""
+    sources = (path for path in root.rglob("*") if path.suffix in SOURCE_SUFFIXES)
+    return sorted({parent for path in sources for parent in path.parents if root in parent.parents})
+
+
+def missing_init(root: Path) -> list[Path]:
+    """Return the source directories under `root` that have no `__init__.py`."""
+    return [directory for directory in source_directories(root) if not (directory / "__init__.py").exists()]
+
+
+PACKAGES = "|".join(directory.name for directory in source_directories(PACKAGE) if directory.parent == PACKAGE)
+FILES = sorted(set(re.findall(rf"`((?:{PACKAGES})/[\w/.*]+)[`:]", TEXT)))
 PLACES = [
     (path, place)
     for path, places in re.findall(r"\]\(\.\./\.\./fastkv/([\w/.]+)\): ((?:(?:, )?`[\w.]+`)+)", TEXT)
@@ -32,6 +46,17 @@ def defines(source: str, name: str) -> bool:
     return bool(re.search(rf"^ *(?:async def|def|cp?def|class)\b[^#=]*\b{name}\b *[(:]", source, re.MULTILINE))
 
 
+def test_every_source_directory_is_a_package() -> None:
+    assert missing_init(PACKAGE) == []
+
+
+def test_a_directory_without_init_is_reported(tmp_path: Path) -> None:
+    for name in ("good/__init__.py", "good/static/page.js", "bad/inner/__init__.py"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+    assert missing_init(tmp_path) == [tmp_path / "bad"]
+
+
 @pytest.mark.parametrize("pattern", FILES)
 def test_a_named_file_is_there(pattern: str) -> None:
     assert list(PACKAGE.glob(pattern))
@@ -45,6 +70,7 @@ def test_a_named_function_is_there(path: str, place: str) -> None:
 
 def test_the_check_can_fail() -> None:
     assert len(FILES) > 40
+    assert any(name.startswith("storage/") for name in FILES)
     assert len(PLACES) > 25
     assert len(RULES) > 10
     assert defines("    cdef int take(self) except -1:\n", "take")
