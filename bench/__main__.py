@@ -22,7 +22,7 @@ from fastkv.cli.output import Exit
 from fastkv.errors import Unavailable
 
 MODES = ("writes", "reads", "mixed")
-LOOK_TIMEOUT_S = 2.0
+PROBE_TIMEOUT_S = 2.0
 DATA_DIR = Path("data/bench")
 
 
@@ -51,8 +51,8 @@ def _count(text: str) -> int:
 def command(mode: str, count: int, endpoints: str, rest: Sequence[str]) -> list[str]:
     """The `fastkv bench` that does it."""
     fill = [] if mode == "writes" else ["--fill"]
-    asked = ["--workload", mode, "--count", str(count), "--endpoints", endpoints]
-    return [sys.executable, "-m", "fastkv", "bench", *asked, *fill, *rest]
+    arguments = ["--workload", mode, "--count", str(count), "--endpoints", endpoints]
+    return [sys.executable, "-m", "fastkv", "bench", *arguments, *fill, *rest]
 
 
 def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
@@ -60,16 +60,16 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     options, rest = parse(arguments)
     named = environ.get("FASTKV_ENDPOINTS", "")
     try:
-        leader_address(named or DEFAULT_ENDPOINTS, LOOK_TIMEOUT_S)
+        leader_address(named or DEFAULT_ENDPOINTS, PROBE_TIMEOUT_S)
     except Unavailable as error:
         if named:
             print(f"the cluster at FASTKV_ENDPOINTS ({named}) cannot be used: {error}", file=sys.stderr)
             return Exit.UNREACHABLE
-        return _on_an_own_cluster(options, rest)
+        return _run_on_temporary_cluster(options, rest)
     return subprocess.run(command(options.mode, options.count, named or DEFAULT_ENDPOINTS, rest)).returncode
 
 
-def _on_an_own_cluster(options: argparse.Namespace, rest: Sequence[str]) -> int:
+def _run_on_temporary_cluster(options: argparse.Namespace, rest: Sequence[str]) -> int:
     print("no cluster runs here: starting three nodes for the time being", file=sys.stderr)
     with running("own", DATA_DIR) as nodes:
         return subprocess.run(command(options.mode, options.count, nodes.endpoints, rest)).returncode

@@ -15,7 +15,7 @@ BLOCK = bytes(range(256)) * 16
 def describe(directory: Path) -> dict[str, Any]:
     """Processor, cores, memory, kernel, Python, and what the disk under `directory` takes for a durable 4 KiB write."""
     return {
-        "processor": _processor(),
+        "processor": _cpu_model(),
         "cores": len(os.sched_getaffinity(0)),
         "memory_bytes": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
         "kernel": platform.release(),
@@ -25,7 +25,7 @@ def describe(directory: Path) -> dict[str, Any]:
     }
 
 
-def _processor() -> str:
+def _cpu_model() -> str:
     for line in Path("/proc/cpuinfo").read_text().splitlines():
         if line.startswith("model name"):
             return line.partition(":")[2].strip()

@@ -28,7 +28,7 @@ class Servers:
 
     def __enter__(self) -> Self:
         if threading.current_thread() is threading.main_thread():
-            signal.signal(signal.SIGTERM, _end)     # as Ctrl-C does: what was started is stopped
+            signal.signal(signal.SIGTERM, _exit_on_signal)     # as Ctrl-C does: what was started is stopped
         return self
 
     def __exit__(
@@ -106,7 +106,7 @@ class Servers:
         self._processes.clear()
 
 
-def _end(number: int, frame: object) -> NoReturn:
+def _exit_on_signal(number: int, frame: object) -> NoReturn:
     raise SystemExit(128 + number)
 
 

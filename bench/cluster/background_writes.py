@@ -14,7 +14,7 @@ from fastkv.loadgen import runner
 
 CONNECTIONS = 64
 WRITTEN_KEYS = 100_000
-MOST_S = 300.0
+MAX_SECONDS = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class Round:
 
     @classmethod
     def of(cls, nbytes: float, seconds: float, quiet: dict[str, Any], busy: dict[str, Any]) -> Round:
-        """From what `Load.end` said before and during the transfer."""
+        """From what `WriteLoad.stop` said before and during the transfer."""
         p99_us = quiet["latency_us"]["p99"], busy["latency_us"]["p99"]
         return cls(nbytes / 1e6, seconds, *p99_us, quiet["throughput"], busy["throughput"])
 
@@ -66,11 +66,11 @@ def table(what: str, rounds: Generator[Round]) -> list[Round]:
     return found
 
 
-class Load:
-    """Puts on 64 connections, on a thread, until `end`."""
+class WriteLoad:
+    """Puts on 64 connections, on a thread, until `stop`."""
 
     def __init__(self, endpoint: str) -> None:
-        self._enough = False
+        self._stopping = False
         self._result: dict[str, Any] = {}
         self._thread = threading.Thread(target=self._run, args=(endpoint,))
         self._thread.start()
@@ -78,12 +78,12 @@ class Load:
     def _run(self, endpoint: str) -> None:
         self._result = runner.run(
             endpoint, Workload({"put": 1}, keys=WRITTEN_KEYS), connections=CONNECTIONS, count=runner.UNLIMITED_COUNT,
-            max_seconds=MOST_S, on_progress=lambda answers: self._enough,
+            max_seconds=MAX_SECONDS, on_progress=lambda answers: self._stopping,
         )  # fmt: skip
 
-    def end(self) -> dict[str, Any]:
+    def stop(self) -> dict[str, Any]:
         """What came of it. RuntimeError where any write failed."""
-        self._enough = True
+        self._stopping = True
         self._thread.join()
         result = self._result
         if not result or result["errors"] or result["lost"] or result["unanswered"]:

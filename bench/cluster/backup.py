@@ -22,40 +22,40 @@ from pathlib import Path
 from typing import Any
 
 from bench.cluster import common
-from bench.cluster.background_writes import Load, Round, table
+from bench.cluster.background_writes import Round, WriteLoad, table
 from bench.cluster.nodes import CHECKOUT, Nodes, running
 
 RESTORED = "restored"
-PATIENT = {"raft": {"election_timeout_ms": 1000, "heartbeat_timeout_ms": 100}}
+RELAXED_TIMEOUTS = {"raft": {"election_timeout_ms": 1000, "heartbeat_timeout_ms": 100}}
 """The figures are of writes, and of no election on a machine that has other things to do."""
 
 
 def main() -> int:
     """The table of all rounds, their medians, and how long a restore takes."""
-    parser = common.options_of("backup", __doc__, rounds=3)
+    parser = common.make_parser("backup", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
     parser.add_argument("--quiet-seconds", type=float, default=10.0, help="of undisturbed writes in each round")
     parser.add_argument("--settle-seconds", type=float, default=30.0, help="of writes behind the fill, not measured")
     options = parser.parse_args()
     with (
-        common.measured(options) as said,
+        common.record_results(options) as results,
         tempfile.TemporaryDirectory(prefix="backup-", dir=options.data_dir.resolve()) as directory,
     ):
         file = Path(directory) / "round.fkvbackup"
-        said["rounds"] = rounds = table("backup", measure(file, options))
-        said["restore_seconds"] = restore(file)
-        print(f"restore of {rounds[-1].megabytes:,.0f} MB: {said['restore_seconds']:.1f} s")
+        results["rounds"] = rounds = table("backup", measure(file, options))
+        results["restore_seconds"] = restore(file)
+        print(f"restore of {rounds[-1].megabytes:,.0f} MB: {results['restore_seconds']:.1f} s")
     return 0
 
 
 def measure(file: Path, options: argparse.Namespace) -> Generator[Round]:
     """All rounds, on one cluster; the last one leaves its backup."""
-    with running("backed-up", options.data_dir, settings=PATIENT) as nodes:
+    with running("backed-up", options.data_dir, settings=RELAXED_TIMEOUTS) as nodes:
         nodes.fill(options.keys, options.value_bytes, connections=8, depth=32)
-        settling = Load(nodes.leader_address())
+        settling = WriteLoad(nodes.leader_address())
         time.sleep(options.settle_seconds)
-        settling.end()
+        settling.stop()
         for _ in range(options.rounds):
             file.unlink(missing_ok=True)
             yield one_round(nodes, file, options.quiet_seconds)
@@ -73,22 +73,22 @@ def restore(file: Path) -> float:
 def one_round(nodes: Nodes, file: Path, quiet_s: float) -> Round:
     """Writes by themselves, and writes during a backup."""
     leader = nodes.wait_for_leader()
-    quiet = Load(nodes.address(leader))
+    quiet = WriteLoad(nodes.address(leader))
     time.sleep(quiet_s)
-    before = quiet.end()
-    busy = Load(nodes.address(leader))
+    before = quiet.stop()
+    busy = WriteLoad(nodes.address(leader))
     began = time.monotonic()
     saved = fastkv("snapshot", "save", str(file), "--endpoints", nodes.endpoints)
     seconds = time.monotonic() - began
-    return Round.of(saved["bytes"], seconds, before, busy.end())
+    return Round.of(saved["bytes"], seconds, before, busy.stop())
 
 
 def fastkv(*arguments: str) -> dict[str, Any]:
     """What a command says. CalledProcessError where it fails."""
     command = [sys.executable, "-m", "fastkv", *arguments, "--json"]
     done = subprocess.run(command, cwd=CHECKOUT, stdout=subprocess.PIPE, check=True)
-    said: dict[str, Any] = json.loads(done.stdout)
-    return said
+    output: dict[str, Any] = json.loads(done.stdout)
+    return output
 
 
 if __name__ == "__main__":

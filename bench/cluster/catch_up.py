@@ -16,59 +16,59 @@ import time
 from typing import Any
 
 from bench.cluster import common
-from bench.cluster.background_writes import Load, Round, table
+from bench.cluster.background_writes import Round, WriteLoad, table
 from bench.cluster.nodes import Nodes, running
 
-PATIENCE_S = 300.0
+TIMEOUT_S = 300.0
 
 
 def main() -> int:
     """The table of all rounds, and their medians."""
-    parser = common.options_of("catch_up", __doc__, rounds=3)
+    parser = common.make_parser("catch_up", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
     parser.add_argument("--quiet-seconds", type=float, default=10.0, help="of undisturbed writes in each round")
-    common.offer_postgres(parser)
+    common.add_postgres_option(parser)
     options = parser.parse_args()
-    with common.measured(options) as said:
-        said["rounds"] = table("snapshot", (measure(options) for _ in range(options.rounds)))
+    with common.record_results(options) as results:
+        results["rounds"] = table("snapshot", (measure(options) for _ in range(options.rounds)))
     return 0
 
 
 def measure(options: argparse.Namespace) -> Round:
     """One round."""
-    with running("catch-up", options.data_dir, settings=common.storage_of(options)) as nodes:
+    with running("catch-up", options.data_dir, settings=common.storage_settings(options)) as nodes:
         nodes.fill(options.keys, options.value_bytes, connections=8, depth=32)
         leader = nodes.wait_for_leader()
-        quiet = Load(nodes.address(leader))
+        quiet = WriteLoad(nodes.address(leader))
         time.sleep(options.quiet_seconds)
-        before = quiet.end()
+        before = quiet.stop()
         lost = next(name for name in nodes.names if name != leader)
         nodes.servers.kill(lost)
         nodes.wipe(lost)
-        accepted(nodes.ask(leader, "DELETE", f"/cluster/members/{lost}"))
-        busy = Load(nodes.address(leader))
+        raise_on_error(nodes.request(leader, "DELETE", f"/cluster/members/{lost}"))
+        busy = WriteLoad(nodes.address(leader))
         nodes.start_one(lost, join=True)
         nodes.servers.until(lambda: is_up(nodes, lost))
         added = time.monotonic()
         address = {"id": lost, "raft": nodes.address(lost), "http": nodes.http_address(lost)}
-        accepted(nodes.ask(leader, "POST", "/cluster/members", address))
-        nodes.servers.until(lambda: has_caught_up(nodes, lost, leader), PATIENCE_S)
+        raise_on_error(nodes.request(leader, "POST", "/cluster/members", address))
+        nodes.servers.until(lambda: has_caught_up(nodes, lost, leader), TIMEOUT_S)
         seconds = time.monotonic() - added
-        after = busy.end()
+        after = busy.stop()
         return Round.of(nodes.metric(lost, "fastkv_snapshot_received_bytes_total"), seconds, before, after)
 
 
-def accepted(answer: dict[str, Any]) -> None:
+def raise_on_error(response: dict[str, Any]) -> None:
     """RuntimeError where the cluster refused."""
-    if "error" in answer:
-        raise RuntimeError(answer["error"])
+    if "error" in response:
+        raise RuntimeError(response["error"])
 
 
 def is_up(nodes: Nodes, name: str) -> bool:
     """Whether it answers."""
     try:
-        nodes.ask(name, "GET", "/livez")
+        nodes.request(name, "GET", "/livez")
     except (OSError, ValueError):
         return False
     return True
@@ -76,9 +76,9 @@ def is_up(nodes: Nodes, name: str) -> bool:
 
 def has_caught_up(nodes: Nodes, name: str, leader: str) -> bool:
     """Whether it votes, and has what the leader had committed just before it was asked."""
-    committed = nodes.ask(leader, "GET", "/health")["commit_index"]
-    voters = [m["id"] for m in nodes.ask(leader, "GET", "/cluster/members")["members"] if m["role"] == "voter"]
-    return name in voters and nodes.ask(name, "GET", "/health")["applied_index"] >= committed
+    committed = nodes.request(leader, "GET", "/health")["commit_index"]
+    voters = [m["id"] for m in nodes.request(leader, "GET", "/cluster/members")["members"] if m["role"] == "voter"]
+    return name in voters and nodes.request(name, "GET", "/health")["applied_index"] >= committed
 
 
 if __name__ == "__main__":

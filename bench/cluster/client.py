@@ -26,7 +26,7 @@ LOADS = (
     "put", "get", "chunks", "gather", "bare-chunks", "bare-gather", "put-many", "get-many", "scan", "sync-scan",
     "scan-command",
 )  # fmt: skip
-PATIENCE_S = 300.0
+TIMEOUT_S = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,7 +52,7 @@ class Run:
 
 def main() -> int:
     """A row for each load."""
-    parser = common.options_of("client", __doc__, rounds=3)
+    parser = common.make_parser("client", __doc__, rounds=3)
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--seconds", type=float, default=3.0, help="of put and get (default: %(default)s)")
@@ -62,12 +62,12 @@ def main() -> int:
     if unknown := set(loads) - set(LOADS):
         parser.error(f"there is no load {', '.join(sorted(unknown))}")
     runs = []
-    with common.measured(options) as said, running("client", options.data_dir) as nodes:
+    with common.record_results(options) as results, running("client", options.data_dir) as nodes:
         nodes.fill(options.keys)
         for load in loads * options.rounds:
             for client in filter(None, (options.beside, CHECKOUT)):
                 runs.append(measure(nodes, client.resolve(), load, options))
-        said["rounds"] = runs
+        results["rounds"] = runs
     print(table(runs, beside=options.beside is not None))
     return 0
 
@@ -79,20 +79,20 @@ def measure(nodes: Nodes, client: Path, load: str, options: argparse.Namespace) 
     if load == "scan-command":
         before, began = os.times(), time.monotonic()
         command = [sys.executable, "-m", "fastkv", "scan", "--endpoints", nodes.endpoints]
-        lines = lines_of(command, environ)
+        lines = count_lines(command, environ)
         seconds, after = time.monotonic() - began, os.times()
         used = after.children_user + after.children_system - before.children_user - before.children_system
         return Run(load, name, lines, seconds, used)
     program_path = Path(__file__).with_name("client_loads.py")
     command = [sys.executable, str(program_path), nodes.endpoints, load, str(options.seconds), str(options.keys)]
-    found = subprocess.run(command, env=environ, stdout=subprocess.PIPE, check=True, timeout=PATIENCE_S).stdout
+    found = subprocess.run(command, env=environ, stdout=subprocess.PIPE, check=True, timeout=TIMEOUT_S).stdout
     return Run(load, name, **json.loads(found))
 
 
-def lines_of(command: list[str], environ: dict[str, str]) -> int:
+def count_lines(command: list[str], environ: dict[str, str]) -> int:
     """What `command | wc -l` says. To keep all that it prints would take this process as long as it takes to print."""
     with subprocess.Popen(command, env=environ, stdout=subprocess.PIPE) as printing:
-        counted = subprocess.check_output(["wc", "-l"], stdin=printing.stdout, timeout=PATIENCE_S)
+        counted = subprocess.check_output(["wc", "-l"], stdin=printing.stdout, timeout=TIMEOUT_S)
     if printing.returncode:
         raise subprocess.CalledProcessError(printing.returncode, command)
     return int(counted)

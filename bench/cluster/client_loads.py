@@ -51,20 +51,20 @@ async def get(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
     return await in_tasks(seconds, keys, kv.get)
 
 
-async def gather(kv: fastkv.AsyncClient | Nothing, seconds: float, keys: list[str]) -> int:
+async def gather(kv: fastkv.AsyncClient | NullClient, seconds: float, keys: list[str]) -> int:
     """All puts in one gather."""
     await asyncio.gather(*(kv.put(key, VALUE) for key in keys))
     return len(keys)
 
 
-async def chunks(kv: fastkv.AsyncClient | Nothing, seconds: float, keys: list[str]) -> int:
+async def chunks(kv: fastkv.AsyncClient | NullClient, seconds: float, keys: list[str]) -> int:
     """The same puts, a thousand in a gather."""
     for first in range(0, len(keys), CHUNK):
         await asyncio.gather(*(kv.put(key, VALUE) for key in keys[first : first + CHUNK]))
     return len(keys)
 
 
-class Nothing:
+class NullClient:
     """The least that a client can be, to show asyncio's own part: a put waits for a future, and nothing is sent."""
 
     def __init__(self) -> None:
@@ -74,25 +74,25 @@ class Nothing:
     async def put(self, key: str, value: bytes) -> int:
         """Wait for a later turn of the loop."""
         if not self._waiting:
-            self._loop.call_soon(self._answer)
+            self._loop.call_soon(self._resolve)
         self._waiting.append(future := self._loop.create_future())
         return await future
 
-    def _answer(self) -> None:
+    def _resolve(self) -> None:
         for _ in range(min(CHUNK, len(self._waiting))):
             self._waiting.popleft().set_result(1)
         if self._waiting:
-            self._loop.call_soon(self._answer)
+            self._loop.call_soon(self._resolve)
 
 
 async def bare_gather(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
     """One gather, without fastkv."""
-    return await gather(Nothing(), seconds, keys)
+    return await gather(NullClient(), seconds, keys)
 
 
 async def bare_chunks(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:
     """A thousand in a gather, without fastkv."""
-    return await chunks(Nothing(), seconds, keys)
+    return await chunks(NullClient(), seconds, keys)
 
 
 async def put_many(kv: fastkv.AsyncClient, seconds: float, keys: list[str]) -> int:

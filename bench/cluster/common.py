@@ -14,7 +14,7 @@ from bench import machine
 from fastkv.cli.local_cluster.postgres import postgres_settings
 
 
-def options_of(name: str, about: str | None, *, rounds: int = 0) -> argparse.ArgumentParser:
+def make_parser(name: str, about: str | None, *, rounds: int = 0) -> argparse.ArgumentParser:
     """The command line of `python -m bench.cluster.NAME`, with --rounds where there is a number of them by default."""
     parser = argparse.ArgumentParser(
         prog=f"python -m bench.cluster.{name}", description=about, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -26,23 +26,23 @@ def options_of(name: str, about: str | None, *, rounds: int = 0) -> argparse.Arg
     return parser
 
 
-def offer_postgres(parser: argparse.ArgumentParser) -> None:
+def add_postgres_option(parser: argparse.ArgumentParser) -> None:
     """Add --postgres, for programs whose nodes may keep their stores there."""
     parser.add_argument(
         "--postgres", metavar="DSN", help="keep the nodes' stores in this database: postgresql://USER:PASSWORD@HOST/NAME"
     )
 
 
-def storage_of(options: argparse.Namespace) -> dict[str, Any]:
+def storage_settings(options: argparse.Namespace) -> dict[str, Any]:
     """What --postgres adds to the nodes' settings."""
     return {"storage": postgres_settings(options.postgres, options.data_dir.resolve())} if options.postgres else {}
 
 
 @contextmanager
-def measured(options: argparse.Namespace) -> Iterator[dict[str, Any]]:
+def record_results(options: argparse.Namespace) -> Iterator[dict[str, Any]]:
     """What --output gets at the end, where it is given: it begins with the machine, and may hold dataclasses."""
     options.data_dir.mkdir(parents=True, exist_ok=True)
-    said: dict[str, Any] = {"machine": machine.describe(options.data_dir)}
-    yield said
+    results: dict[str, Any] = {"machine": machine.describe(options.data_dir)}
+    yield results
     if options.output:
-        options.output.write_text(json.dumps(said, indent=1, default=asdict) + "\n")
+        options.output.write_text(json.dumps(results, indent=1, default=asdict) + "\n")

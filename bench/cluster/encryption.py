@@ -40,21 +40,21 @@ RATIOS = (("signed in", "linked"), ("encrypted", "open"))
 
 def main() -> int:
     """A line for each load."""
-    parser = common.options_of("encryption", __doc__, rounds=12)
+    parser = common.make_parser("encryption", __doc__, rounds=12)
     parser.add_argument("--seconds", type=float, default=0.3, help="of each load (default: %(default)s)")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="(default: both)")
     options = parser.parse_args()
-    with common.measured(options) as said, ExitStack() as stack:
+    with common.record_results(options) as results, ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        authority = CertificateAuthority.create(directory, "benchmark", days=1)
-        authority.node("bench", WILDCARD_NODE, [], days=1)
+        ca = CertificateAuthority.create(directory, "benchmark", days=1)
+        ca.node("bench", WILDCARD_NODE, [], days=1)
         (directory / "admin").write_text(f"admin:{PASSWORD}\n")
         settings: dict[str, Any] = {
             "tls": {"required": False, **{name: f"{directory}/{file}" for name, file in FILES.items()}},
             "auth": {"enabled": True, "admin_file": f"{directory}/admin"},
         }
         credentials = encode_credentials("admin", PASSWORD, "")
-        ways: dict[str, Mapping[str, Any]] = {
+        client_options: dict[str, Mapping[str, Any]] = {
             "open": {},
             "linked": {},
             "signed in": {"credentials": credentials},
@@ -65,13 +65,13 @@ def main() -> int:
         linked = stack.enter_context(running("linked", options.data_dir, settings={"tls": settings["tls"]}))
         clusters = {"open": clear, "linked": linked, "signed in": closed, "encrypted": closed}
         for kind in ("open", "linked", "signed in"):
-            runner.fill(clusters[kind].leader_address(), keys=KEYS, **ways[kind])
+            runner.fill(clusters[kind].leader_address(), keys=KEYS, **client_options[kind])
         found: dict[str, dict[str, list[float]]] = {}
-        said["throughput"] = found
+        results["throughput"] = found
         for operation in options.loads:
             for number in range(options.rounds):
                 for kind in KINDS if number % 2 else reversed(KINDS):
-                    speed = _speed(clusters[kind], operation, options.seconds, ways[kind])
+                    speed = _speed(clusters[kind], operation, options.seconds, client_options[kind])
                     found.setdefault(operation, {}).setdefault(kind, []).append(speed)
     print(_table(found))
     return 0
@@ -87,10 +87,10 @@ def _table(found: Mapping[str, Mapping[str, list[float]]]) -> str:
     return "\n".join(lines)
 
 
-def _speed(nodes: Nodes, operation: str, seconds: float, way: Mapping[str, Any]) -> float:
+def _speed(nodes: Nodes, operation: str, seconds: float, client_options: Mapping[str, Any]) -> float:
     result = runner.run(
         nodes.leader_address(), Workload({operation: 1}, keys=KEYS, value_bytes=128), connections=64, depth=16,
-        count=runner.UNLIMITED_COUNT, max_seconds=seconds, **way,
+        count=runner.UNLIMITED_COUNT, max_seconds=seconds, **client_options,
     )  # fmt: skip
     return float(result["throughput"])
 

@@ -12,15 +12,15 @@ from dataclasses import dataclass
 
 import fastkv
 from bench.cluster import common
-from bench.cluster.background_writes import Load
+from bench.cluster.background_writes import WriteLoad
 from bench.cluster.nodes import Nodes, running
 
-TOGETHER = 10_000
+BATCH_KEYS = 10_000
 LEADER_CHANGES = "fastkv_server_leader_changes_total"
 EXPIRED = "fastkv_keys_expired_total"
 SCRAPE_S = 0.5
 """Not more often: writes wait for a scrape, too, and there is none before the keys are due."""
-FILL_S_EACH = 20e-6
+FILL_S_PER_KEY = 20e-6
 """More than storing a key takes: so long before they are due, the first is stored."""
 
 
@@ -46,18 +46,18 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
     """Store keys that are due together, write beside them until they are gone, and see how that went."""
     leader = nodes.wait_for_leader()
     expired = nodes.metric(leader, EXPIRED)
-    due = time.monotonic() + 2 + keys * FILL_S_EACH + quiet_s
+    due = time.monotonic() + 2 + keys * FILL_S_PER_KEY + quiet_s
     with fastkv.connect(nodes.endpoints) as kv:
-        for first in range(0, keys, TOGETHER):
-            numbers = range(first, min(first + TOGETHER, keys))
+        for first in range(0, keys, BATCH_KEYS):
+            numbers = range(first, min(first + BATCH_KEYS, keys))
             kv.put_many({f"ending-{number:09}": "v" * 128 for number in numbers}, ttl=due - time.monotonic())
-    writes = Load(nodes.leader_address())
+    writes = WriteLoad(nodes.leader_address())
     time.sleep(max(0.1, due - time.monotonic() - 0.2))
-    quiet, changes = writes.end(), nodes.metric(leader, LEADER_CHANGES)
-    writes = Load(nodes.leader_address())
+    quiet, changes = writes.stop(), nodes.metric(leader, LEADER_CHANGES)
+    writes = WriteLoad(nodes.leader_address())
     nodes.servers.until(lambda: nodes.metric(leader, EXPIRED) - expired >= keys, every_s=SCRAPE_S)
     seconds = time.monotonic() - due
-    busy = writes.end()
+    busy = writes.stop()
     return Round(
         seconds, quiet["latency_us"]["p99"], busy["latency_us"]["p99"], busy["latency_us"]["max"],
         nodes.metric(leader, LEADER_CHANGES) - changes,
@@ -66,18 +66,18 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
 
 def main() -> int:
     """A line for each round, and the median ratio."""
-    parser = common.options_of("expiry", __doc__, rounds=3)
+    parser = common.make_parser("expiry", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000, help="that end (default: %(default)s)")
     parser.add_argument("--quiet-seconds", type=float, default=5.0, help="writes before that (default: %(default)s)")
     options = parser.parse_args()
     found = []
-    with common.measured(options) as said, running("expiry", options.data_dir) as nodes:
+    with common.record_results(options) as results, running("expiry", options.data_dir) as nodes:
         print("| s until all are gone | p99 µs before | meanwhile | ratio | max µs | changes of leaders |")
         print("|---:" * 6 + "|")
         for _ in range(options.rounds):
             found.append(measure(nodes, options.keys, options.quiet_seconds))
             print(found[-1], flush=True)
-        said["rounds"] = found
+        results["rounds"] = found
     ratio = statistics.median(each.busy_p99_us / each.quiet_p99_us for each in found)
     print(f"median: p99 of the writes meanwhile {ratio:.2f} x undisturbed")
     return 0

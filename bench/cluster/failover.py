@@ -21,7 +21,7 @@ from bench.cluster import common
 from bench.cluster.nodes import Nodes, running
 from bench.cluster.writers import Writers
 
-SETTLED_S = 1.0
+SETTLE_S = 1.0
 """Between one round and the next."""
 
 
@@ -37,11 +37,11 @@ class Round:
 
 def main() -> int:
     """The table of all rounds; 1 where a write failed."""
-    parser = common.options_of("failover", __doc__, rounds=20)
+    parser = common.make_parser("failover", __doc__, rounds=20)
     parser.add_argument("--writers", type=int, default=8)
     options = parser.parse_args()
-    with common.measured(options) as said, running("failover", options.data_dir) as nodes:
-        rounds = said["rounds"] = uvloop.run(measure_all(nodes, options))
+    with common.record_results(options) as results, running("failover", options.data_dir) as nodes:
+        rounds = results["rounds"] = uvloop.run(measure_all(nodes, options))
     failed = sum(found.failed for found in rounds)
     gaps = [found.gap_ms for found in rounds]
     print(f"{failed} failed writes; the gap: median {statistics.median(gaps):.0f} ms, worst {max(gaps):.0f} ms")
@@ -64,14 +64,14 @@ async def measure(nodes: Nodes, writers: Writers) -> Round:
     """Kill the leader, and bring it back."""
     loop = asyncio.get_running_loop()
     leader = await loop.run_in_executor(None, nodes.wait_for_leader)
-    await asyncio.sleep(SETTLED_S)
+    await asyncio.sleep(SETTLE_S)
     quiet_gap_ms = writers.longest_gap_ms()
     nodes.servers.kill(leader)
-    await asyncio.sleep(SETTLED_S)
+    await asyncio.sleep(SETTLE_S)
     gap_ms = writers.longest_gap_ms()
     nodes.start_one(leader)
     await loop.run_in_executor(None, nodes.wait_for_leader)
-    await writers.end()
+    await writers.stop()
     return Round(writers.acknowledged, len(writers.failures), quiet_gap_ms, gap_ms)
 
 

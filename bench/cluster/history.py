@@ -27,12 +27,12 @@ def puts(nodes: Nodes, seconds: float, seed: int) -> float:
 
 def main() -> int:
     """The ratio of each pair, and their median."""
-    parser = common.options_of("history", __doc__, rounds=15)
+    parser = common.make_parser("history", __doc__, rounds=15)
     parser.add_argument("--seconds", type=float, default=1.0, help="of each load (default: %(default)s)")
     options = parser.parse_args()
     ratios = []
     with (
-        common.measured(options) as said,
+        common.record_results(options) as results,
         running("history", options.data_dir) as nodes,
         running("no-history", options.data_dir, settings=WITHOUT) as others,
     ):
@@ -43,7 +43,7 @@ def main() -> int:
             kept, without = puts(nodes, options.seconds, number), puts(others, options.seconds, number)
             ratios.append(kept / without)
             print(f"| {kept:,.0f} | {without:,.0f} | {ratios[-1]:.2f} |", flush=True)
-        said["rounds"] = ratios
+        results["rounds"] = ratios
     print(f"median: {statistics.median(ratios):.3f} x as fast as without")
     return 0
 

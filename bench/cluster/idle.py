@@ -19,7 +19,7 @@ from bench.compare.etcd import Etcd
 from bench.processes import Servers
 from fastkv.chaos.ports import free_ports
 
-REST_S = 5.0
+SETTLE_S = 5.0
 """What a start brings with it is over by then."""
 ETCD_TIMEOUTS = {"heartbeat-interval": "25", "election-timeout": "125"}
 """As near to fastkv's as it allows."""
@@ -27,19 +27,19 @@ ETCD_TIMEOUTS = {"heartbeat-interval": "25", "election-timeout": "125"}
 
 def main() -> int:
     """A line for each node."""
-    parser = common.options_of("idle", __doc__)
+    parser = common.make_parser("idle", __doc__)
     parser.add_argument("--seconds", type=float, default=20.0, help="(default: %(default)s)")
     options = parser.parse_args()
-    with common.measured(options) as said:
+    with common.record_results(options) as results:
         print("| | % of a core |\n|---|---:|")
-        for cluster, found in in_turn(options.data_dir, options.seconds):
-            said[cluster] = found
+        for cluster, found in measure_all(options.data_dir, options.seconds):
+            results[cluster] = found
             for name, share in found.items():
                 print(f"| {name} of {cluster} | {100 * share:.2f} |", flush=True)
     return 0
 
 
-def in_turn(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, float]]]:
+def measure_all(parent: Path, seconds: float) -> Iterator[tuple[str, dict[str, float]]]:
     """Each cluster, and what `measure` finds."""
     for count in (3, 1):
         with running("idle", parent, count=count) as nodes:
@@ -66,7 +66,7 @@ def start_bare(servers: Servers, name: str, role: str, *ports: int) -> None:
 
 def measure(servers: Servers, leader: str, seconds: float) -> dict[str, float]:
     """The share of a processor that each server takes, the leader's under that name."""
-    time.sleep(REST_S)
+    time.sleep(SETTLE_S)
     before, began = servers.cpu_seconds(), time.monotonic()
     time.sleep(seconds)
     after, passed = servers.cpu_seconds(), time.monotonic() - began

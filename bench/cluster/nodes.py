@@ -145,29 +145,29 @@ class Nodes:
 
     def leader(self) -> str:
         """Whom every node takes for the leader; empty while they do not agree, or one does not answer."""
-        said = set()
+        leaders = set()
         for name in self.names:
             try:
-                nodes = self.ask(name, "GET", "/cluster/status")["nodes"]
+                nodes = self.request(name, "GET", "/cluster/status")["nodes"]
             except (OSError, ValueError, KeyError):     # KeyError: it refuses, as there is nobody yet who may ask
                 return ""
-            said.add(next((other for other, node in nodes.items() if node["is_leader"]), ""))
-        return said.pop() if len(said) == 1 else ""
+            leaders.add(next((other for other, node in nodes.items() if node["is_leader"]), ""))
+        return leaders.pop() if len(leaders) == 1 else ""
 
-    def ask(self, name: str, method: str, path: str, document: Mapping[str, Any] | None = None) -> dict[str, Any]:
+    def request(self, name: str, method: str, path: str, document: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """What a node answers over HTTP, whatever the status. OSError where it does not."""
         body = None if document is None else json.dumps(document).encode()
         request = urllib.request.Request(
             f"http://{self.http_address(name)}{path}", body, self._headers, method=method
         )
         try:
-            with urllib.request.urlopen(request, timeout=HTTP_TIMEOUT_S) as answer:
-                parsed: dict[str, Any] = json.load(answer)
+            with urllib.request.urlopen(request, timeout=HTTP_TIMEOUT_S) as response:
+                parsed: dict[str, Any] = json.load(response)
         except urllib.error.HTTPError as refused:
             parsed = json.load(refused)
         return parsed
 
-    def leaderships(self) -> int:
+    def leader_changes(self) -> int:
         """How many have begun: one that a node has missed another has seen."""
         return int(max(self.metric(name, "fastkv_server_leader_changes_total") for name in self.names))
 
@@ -177,8 +177,8 @@ class Nodes:
 
     def metrics(self, name: str) -> dict[str, float]:
         """All of them at one moment, by their whole names."""
-        with urllib.request.urlopen(f"http://{self.http_address(name)}/metrics", timeout=HTTP_TIMEOUT_S) as answer:
-            lines = [line for line in answer.read().decode().splitlines() if not line.startswith("#")]
+        with urllib.request.urlopen(f"http://{self.http_address(name)}/metrics", timeout=HTTP_TIMEOUT_S) as response:
+            lines = [line for line in response.read().decode().splitlines() if not line.startswith("#")]
         return {metric: float(value) for metric, value in (line.rsplit(" ", 1) for line in lines)}
 
 

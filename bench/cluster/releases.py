@@ -31,7 +31,7 @@ LOADS = tuple(f"{operation} {name}" for operation in ("put", "get") for name in 
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class Result:
     """A load on one cluster."""
 
     throughput: float
@@ -41,7 +41,7 @@ class Served:
 
 def main() -> int:
     """Measure, and print a line for each load."""
-    parser = common.options_of("releases", __doc__, rounds=10)
+    parser = common.make_parser("releases", __doc__, rounds=10)
     parser.add_argument("other", type=Path, help="the other checkout, with its compiled modules beside their sources")
     parser.add_argument("--seconds", type=float, default=2.0, help="of each load in each round (default: %(default)s)")
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
@@ -49,12 +49,12 @@ def main() -> int:
         "--settings", type=json.loads, default={}, metavar="JSON",
         help="of this checkout's nodes, to leave out what the other knows nothing of: '{\"history\": {\"bytes\": 0}}'",
     )  # fmt: skip
-    common.offer_postgres(parser)
+    common.add_postgres_option(parser)
     options = parser.parse_args()
-    options.settings |= common.storage_of(options)
-    with common.measured(options) as said:
-        found: dict[str, list[dict[str, Served]]] = {name: [] for name in options.loads.split(",")}
-        said["rounds"] = found
+    options.settings |= common.storage_settings(options)
+    with common.record_results(options) as results:
+        found: dict[str, list[dict[str, Result]]] = {name: [] for name in options.loads.split(",")}
+        results["rounds"] = found
         for half in range(2):
             _half(options, found, other_first=half == 0, rounds=(options.rounds + half) // 2)
         print("| | other /s | this /s | this ÷ other | other, CPU µs | this | this ÷ other |")
@@ -64,7 +64,7 @@ def main() -> int:
     return 0
 
 
-def _compared(rounds: list[dict[str, Served]], what: str, digits: int) -> str:
+def _compared(rounds: list[dict[str, Result]], what: str, digits: int) -> str:
     """The medians of both sides, and that of their ratios."""
     pairs = [(getattr(each["other"], what), getattr(each["this"], what)) for each in rounds]
     other, this = map(statistics.median, zip(*pairs, strict=True))
@@ -73,7 +73,7 @@ def _compared(rounds: list[dict[str, Served]], what: str, digits: int) -> str:
 
 
 def _half(
-    options: argparse.Namespace, found: Mapping[str, list[dict[str, Served]]], *, other_first: bool, rounds: int
+    options: argparse.Namespace, found: Mapping[str, list[dict[str, Result]]], *, other_first: bool, rounds: int
 ) -> None:
     checkouts = {"other": options.other.resolve(), "this": CHECKOUT}
     settings = {"other": {}, "this": options.settings}
@@ -89,11 +89,11 @@ def _half(
             for load_name in found:
                 operation, name = load_name.split()
                 order = list(clusters) if number % 2 else list(reversed(clusters))
-                served = {side: _serve(clusters[side], operation, name, options.seconds, number) for side in order}
-                found[load_name].append(served)
+                results = {side: _measure(clusters[side], operation, name, options.seconds, number) for side in order}
+                found[load_name].append(results)
 
 
-def _serve(nodes: Nodes, operation: str, name: str, seconds: float, seed: int) -> Served:
+def _measure(nodes: Nodes, operation: str, name: str, seconds: float, seed: int) -> Result:
     connections, depth = IN_FLIGHT[name]
     before = sum(nodes.servers.cpu_seconds().values())
     result = runner.run(
@@ -101,7 +101,7 @@ def _serve(nodes: Nodes, operation: str, name: str, seconds: float, seed: int) -
         depth=depth, count=runner.UNLIMITED_COUNT, max_seconds=seconds, seed=seed + 1,
     )  # fmt: skip
     cpu_us = 1e6 * (sum(nodes.servers.cpu_seconds().values()) - before)
-    return Served(result["throughput"], cpu_us / (result["throughput"] * result["seconds"]))
+    return Result(result["throughput"], cpu_us / (result["throughput"] * result["seconds"]))
 
 
 if __name__ == "__main__":

@@ -24,7 +24,7 @@ from fastkv.loadgen import runner
 
 PROBE = "probe"
 POLL_S = 0.005
-PATIENCE_S = 60.0
+TIMEOUT_S = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,16 +39,16 @@ class Round:
 
 def main() -> int:
     """The table of all rounds, and the medians."""
-    parser = common.options_of("restart", __doc__, rounds=3)
+    parser = common.make_parser("restart", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=128)
     parser.add_argument("--overwrites", type=int, default=1_000_000, help="after the fill, so that the log is full")
-    common.offer_postgres(parser)
+    common.add_postgres_option(parser)
     options = parser.parse_args()
     rounds = []
     with (
-        common.measured(options) as said,
-        running("restart", options.data_dir, settings=common.storage_of(options)) as nodes,
+        common.record_results(options) as results,
+        running("restart", options.data_dir, settings=common.storage_settings(options)) as nodes,
     ):
         nodes.fill(options.keys, options.value_bytes)
         print("| | log MB | s until ready | until a read |\n|---|---:|---:|---:|")
@@ -57,7 +57,7 @@ def main() -> int:
             rounds.append(found)
             how = "killed" if found.killed else "stopped"
             print(f"| {how} | {found.wal_mb:,.0f} | {found.ready_s:.2f} | {found.read_s:.2f} |", flush=True)
-        said["rounds"] = rounds
+        results["rounds"] = rounds
     for killed in (False, True):
         median = statistics.median(found.ready_s for found in rounds if found.killed == killed)
         print(f"{'killed' if killed else 'stopped'}: median {median:.2f} s")
@@ -69,11 +69,11 @@ def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round
     leader = nodes.wait_for_leader()
     written = runner.run(
         nodes.address(leader), Workload({"put": 1}, keys=options.keys, value_bytes=options.value_bytes),
-        connections=64, depth=16, count=options.overwrites, max_seconds=PATIENCE_S,
+        connections=64, depth=16, count=options.overwrites, max_seconds=TIMEOUT_S,
     )  # fmt: skip
     if written["ok"] != options.overwrites:
         raise RuntimeError(f"the overwrites failed: {written}")
-    nodes.ask(leader, "PUT", f"/kv/{PROBE}", {"value": "the last write"})
+    nodes.request(leader, "PUT", f"/kv/{PROBE}", {"value": "the last write"})
     name = next(name for name in nodes.names if name != leader)
     wal_mb = nodes.metric(name, "fastkv_wal_bytes") / 1e6
     if killed:
@@ -83,20 +83,20 @@ def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round
     began = time.monotonic()
     nodes.start_one(name)
     while not is_ready(nodes, name):
-        if time.monotonic() - began > PATIENCE_S:
-            raise TimeoutError(f"{name} was not ready in {PATIENCE_S} s")
+        if time.monotonic() - began > TIMEOUT_S:
+            raise TimeoutError(f"{name} was not ready in {TIMEOUT_S} s")
         time.sleep(POLL_S)
     ready_s = time.monotonic() - began
-    if "value" not in (answer := nodes.ask(name, "GET", f"/kv/{PROBE}")):
-        raise RuntimeError(f"{name} is ready, and does not read: {answer}")
+    if "value" not in (response := nodes.request(name, "GET", f"/kv/{PROBE}")):
+        raise RuntimeError(f"{name} is ready, and does not read: {response}")
     return Round(killed, wal_mb, ready_s, time.monotonic() - began)
 
 
 def is_ready(nodes: Nodes, name: str) -> bool:
     """What /readyz says."""
     try:
-        with urllib.request.urlopen(f"http://{nodes.http_address(name)}/readyz", timeout=1) as answer:
-            return bool(answer.status == 200)
+        with urllib.request.urlopen(f"http://{nodes.http_address(name)}/readyz", timeout=1) as response:
+            return bool(response.status == 200)
     except (OSError, urllib.error.HTTPError):
         return False
 

@@ -22,7 +22,7 @@ from bench.cluster.nodes import Nodes, running
 from bench.cluster.writers import Writers
 
 QUIET_S = 3.0
-SETTLED_S = 1.0
+SETTLE_S = 1.0
 """Between one node's return and the next one's stop."""
 
 
@@ -40,12 +40,12 @@ class Round:
 
 def main() -> int:
     """The table of all rounds; 1 where a write failed."""
-    parser = common.options_of("rolling_restart", __doc__, rounds=5)
+    parser = common.make_parser("rolling_restart", __doc__, rounds=5)
     parser.add_argument("--writers", type=int, default=64)
     parser.add_argument("--no-sessions", action="store_true", help="writers without a session for exactly-once retries")
     options = parser.parse_args()
-    with common.measured(options) as said, running("rolling-restart", options.data_dir) as nodes:
-        rounds = said["rounds"] = uvloop.run(measure_all(nodes, options))
+    with common.record_results(options) as results, running("rolling-restart", options.data_dir) as nodes:
+        rounds = results["rounds"] = uvloop.run(measure_all(nodes, options))
     failed = sum(found.failed for found in rounds)
     longest = [found.longest_gap_ms for found in rounds]
     median = statistics.median(longest)
@@ -79,9 +79,9 @@ async def measure(nodes: Nodes, writers: Writers) -> Round:
             raise RuntimeError(f"{name} ended with status {status}")
         nodes.start_one(name)
         await loop.run_in_executor(None, nodes.wait_for_leader)
-        await asyncio.sleep(SETTLED_S)
+        await asyncio.sleep(SETTLE_S)
         gaps.append(writers.longest_gap_ms())
-    await writers.end()
+    await writers.stop()
     return Round(writers.acknowledged, len(writers.failures), quiet_gap_ms, max(gaps), tuple(gaps))
 
 

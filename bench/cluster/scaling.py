@@ -26,7 +26,7 @@ from fastkv._core.loadgen.workload import Workload
 from fastkv.client.addresses import Address
 from fastkv.loadgen import runner
 
-PATIENT: Mapping[str, Any] = {"raft": {"election_timeout_ms": 600, "heartbeat_timeout_ms": 100}}
+RELAXED_TIMEOUTS: Mapping[str, Any] = {"raft": {"election_timeout_ms": 600, "heartbeat_timeout_ms": 100}}
 """For nodes so far apart that 100 ms are two of their round trips."""
 FAR_MS = 20.0
 FILL_BYTES = 512 << 20
@@ -36,7 +36,7 @@ KEYS = (10_000, 100_000, 1_000_000, 10_000_000)
 
 
 @dataclass(frozen=True, slots=True)
-class Shape:
+class ClusterSpec:
     """A cluster, and what is in it."""
 
     nodes: int = 3
@@ -83,25 +83,25 @@ FIRST = Load("first load", 64, 16)
 FULL = (Load("put", 64, 16), Load("get", 64, 16))
 
 
-def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, Shape, tuple[Load, ...]]]:
+def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, ClusterSpec, tuple[Load, ...]]]:
     """The points of a curve: x, the cluster, and the loads."""
     if name == "keys":
         # Reads first: behind the puts, they would share the processors with the checkpoints that those have left.
-        yield from ((keys, Shape(keys=keys), (FIRST, *reversed(FULL))) for keys in sizes)
+        yield from ((keys, ClusterSpec(keys=keys), (FIRST, *reversed(FULL))) for keys in sizes)
     elif name == "values":
         for value_bytes in (16, 128, 1024, 16 << 10, 128 << 10, 1 << 20):
-            shape = Shape(keys=min(100_000, FILL_BYTES // value_bytes), value_bytes=value_bytes)
+            spec = ClusterSpec(keys=min(100_000, FILL_BYTES // value_bytes), value_bytes=value_bytes)
             in_flight = min(1024, max(4, IN_FLIGHT_BYTES // value_bytes))
             connections = min(64, in_flight)
-            yield value_bytes, shape, tuple(Load(op, connections, in_flight // connections) for op in ("put", "get"))
+            yield value_bytes, spec, tuple(Load(op, connections, in_flight // connections) for op in ("put", "get"))
     elif name == "connections":
         for connections in (1, 10, 100, 1000, 9000):
-            yield connections, Shape(), (Load("put", connections, 1), Load("get", connections, 1))
+            yield connections, ClusterSpec(), (Load("put", connections, 1), Load("get", connections, 1))
     elif name == "nodes":
-        yield from ((nodes, Shape(nodes=nodes), FULL) for nodes in (1, 3, 5, 7))
+        yield from ((nodes, ClusterSpec(nodes=nodes), FULL) for nodes in (1, 3, 5, 7))
     elif name == "delay":
         loads = (Load("put", 1, 1), Load("put", 64, 16), Load("put", 64, 128), Load("get", 64, 16))
-        yield from ((delay_ms, Shape(delay_ms=delay_ms), loads) for delay_ms in (0.0, 0.5, 5.0, 50.0))
+        yield from ((delay_ms, ClusterSpec(delay_ms=delay_ms), loads) for delay_ms in (0.0, 0.5, 5.0, 50.0))
     else:
         raise ValueError(name)
 
@@ -109,44 +109,44 @@ def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, Shape
 CURVES = ("keys", "values", "connections", "nodes", "delay")
 
 
-def measure(name: str, x: float, shape: Shape, loads: tuple[Load, ...], seconds: float, parent: Path) -> list[Point]:
+def measure(name: str, x: float, spec: ClusterSpec, loads: tuple[Load, ...], seconds: float, parent: Path) -> list[Point]:
     """One cluster, and what its loads came to. RuntimeError where it could not be filled, or nothing was done."""
     points = []
-    settings = {**(shape.settings or {}), **(PATIENT if shape.delay_ms >= FAR_MS else {})}
-    with running("scaling", parent, count=shape.nodes, settings=settings, delay_ms=shape.delay_ms) as nodes:
+    settings = {**(spec.settings or {}), **(RELAXED_TIMEOUTS if spec.delay_ms >= FAR_MS else {})}
+    with running("scaling", parent, count=spec.nodes, settings=settings, delay_ms=spec.delay_ms) as nodes:
         if FIRST not in loads:
-            depth = min(64, max(1, IN_FLIGHT_BYTES // 64 // shape.value_bytes))
-            nodes.fill(shape.keys, shape.value_bytes, depth=depth)
+            depth = min(64, max(1, IN_FLIGHT_BYTES // 64 // spec.value_bytes))
+            nodes.fill(spec.keys, spec.value_bytes, depth=depth)
         for each in loads:
-            whole = not any(point.failed for point in points if point.load == str(FIRST))
-            points.append(_load(name, x, shape, each, seconds, nodes, whole=whole))
+            filled = not any(point.failed for point in points if point.load == str(FIRST))
+            points.append(_load(name, x, spec, each, seconds, nodes, filled=filled))
             print(table(points).splitlines()[-1], file=sys.stderr)
     return points
 
 
-def _load(name: str, x: float, shape: Shape, each: Load, seconds: float, nodes: Nodes, *, whole: bool) -> Point:
-    """`whole`: every key has been written, so none may be missing."""
+def _load(name: str, x: float, spec: ClusterSpec, each: Load, seconds: float, nodes: Nodes, *, filled: bool) -> Point:
+    """`filled`: every key has been written, so none may be missing."""
     leader = nodes.leader_address()
-    leaderships, before = nodes.leaderships(), nodes.servers.cpu_seconds()
+    leader_changes, before = nodes.leader_changes(), nodes.servers.cpu_seconds()
     if each == FIRST:
         result = runner.fill(
-            leader, keys=shape.keys, value_bytes=shape.value_bytes, connections=each.connections, depth=each.depth
+            leader, keys=spec.keys, value_bytes=spec.value_bytes, connections=each.connections, depth=each.depth
         )
     else:
-        workload = Workload({each.operation: 1}, keys=shape.keys, value_bytes=shape.value_bytes)
+        workload = Workload({each.operation: 1}, keys=spec.keys, value_bytes=spec.value_bytes)
         result = runner.run(
             leader, workload, connections=each.connections, depth=each.depth, count=runner.UNLIMITED_COUNT,
             max_seconds=seconds,
         )  # fmt: skip
-    if not result["ok"] or (whole and result["missing"]):
-        raise RuntimeError(f"{each} on {shape}: {result}")
+    if not result["ok"] or (filled and result["missing"]):
+        raise RuntimeError(f"{each} on {spec}: {result}")
     spent = {server: now - before[server] for server, now in nodes.servers.cpu_seconds().items() if server != "links"}
     resident_bytes = max(nodes.servers.resident_bytes().values())
     latency = result["latency_us"]
     return Point(
         name, x, str(each), result["throughput"], latency["p50"], latency["p99"], latency["p999"],
         sum(spent.values()) * 1e6 / result["ok"], resident_bytes / 1e6, result["cpu_share"],
-        sum(result["errors"].values()) + result["lost"] + result["unanswered"], nodes.leaderships() - leaderships,
+        sum(result["errors"].values()) + result["lost"] + result["unanswered"], nodes.leader_changes() - leader_changes,
     )  # fmt: skip
 
 
@@ -184,31 +184,31 @@ def table(points: list[Point]) -> str:
 
 def main() -> int:
     """The table of all curves; 1 where a point could not be measured."""
-    parser = common.options_of("scaling", __doc__)
+    parser = common.make_parser("scaling", __doc__)
     parser.add_argument("--curves", default=",".join(CURVES), help="of %(default)s, and idle")
     parser.add_argument("--seconds", type=float, default=5.0, help="of each load (default: %(default)s)")
     parser.add_argument("--keys", default=",".join(map(str, KEYS)), help="the points of that curve: %(default)s")
-    common.offer_postgres(parser)
+    common.add_postgres_option(parser)
     options = parser.parse_args()
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     points: list[Point] = []
     status = 0
-    with common.measured(options) as said:
+    with common.record_results(options) as results:
         for name in options.curves.split(","):
             if name == "idle":
-                said["idle_connection_bytes"] = idle_connection_bytes(options.data_dir)
-                print(f"an idle connection takes {said['idle_connection_bytes']:,.0f} bytes", file=sys.stderr)
+                results["idle_connection_bytes"] = idle_connection_bytes(options.data_dir)
+                print(f"an idle connection takes {results['idle_connection_bytes']:,.0f} bytes", file=sys.stderr)
                 continue
-            for x, shape, loads in curve(name, [int(keys) for keys in options.keys.split(",")]):
-                stored = replace(shape, settings=common.storage_of(options))
+            for x, spec, loads in curve(name, [int(keys) for keys in options.keys.split(",")]):
+                stored = replace(spec, settings=common.storage_settings(options))
                 try:
                     points += measure(name, x, stored, loads, options.seconds, options.data_dir)
                 except RuntimeError as error:  # the other points are worth having
                     print(f"{name} {x:g}: {error}", file=sys.stderr)
                     status = 1
         print(table(points))
-        said["points"] = points
+        results["points"] = points
     return status
 
 

@@ -37,7 +37,7 @@ from fastkv.loadgen import runner
 
 KEYS = 100_000
 SYNCS = "fastkv_wal_fsync_duration_seconds_count"
-QUICK_SYNCS = 'fastkv_wal_fsync_duration_seconds_bucket{le="0.1"}'
+FAST_SYNCS = 'fastkv_wal_fsync_duration_seconds_bucket{le="0.1"}'
 """No longer than the default election timeout."""
 CHECKPOINTS = "fastkv_checkpoint_duration_seconds_count"
 NO_CHECKPOINTS: Mapping[str, Any] = {
@@ -73,17 +73,17 @@ def puts() -> Workload:
     return Workload({"put": 1}, keys=KEYS, value_bytes=128)
 
 
-def minutes_of(asked: Load, directory: Path, minutes: float) -> dict[str, Any]:
+def measure_by_minute(load: Load, directory: Path, minutes: float) -> dict[str, Any]:
     """Measure a load on a cluster of its own, minute by minute."""
     found = []
     print("| minute | ops/s | p50 µs | p99 µs | max µs | changes | unknown | refused | syncs > 100 ms | MB a node |")
     print("|---:" * 10 + "|")
     with running("stability", directory) as nodes:
-        if asked.filled:
-            nodes.fill(asked.filled)
+        if load.filled:
+            nodes.fill(load.filled)
         for minute in range(math.ceil(minutes)):
             seconds = 60 * min(1.0, minutes - minute)
-            each = _one_minute(asked, nodes, seconds, seed=minute + 1)
+            each = _one_minute(load, nodes, seconds, seed=minute + 1)
             each["resident_mb"] = max(nodes.servers.resident_bytes().values()) / 1e6
             found.append(each)
             latency = each["latency_us"]
@@ -98,13 +98,13 @@ def minutes_of(asked: Load, directory: Path, minutes: float) -> dict[str, Any]:
     return {"minutes": found, **total}
 
 
-def _one_minute(asked: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict[str, Any]:
-    mix, distribution = runner.MIXES[asked.mix]
-    workload = Workload(mix, distribution=distribution, keys=asked.keys, value_bytes=asked.value_bytes, seed=seed)
+def _one_minute(load: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict[str, Any]:
+    mix, distribution = runner.MIXES[load.mix]
+    workload = Workload(mix, distribution=distribution, keys=load.keys, value_bytes=load.value_bytes, seed=seed)
     leader = nodes.leader_address()
-    changes, slow = nodes.leaderships(), _slow_syncs(nodes)
+    changes, slow = nodes.leader_changes(), _slow_syncs(nodes)
     result = runner.run(
-        leader, workload, connections=asked.connections, depth=asked.depth, count=runner.UNLIMITED_COUNT,
+        leader, workload, connections=load.connections, depth=load.depth, count=runner.UNLIMITED_COUNT,
         max_seconds=seconds, seed=seed,
     )  # fmt: skip
     nodes.wait_for_leader()  # one that is being elected counts
@@ -112,7 +112,7 @@ def _one_minute(asked: Load, nodes: Nodes, seconds: float, *, seed: int) -> dict
     unknown = errors.get(Status.OUTCOME_UNKNOWN.name, 0)
     return {
         **result,
-        "leader_changes": nodes.leaderships() - changes,
+        "leader_changes": nodes.leader_changes() - changes,
         "unknown": unknown + result["lost"] + result["unanswered"],
         "refused": sum(errors.values()) - unknown,
         "slow_syncs": _slow_syncs(nodes) - slow,
@@ -161,13 +161,13 @@ def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
             )
             before = max(nodes.servers.resident_bytes().values()) / 1e6
             rate = options.factor * peak["throughput"]
-            much = runner.run(
+            overloaded = runner.run(
                 leader, puts(), connections=64, depth=1024, rate=rate, count=runner.UNLIMITED_COUNT,
                 max_seconds=options.seconds,
             )  # fmt: skip
             after = max(nodes.servers.resident_bytes().values()) / 1e6
-        found.append({"peak": peak, "overloaded": much, "rate": rate, "before_mb": before, "after_mb": after})
-        for name, due, each in (("peak", 0.0, peak), (f"{options.factor:g} x", rate, much)):
+        found.append({"peak": peak, "overloaded": overloaded, "rate": rate, "before_mb": before, "after_mb": after})
+        for name, due, each in (("peak", 0.0, peak), (f"{options.factor:g} x", rate, overloaded)):
             refused = sum(each["errors"].values()) / each["seconds"]
             print(
                 f"| {name} | {due:,.0f} | {each['throughput']:,.0f} | {refused:,.0f} "
@@ -191,7 +191,7 @@ def _half_of_peak(directory: Path) -> float:
 
 
 def _slow_syncs(nodes: Nodes) -> float:
-    return sum(metrics[SYNCS] - metrics[QUICK_SYNCS] for metrics in map(nodes.metrics, nodes.names))
+    return sum(metrics[SYNCS] - metrics[FAST_SYNCS] for metrics in map(nodes.metrics, nodes.names))
 
 
 def _sum(nodes: Nodes, metric: str) -> float:
@@ -200,7 +200,7 @@ def _sum(nodes: Nodes, metric: str) -> float:
 
 def main() -> int:
     """The table of what was asked for."""
-    parser = common.options_of("stability", __doc__, rounds=3)
+    parser = common.make_parser("stability", __doc__, rounds=3)
     parser.add_argument("what", choices=(*LOADS, "checkpoints", "overload"))
     parser.add_argument("--minutes", type=float, default=10, help="of a closed load (default: %(default)g)")
     parser.add_argument("--seconds", type=float, default=15.0, help="of each of the others (default: %(default)s)")
@@ -211,14 +211,14 @@ def main() -> int:
     others: dict[str, Callable[[Path, argparse.Namespace], dict[str, Any]]] = {
         "checkpoints": checkpoints, "overload": overload,
     }  # fmt: skip
-    with common.measured(options) as said:
+    with common.record_results(options) as results:
         if options.what in LOADS:
-            asked = LOADS[options.what]
+            load = LOADS[options.what]
             if options.value_bytes is not None:
-                asked = replace(asked, value_bytes=options.value_bytes)
-            said |= minutes_of(asked, options.data_dir, options.minutes)
+                load = replace(load, value_bytes=options.value_bytes)
+            results |= measure_by_minute(load, options.data_dir, options.minutes)
         else:
-            said |= others[options.what](options.data_dir, options)
+            results |= others[options.what](options.data_dir, options)
     return 0
 
 

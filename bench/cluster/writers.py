@@ -17,13 +17,13 @@ class Writers:
         self.failures: list[str] = []
         self._newest = time.monotonic()
         self._longest = 0.0
-        self._ended = False
+        self._stopping = False
         self._client = client
         self._tasks = [asyncio.create_task(self._write(f"writer-{number}")) for number in range(count)]
 
     async def _write(self, key: str) -> None:
         number = 0
-        while not self._ended:
+        while not self._stopping:
             number += 1
             try:
                 await self._client.put(key, str(number))
@@ -40,9 +40,9 @@ class Writers:
         longest, self._longest = self._longest, 0.0
         return longest * 1000
 
-    async def end(self) -> None:
+    async def stop(self) -> None:
         """Wait for what is under way, and print the first failures."""
-        self._ended = True
+        self._stopping = True
         await asyncio.gather(*self._tasks)
         for failure in self.failures[:5]:
             print(failure, file=sys.stderr)

@@ -13,16 +13,16 @@ from typing import Any
 
 from bench import machine
 from bench.compare import h2load, report, wrk
-from bench.compare.baseline import Floor, FloorResp
+from bench.compare.baseline import Baseline, BaselineResp
 from bench.compare.etcd import Etcd
 from bench.compare.fastkv import FastKV
 from bench.compare.fastkv_resp import FastKVResp
 from bench.compare.loads import Data, Load
 from bench.compare.redis import Redis
-from bench.compare.system import Measurement, Rival, RivalError
+from bench.compare.system import BenchmarkError, Measurement, System
 from bench.processes import Servers
 
-RIVALS: dict[str, type[Rival]] = {rival.name: rival for rival in (Etcd, Redis, Floor, FloorResp, FastKV, FastKVResp)}
+SYSTEMS: dict[str, type[System]] = {system.name: system for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp)}
 BUSY = 0.25
 """The load average for each core above which something else is running."""
 DEFAULT_LOADS = (
@@ -34,7 +34,7 @@ DEFAULT_LOADS = (
 def parse(arguments: list[str]) -> argparse.Namespace:
     """The command line, checked."""
     parser = argparse.ArgumentParser(prog="python -m bench.compare", description=__doc__)
-    parser.add_argument("--rivals", default="etcd,redis,fastkv", help=f"of {', '.join(RIVALS)} (default: %(default)s)")
+    parser.add_argument("--rivals", default="etcd,redis,fastkv", help=f"of {', '.join(SYSTEMS)} (default: %(default)s)")
     parser.add_argument("--floor", action="store_true", help="and the floor, for puts with one in flight")
     parser.add_argument("--loads", default=DEFAULT_LOADS, help="as put-c64x16, http-get-c64 (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3)
@@ -44,11 +44,11 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
     parser.add_argument("--output", type=Path, help="write everything that was measured as JSON")
     options = parser.parse_args(arguments)
-    if options.floor and Floor.name not in options.rivals.split(","):
-        options.rivals += f",{Floor.name}"
-    unknown = set(options.rivals.split(",")) - set(RIVALS)
+    if options.baseline and Baseline.name not in options.systems.split(","):
+        options.systems += f",{Baseline.name}"
+    unknown = set(options.systems.split(",")) - set(SYSTEMS)
     if unknown:
-        parser.error(f"--rivals knows {', '.join(RIVALS)}, not {', '.join(sorted(unknown))}")
+        parser.error(f"--rivals knows {', '.join(SYSTEMS)}, not {', '.join(sorted(unknown))}")
     try:
         options.loads = [Load.parse(text) for text in options.loads.split(",")]
     except ValueError as error:
@@ -58,59 +58,59 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     return options
 
 
-def missing(rivals: list[Rival], loads: list[Load]) -> list[str]:
+def missing(systems: list[System], loads: list[Load]) -> list[str]:
     """What has to be installed first; nothing is installed here."""
-    found = [f"{rival.name}: {what}" for rival in rivals if (what := rival.missing())]
-    if any(rival.name == "etcd" for rival in rivals) and not all(load.over_http for load in loads):
+    found = [f"{system.name}: {what}" for system in systems if (what := system.missing())]
+    if any(system.name == "etcd" for system in systems) and not all(load.over_http for load in loads):
         found += [f"the load tool for gRPC: {what}"] if (what := h2load.missing()) else []
     if any(load.over_http for load in loads):
         found += [f"the load tool for HTTP: {what}"] if (what := wrk.missing()) else []
     return found
 
 
-def measure(rival: Rival, options: argparse.Namespace, data: Data, directory: Path) -> dict[str, Any]:
+def measure(system: System, options: argparse.Namespace, data: Data, directory: Path) -> dict[str, Any]:
     """One round of one rival: start it, fill it, load it, stop it."""
     measured: dict[str, Measurement] = {}
     with Servers(directory) as servers:
-        rival.start(directory, servers)
-        rival.fill(data)
+        system.start(directory, servers)
+        system.fill(data)
         for load in options.loads:
-            if rival.supports(load):
-                measured[str(load)] = result = rival.run(load, data, options.seconds)
-                print(f"  {rival.name:<7} {load!s:<14} {result.throughput:>12,.0f} /s", file=sys.stderr)
+            if system.supports(load):
+                measured[str(load)] = result = system.run(load, data, options.seconds)
+                print(f"  {system.name:<7} {load!s:<14} {result.throughput:>12,.0f} /s", file=sys.stderr)
         return {"measured": measured, "resident_bytes": servers.resident_bytes()}
 
 
 def main(arguments: list[str]) -> int:
     """0: all was measured; 1: a rival failed; 2: something is missing."""
     options = parse(arguments)
-    rivals = [RIVALS[name]() for name in options.rivals.split(",")]
-    lacking = missing(rivals, options.loads)
-    if lacking:
-        print("missing, and not installed by this program:", *lacking, sep="\n  ", file=sys.stderr)
+    systems = [SYSTEMS[name]() for name in options.systems.split(",")]
+    not_installed = missing(systems, options.loads)
+    if not_installed:
+        print("missing, and not installed by this program:", *not_installed, sep="\n  ", file=sys.stderr)
         return 2
     data = Data(options.keys, options.value_bytes)
     options.data_dir.mkdir(parents=True, exist_ok=True)
     about = machine.describe(options.data_dir)
     if about["load_average_before"] > BUSY * about["cores"]:
         print(f"this machine is busy (load {about['load_average_before']:.1f}): ratios will suffer", file=sys.stderr)
-    versions = {rival.name: rival.version() for rival in rivals}
+    versions = {system.name: system.version() for system in systems}
     rounds: list[dict[str, dict[str, Any]]] = []
-    measured: dict[str, dict[str, list[Measurement]]] = {rival.name: {} for rival in rivals}
+    measured: dict[str, dict[str, list[Measurement]]] = {system.name: {} for system in systems}
     for number in range(options.rounds):
         print(f"round {number + 1} of {options.rounds}", file=sys.stderr)
         rounds.append({})
-        for rival in rivals:
+        for system in systems:
             # Inside the data directory, so that every rival writes to the same disk; removed when it is done.
-            with tempfile.TemporaryDirectory(prefix=f"{rival.name}-", dir=options.data_dir.resolve()) as directory:
+            with tempfile.TemporaryDirectory(prefix=f"{system.name}-", dir=options.data_dir.resolve()) as directory:
                 try:
-                    outcome = measure(rival, options, data, Path(directory))
-                except (RivalError, TimeoutError) as error:
-                    print(f"{rival.name}: {error}", file=sys.stderr)
+                    outcome = measure(system, options, data, Path(directory))
+                except (BenchmarkError, TimeoutError) as error:
+                    print(f"{system.name}: {error}", file=sys.stderr)
                     return 1
-            rounds[-1][rival.name] = outcome
+            rounds[-1][system.name] = outcome
             for load, result in outcome["measured"].items():
-                measured[rival.name].setdefault(load, []).append(result)
+                measured[system.name].setdefault(load, []).append(result)
     found = report.rows(measured, [str(load) for load in options.loads])
     print(report.table(found))
     if options.output:

@@ -8,14 +8,14 @@ from pathlib import Path
 
 from bench.compare import redis_benchmark
 from bench.compare.loads import Data, Load
-from bench.compare.system import Measurement, RivalError
+from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
 from fastkv.chaos.ports import free_ports
 
 SOURCES = Path(__file__).parents[1] / "baseline"
 
 
-class Floor:
+class Baseline:
     """A leader and two followers on 127.0.0.1. They keep no keys, hold no elections and check nothing."""
 
     name = "floor"
@@ -54,8 +54,8 @@ class Floor:
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
         cpu = self._servers.cpu_seconds()
-        said = _output_of(self._directory / "client", self._port, self._request_bytes(data), load.connections, seconds)
-        answers, took_s, tool_s, p50_us, p99_us, p999_us = map(float, said.split())
+        output = _output_of(self._directory / "client", self._port, self._request_bytes(data), load.connections, seconds)
+        answers, took_s, tool_s, p50_us, p99_us, p999_us = map(float, output.split())
         return Measurement(
             throughput=answers / took_s,
             p50_us=p50_us,
@@ -69,7 +69,7 @@ class Floor:
         )
 
 
-class FloorResp(Floor):
+class BaselineResp(Baseline):
     """The same under redis-benchmark, which needs its share of the processors."""
 
     name = "floor-resp"
@@ -87,5 +87,5 @@ class FloorResp(Floor):
 def _output_of(*command: object) -> str:
     done = subprocess.run([str(part) for part in command], capture_output=True, text=True)
     if done.returncode:
-        raise RivalError(f"{command[0]} ended with status {done.returncode}: {done.stderr.strip()}")
+        raise BenchmarkError(f"{command[0]} ended with status {done.returncode}: {done.stderr.strip()}")
     return done.stdout

@@ -8,7 +8,7 @@ from pathlib import Path
 from bench.cluster.nodes import Nodes
 from bench.compare import wrk
 from bench.compare.loads import Data, Load
-from bench.compare.system import Measurement, RivalError
+from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
 
 NODES = 3
@@ -43,7 +43,7 @@ class FastKV:
         leader = self._nodes.wait_for_leader()
         result = runner.fill(self._nodes.address(leader), keys=data.keys, value_bytes=data.value_bytes)
         if result["ok"] != data.keys:
-            raise RivalError(f"fastkv refused the fill: {result}")
+            raise BenchmarkError(f"fastkv refused the fill: {result}")
 
     def leader(self) -> str:
         """The name of the leader's process."""
@@ -53,9 +53,9 @@ class FastKV:
         return True
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
-        return self._run_http(load, data, seconds) if load.over_http else self._run_raw(load, data, seconds)
+        return self._run_http(load, data, seconds) if load.over_http else self._run_binary(load, data, seconds)
 
-    def _run_raw(self, wanted: Load, data: Data, seconds: float) -> Measurement:
+    def _run_binary(self, load: Load, data: Data, seconds: float) -> Measurement:
         from fastkv._core.codes import Consistency
         from fastkv._core.loadgen.workload import Workload
         from fastkv.loadgen import runner
@@ -63,21 +63,21 @@ class FastKV:
         leader = self._nodes.wait_for_leader()
         cpu = self._servers.cpu_seconds()
         workload = Workload(
-            {"get" if wanted.reads else "transact" if wanted.operation == "txn" else "put": 1},
+            {"get" if load.reads else "transact" if load.operation == "txn" else "put": 1},
             keys=data.keys,
             value_bytes=data.value_bytes,
-            consistency=Consistency.LEASE_READ if wanted.operation == "lease-get" else Consistency.LINEARIZABLE,
+            consistency=Consistency.LEASE_READ if load.operation == "lease-get" else Consistency.LINEARIZABLE,
         )
         result = runner.run(
             self._nodes.address(leader),
             workload,
-            connections=wanted.connections,
-            depth=wanted.depth,
+            connections=load.connections,
+            depth=load.depth,
             count=runner.UNLIMITED_COUNT,
             max_seconds=seconds,
         )
         if result["missing"] or result["forwarded"] or result["lost"] or result["unanswered"] or not result["ok"]:
-            raise RivalError(f"fastkv did not do what it was asked: {result}")
+            raise BenchmarkError(f"fastkv did not do what it was asked: {result}")
         latency = result["latency_us"]
         return Measurement(
             throughput=result["throughput"],
@@ -98,6 +98,6 @@ class FastKV:
         cpu = self._servers.cpu_seconds()
         result = wrk.run(url, load, seconds, self._directory, method=method, body=body)
         server_cpu = {name: now - cpu[name] for name, now in self._servers.cpu_seconds().items()}
-        if load.reads and result.answer_bytes < result.succeeded * data.value_bytes:
-            raise RivalError("fastkv answered reads without their values")
+        if load.reads and result.response_bytes < result.succeeded * data.value_bytes:
+            raise BenchmarkError("fastkv answered reads without their values")
         return result.measurement(server_cpu)

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.compare.loads import Load
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 
 _FINISHED = re.compile(r"finished in [\d.]+\w+, ([\d.]+) req/s")
 _REQUESTS = re.compile(r"requests: \d+ total, \d+ started, (\d+) done, (\d+) succeeded, (\d+) failed, (\d+) errored")
@@ -39,9 +39,9 @@ class Result:
     """Sorted; empty unless asked for."""
 
     def percentile_us(self, percent: float) -> float:
-        """RivalError where no request was logged."""
+        """BenchmarkError where no request was logged."""
         if not self.latencies_us:
-            raise RivalError("h2load logged no request")
+            raise BenchmarkError("h2load logged no request")
         return self.latencies_us[min(len(self.latencies_us) - 1, int(percent / 100 * len(self.latencies_us)))]
 
 
@@ -58,7 +58,7 @@ def run(
     headers: Sequence[str] = (),
     log: Path | None = None,
 ) -> Result:
-    """Load `url` for so many seconds; with `log`, latencies are taken, too. RivalError where h2load fails."""
+    """Load `url` for so many seconds; with `log`, latencies are taken, too. BenchmarkError where h2load fails."""
     command = ["h2load", f"--duration={max(1, round(seconds))}", "--threads=1"]
     command += [f"--clients={load.connections}", f"--max-concurrent-streams={load.depth}"]
     command += [f"--header={header}" for header in headers]
@@ -70,7 +70,7 @@ def run(
     finished, requests = _FINISHED.search(done.stdout), _REQUESTS.search(done.stdout)
     codes, traffic = _CODES.search(done.stdout), _TRAFFIC.search(done.stdout)
     if done.returncode or not (finished and requests and codes and traffic):
-        raise RivalError(f"h2load failed: {(done.stderr or done.stdout)[-500:]}")
+        raise BenchmarkError(f"h2load failed: {(done.stderr or done.stdout)[-500:]}")
     return Result(
         throughput=float(finished[1]),
         succeeded=min(int(requests[2]), int(codes[1])),

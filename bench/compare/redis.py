@@ -26,8 +26,8 @@ class Redis:
         return f"{' and '.join(tools)} (Debian: redis-server, redis-tools)" if tools else None
 
     def version(self) -> str:
-        said = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=True).stdout
-        return said.partition("v=")[2].split()[0]
+        output = subprocess.run(["redis-server", "--version"], capture_output=True, text=True, check=True).stdout
+        return output.partition("v=")[2].split()[0]
 
     def start(self, directory: Path, servers: Servers) -> None:
         (self._port,) = free_ports(1)
@@ -44,9 +44,9 @@ class Redis:
         }
         flags = [part for name, value in options.items() for part in (f"--{name}", value)]
         servers.start("redis", ["redis-server", *flags])
-        servers.until(self._answers)
+        servers.until(self._responds)
 
-    def _answers(self) -> bool:
+    def _responds(self) -> bool:
         try:
             with socket.create_connection(("127.0.0.1", self._port), timeout=1) as client:
                 client.sendall(b"PING\r\n")

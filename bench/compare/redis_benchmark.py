@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 
 from bench.compare.loads import TRANSACTION_KEYS, Data, Load
-from bench.compare.system import Measurement, RivalError
+from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
 
 FILL_BATCH = 1000
@@ -35,23 +35,23 @@ def fill(port: int, data: Data) -> None:
                     break
                 answered += part
             if answered != expected:
-                raise RivalError(f"the fill was refused: {answered[:100]!r}")
+                raise BenchmarkError(f"the fill was refused: {answered[:100]!r}")
 
 
 def run(port: int, servers: Servers, load: Load, data: Data, seconds: float) -> Measurement:
-    """Load a port for about that long; the CPU time is that of `servers`. RivalError where an answer is an error."""
+    """Load a port for about that long; the CPU time is that of `servers`. BenchmarkError where an answer is an error."""
     # It counts operations, not seconds: a short run says how many make up the time.
     warm_up = _benchmark(port, load, data, WARM_UP_OPERATIONS)
     count = max(WARM_UP_OPERATIONS, int(float(warm_up["rps"]) * seconds))
     cpu, used = servers.cpu_seconds(), resource.getrusage(resource.RUSAGE_CHILDREN)
     began = time.monotonic()
-    said = _benchmark(port, load, data, count)
+    output = _benchmark(port, load, data, count)
     elapsed_s = time.monotonic() - began
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     return Measurement(
-        throughput=float(said["rps"]),
-        p50_us=float(said["p50_latency_ms"]) * 1000,
-        p99_us=float(said["p99_latency_ms"]) * 1000,
+        throughput=float(output["rps"]),
+        p50_us=float(output["p50_latency_ms"]) * 1000,
+        p99_us=float(output["p99_latency_ms"]) * 1000,
         p999_us=None,
         failed=0,  # it stops at the first error
         operations=count,
@@ -72,7 +72,7 @@ def _benchmark(port: int, load: Load, data: Data, count: int) -> dict[str, str]:
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     rows = list(csv.DictReader(done.stdout.splitlines()))
     if done.returncode or len(rows) != 1:
-        raise RivalError(f"redis-benchmark failed: {(done.stderr or done.stdout)[-500:]}")
+        raise BenchmarkError(f"redis-benchmark failed: {(done.stderr or done.stdout)[-500:]}")
     return rows[0]
 
 

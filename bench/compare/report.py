@@ -8,7 +8,7 @@ from statistics import median
 
 from bench.compare.system import Measurement
 
-OURS = ("fastkv", "fastkv-resp")
+REFERENCE_SYSTEMS = ("fastkv", "fastkv-resp")
 """What the others are compared with: the first of these that was measured."""
 
 # rival -> load -> one measurement for each round
@@ -20,7 +20,7 @@ class Row:
     """A rival under a load: medians over the rounds."""
 
     load: str
-    rival: str
+    system: str
     throughput: float
     lowest: float
     highest: float
@@ -39,23 +39,23 @@ class Row:
 def rows(measured: Measurements, loads: Sequence[str]) -> list[Row]:
     """A row for each load and rival that were measured, in the order of the loads."""
     found = []
-    ours = next((name for name in OURS if name in measured), "")
+    reference = next((name for name in REFERENCE_SYSTEMS if name in measured), "")
     for load in loads:
-        own = measured.get(ours, {}).get(load)
-        for rival, by_load in measured.items():
+        own = measured.get(reference, {}).get(load)
+        for system, by_load in measured.items():
             rounds = by_load.get(load)
             if rounds:
-                found.append(_row(load, rival, rounds, None if rival == ours else own))
+                found.append(_row(load, system, rounds, None if system == reference else own))
     return found
 
 
-def _row(load: str, rival: str, rounds: Sequence[Measurement], own: Sequence[Measurement] | None) -> Row:
+def _row(load: str, system: str, rounds: Sequence[Measurement], own: Sequence[Measurement] | None) -> Row:
     throughput = median(each.throughput for each in rounds)
     p99_us = median(each.p99_us for each in rounds)
     tails = [each.p999_us for each in rounds if each.p999_us is not None]
     return Row(
         load=load,
-        rival=rival,
+        system=system,
         throughput=throughput,
         lowest=min(each.throughput for each in rounds),
         highest=max(each.throughput for each in rounds),
@@ -71,12 +71,12 @@ def _row(load: str, rival: str, rounds: Sequence[Measurement], own: Sequence[Mea
 
 
 HEADINGS = ("load", "rival", "ops/s", "lowest", "highest", "p50 µs", "p99 µs", "p99.9 µs", "server µs/op", "tool CPU")
-HEADINGS_OF_RATIOS = ("fastkv ÷", "p99 ÷", "failed")
+RATIO_HEADINGS = ("fastkv ÷", "p99 ÷", "failed")
 
 
 def table(found: Sequence[Row]) -> str:
     """A Markdown table, aligned so that it reads well on a terminal too."""
-    cells = [[*HEADINGS, *HEADINGS_OF_RATIOS], *(_cells(row) for row in found)]
+    cells = [[*HEADINGS, *RATIO_HEADINGS], *(_cells(row) for row in found)]
     widths = [max(len(line[i]) for line in cells) for i in range(len(cells[0]))]
     lines = [
         "| "
@@ -95,7 +95,7 @@ def table(found: Sequence[Row]) -> str:
 def _cells(row: Row) -> list[str]:
     return [
         row.load,
-        row.rival,
+        row.system,
         f"{row.throughput:,.0f}",
         f"{row.lowest:,.0f}",
         f"{row.highest:,.0f}",

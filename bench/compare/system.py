@@ -10,7 +10,7 @@ from bench.compare.loads import Data, Load
 from bench.processes import Servers
 
 
-class RivalError(Exception):
+class BenchmarkError(Exception):
     """A rival did not start, or did not do what it was asked: there is no figure then, instead of a wrong one."""
 
 
@@ -41,7 +41,7 @@ class Measurement:
         return {**asdict(self), "cpu_us_each": self.cpu_us_each}
 
 
-class Rival(Protocol):
+class System(Protocol):
     """A store under measurement. Used as: missing, version, start, fill, run…, stop of the servers."""
 
     name: str
@@ -53,7 +53,7 @@ class Rival(Protocol):
         """As the program itself says."""
 
     def start(self, directory: Path, servers: Servers) -> None:
-        """Start with its data in `directory` and wait until it can serve. RivalError where that fails."""
+        """Start with its data in `directory` and wait until it can serve. BenchmarkError where that fails."""
 
     def fill(self, data: Data) -> None:
         """Store every key once."""
@@ -62,4 +62,4 @@ class Rival(Protocol):
         """Whether it has the interface that the load uses."""
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
-        """Load it for about that long. RivalError where what was done is not what was counted."""
+        """Load it for about that long. BenchmarkError where what was done is not what was counted."""

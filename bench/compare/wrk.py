@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.compare.loads import Load
-from bench.compare.system import Measurement, RivalError
+from bench.compare.system import BenchmarkError, Measurement
 
 _SCRIPT = """
 wrk.method = %(method)s
@@ -39,7 +39,7 @@ class Result:
     throughput: float
     succeeded: int
     failed: int
-    answer_bytes: int
+    response_bytes: int
     p50_us: float
     p99_us: float
     p999_us: float
@@ -65,9 +65,9 @@ def missing() -> str | None:
 
 
 def run(url: str, load: Load, seconds: float, directory: Path, *, method: str, body: str = "") -> Result:
-    """Load `url` for so many seconds. RivalError where wrk fails, or nothing was answered."""
+    """Load `url` for so many seconds. BenchmarkError where wrk fails, or nothing was answered."""
     if load.depth != 1:
-        raise RivalError(f"{load}: HTTP has one request in flight on each connection")
+        raise BenchmarkError(f"{load}: HTTP has one request in flight on each connection")
     script = directory / "wrk.lua"
     script.write_text(_SCRIPT % {"method": _lua(method), "body": _lua(body)})
     command = ["wrk", "--threads=1", f"--connections={load.connections}", f"--duration={max(1, round(seconds))}s"]
@@ -78,19 +78,19 @@ def run(url: str, load: Load, seconds: float, directory: Path, *, method: str, b
     after = resource.getrusage(resource.RUSAGE_CHILDREN)
     lines = done.stdout.strip().splitlines()
     if done.returncode or not lines or not lines[-1].startswith("{"):
-        raise RivalError(f"wrk failed: {(done.stderr or done.stdout)[-500:]}")
-    said = json.loads(lines[-1])
-    succeeded = said["requests"] - said["failed"]
+        raise BenchmarkError(f"wrk failed: {(done.stderr or done.stdout)[-500:]}")
+    output = json.loads(lines[-1])
+    succeeded = output["requests"] - output["failed"]
     if succeeded <= 0:
-        raise RivalError(f"{url}: no request succeeded of {said['requests']}")
+        raise BenchmarkError(f"{url}: no request succeeded of {output['requests']}")
     return Result(
-        throughput=succeeded / (said["duration_us"] / 1e6),
+        throughput=succeeded / (output["duration_us"] / 1e6),
         succeeded=succeeded,
-        failed=said["failed"],
-        answer_bytes=said["bytes"],
-        p50_us=said["p50"],
-        p99_us=said["p99"],
-        p999_us=said["p999"],
+        failed=output["failed"],
+        response_bytes=output["bytes"],
+        p50_us=output["p50"],
+        p99_us=output["p99"],
+        p999_us=output["p999"],
         cpu_seconds=after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime,
     )
 

@@ -25,19 +25,19 @@ from pathlib import Path
 
 from bench.cluster import common
 from bench.compare.loads import Data, Load
-from bench.features.background import Busy, EndingKeys, KeptLeases, Watchers
-from bench.features.etcd import FeaturedEtcd
-from bench.features.fastkv import FeaturedFastKV
-from bench.features.redis import FeaturedRedis
+from bench.features.background import BackgroundLoad, ExpiringKeys, RenewedLeases, Watchers
+from bench.features.etcd import EtcdStore
+from bench.features.fastkv import FastKVStore
+from bench.features.redis import RedisStore
 from bench.features.store import Store
 from bench.processes import Servers
 
-STORES: Mapping[str, type[Store]] = {"etcd": FeaturedEtcd, "redis": FeaturedRedis, "fastkv": FeaturedFastKV}
-FEATURES: Mapping[str, tuple[Callable[[Store, int], Busy], int]] = {
+STORES: Mapping[str, type[Store]] = {"etcd": EtcdStore, "redis": RedisStore, "fastkv": FastKVStore}
+FEATURES: Mapping[str, tuple[Callable[[Store, int], BackgroundLoad], int]] = {
     "watchers": (Watchers, 1000),
     "many-watchers": (partial(Watchers, prefixes=10), 10_000),
-    "ttls": (EndingKeys, 1_000_000),
-    "leases": (KeptLeases, 100_000),
+    "ttls": (ExpiringKeys, 1_000_000),
+    "leases": (RenewedLeases, 100_000),
 }
 PUTS = Load("put", 64, 16)
 DATA = Data(100_000, 128)
@@ -83,8 +83,8 @@ def measure(store: Store, servers: Servers, feature: str, count: int, seconds: f
         before = sum(servers.resident_bytes().values())
         with busy:
             kib_each = (sum(servers.resident_bytes().values()) - before) / 1024 / count
-            loud = store.run(PUTS, DATA, seconds)
-        yield Round(store.name, feature, quiet.throughput, loud.throughput, kib_each)
+            loaded = store.run(PUTS, DATA, seconds)
+        yield Round(store.name, feature, quiet.throughput, loaded.throughput, kib_each)
 
 
 def table(rounds: list[Round]) -> str:
@@ -102,21 +102,21 @@ def table(rounds: list[Round]) -> str:
 
 def main() -> int:
     """0: all was measured; 2: something is missing."""
-    parser = common.options_of("features", __doc__, rounds=5)
+    parser = common.make_parser("features", __doc__, rounds=5)
     parser.prog = "python -m bench.features"
     parser.add_argument("--features", default=",".join(FEATURES), help="(default: %(default)s)")
     parser.add_argument("--stores", default=",".join(STORES), help="(default: %(default)s)")
     parser.add_argument("--seconds", type=float, default=4.0, help="of each load (default: %(default)s)")
     options = parser.parse_args()
     features, stores = _known(parser, options.features, FEATURES), _known(parser, options.stores, STORES)
-    if lacking := [f"{name}: {what}" for name in stores if (what := STORES[name]().missing())]:
-        print("missing, and not installed by this program:", *lacking, sep="\n  ", file=sys.stderr)
+    if not_installed := [f"{name}: {what}" for name in stores if (what := STORES[name]().missing())]:
+        print("missing, and not installed by this program:", *not_installed, sep="\n  ", file=sys.stderr)
         return 2
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))        # a watcher is a connection
     found: list[Round] = []
-    with common.measured(options) as said:
-        said["rounds"] = found
+    with common.record_results(options) as results:
+        results["rounds"] = found
         for feature in features:
             for name in stores:
                 if feature in STORES[name].features:

@@ -10,19 +10,19 @@ from abc import ABC, abstractmethod
 from types import TracebackType
 from typing import Self
 
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 from bench.features.store import Store
 
-ENDING_S = 3600
+EXPIRY_SPAN_S = 3600
 """The keys that end do so in the course of this time, evenly."""
-TOGETHER = 1000
+BATCH_KEYS = 1000
 """Keys that are due at the same moment."""
 LEASE_S = 60
-TURNS_A_SECOND = 10
-SILENT_S = 10.0
+TICKS_PER_SECOND = 10
+EVENT_TIMEOUT_S = 10.0
 
 
-class Busy(ABC):
+class BackgroundLoad(ABC):
     """`count` things that a store has beside the writes."""
 
     def __init__(self, store: Store, count: int) -> None:
@@ -38,75 +38,75 @@ class Busy(ABC):
     ) -> None: ...
 
 
-class EndingKeys(Busy):
+class ExpiringKeys(BackgroundLoad):
     """Keys with a time to live. Outside of the block they are there, too, but stay."""
 
     def __init__(self, store: Store, count: int) -> None:
         super().__init__(store, count)
-        self._store_all(ending=False)
+        self._store_all(expiring=False)
 
-    def _store_all(self, *, ending: bool) -> None:
-        for first in range(0, self.count, TOGETHER):
-            numbers = range(first, min(first + TOGETHER, self.count))
-            self.store.store(numbers, "v" * 128, 1 + ENDING_S * first // self.count if ending else None)
+    def _store_all(self, *, expiring: bool) -> None:
+        for first in range(0, self.count, BATCH_KEYS):
+            numbers = range(first, min(first + BATCH_KEYS, self.count))
+            self.store.store(numbers, "v" * 128, 1 + EXPIRY_SPAN_S * first // self.count if expiring else None)
 
     def __enter__(self) -> Self:
-        self._store_all(ending=True)
+        self._store_all(expiring=True)
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._store_all(ending=False)
+        self._store_all(expiring=False)
 
 
-class Threaded(Busy):
+class ThreadedLoad(BackgroundLoad):
     """What takes a thread of its own. An error there is raised at the end of the block."""
 
     def __enter__(self) -> Self:
-        self._ended = threading.Event()
+        self._stopping = threading.Event()
         self._error: Exception | None = None
         self._thread = threading.Thread(target=self._run)
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._ended.set()
+        self._stopping.set()
         self._thread.join()
         if self._error is not None:
             raise self._error
 
     def _run(self) -> None:
-        turn, began = 0, time.monotonic()
+        tick, began = 0, time.monotonic()
         try:
-            while not self._ended.is_set():
-                self.turn(turn)
-                turn += 1
-                self.wait(max(0.0, began + turn / TURNS_A_SECOND - time.monotonic()))
-        except (RivalError, OSError) as error:
+            while not self._stopping.is_set():
+                self.tick(tick)
+                tick += 1
+                self.wait(max(0.0, began + tick / TICKS_PER_SECOND - time.monotonic()))
+        except (BenchmarkError, OSError) as error:
             self._error = error
 
     @abstractmethod
-    def turn(self, number: int) -> None:
+    def tick(self, number: int) -> None:
         """What is done ten times a second."""
 
     def wait(self, seconds: float) -> None:
         """Let the time pass until the next turn."""
-        self._ended.wait(seconds)
+        self._stopping.wait(seconds)
 
 
-class KeptLeases(Threaded):
+class RenewedLeases(ThreadedLoad):
     """Leases, each kept alive when a third of its time is over."""
 
     def __init__(self, store: Store, count: int) -> None:
         super().__init__(store, count)
         self._leases = store.grant(count, LEASE_S)
 
-    def turn(self, number: int) -> None:
-        each = max(1, 3 * self.count // (LEASE_S * TURNS_A_SECOND))
+    def tick(self, number: int) -> None:
+        each = max(1, 3 * self.count // (LEASE_S * TICKS_PER_SECOND))
         first = number * each % self.count
         self.store.keep_alive(self._leases[first : first + each])
 
 
-class Watchers(Threaded):
+class Watchers(ThreadedLoad):
     """Connections that each watch one of `prefixes`, in which ten keys change every second, all together."""
 
     def __init__(self, store: Store, count: int, prefixes: int = 1) -> None:
@@ -122,12 +122,12 @@ class Watchers(Threaded):
             self._selector.register(watcher, selectors.EVENT_READ)
             silent.add(watcher)
         for number in range(len(self._prefixes)):
-            self.turn(number)
+            self.tick(number)
         while silent:
-            heard = self._hear(SILENT_S)
-            if not heard:
-                raise RivalError(f"{len(silent)} of {self.count} watchers of {self.store.name} hear nothing")
-            silent -= heard
+            received = self._receive(EVENT_TIMEOUT_S)
+            if not received:
+                raise BenchmarkError(f"{len(silent)} of {self.count} watchers of {self.store.name} hear nothing")
+            silent -= received
         return super().__enter__()
 
     def __exit__(self, *_: object) -> None:
@@ -138,22 +138,22 @@ class Watchers(Threaded):
                 key.fileobj.close()     # type: ignore[union-attr]
             self._selector.close()
 
-    def turn(self, number: int) -> None:
+    def tick(self, number: int) -> None:
         self.store.change(self._prefixes[number % len(self._prefixes)], number)
 
     def wait(self, seconds: float) -> None:
         """Hear what there is meanwhile."""
         until = time.monotonic() + seconds
         while (left := until - time.monotonic()) > 0:
-            self._hear(left)
+            self._receive(left)
 
-    def _hear(self, seconds: float) -> set[socket.socket]:
+    def _receive(self, seconds: float) -> set[socket.socket]:
         """Who has heard something: the first that do, after so long at most."""
-        heard = set()
+        received = set()
         for key, _ in self._selector.select(seconds):
             watcher = key.fileobj
             assert isinstance(watcher, socket.socket)
             if not watcher.recv(1 << 16):
-                raise RivalError(f"{self.store.name} has closed a watcher's connection")
-            heard.add(watcher)
-        return heard
+                raise BenchmarkError(f"{self.store.name} has closed a watcher's connection")
+            received.add(watcher)
+        return received

@@ -12,14 +12,14 @@ from bench.compare import h2load
 from bench.compare.etcd import GRPC_HEADERS, Etcd, encoded, post
 from bench.compare.grpc import framed, number_field
 from bench.compare.loads import Load
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 from bench.features.grpc_stream import Stream
 
 TIMEOUT_S = 30.0
 GRANT = Load("put", 64, 16)
 
 
-class FeaturedEtcd(Etcd):
+class EtcdStore(Etcd):
     """Watchers use its JSON face, which streams; leases its gRPC, as its own clients do."""
 
     features = frozenset({"watchers", "many-watchers", "leases"})
@@ -45,12 +45,12 @@ class FeaturedEtcd(Etcd):
         body = json.dumps({"create_request": {"key": encoded(prefix), "range_end": encoded(end)}})
         head = f"POST /v3/watch HTTP/1.1\r\nHost: etcd\r\nContent-Length: {len(body)}\r\n\r\n"
         watcher.sendall((head + body).encode())
-        answer = b""
-        while b'"created":true' not in answer:
+        response = b""
+        while b'"created":true' not in response:
             received = watcher.recv(1 << 16)
             if not received:
-                raise RivalError(f"etcd refused a watch: {answer[:200]!r}")
-            answer += received
+                raise BenchmarkError(f"etcd refused a watch: {response[:200]!r}")
+            response += received
         return watcher
 
     def change(self, prefix: str, number: int) -> None:
@@ -62,7 +62,7 @@ class FeaturedEtcd(Etcd):
     def grant(self, count: int, ttl_s: int) -> Sequence[int]:
         body = self._directory / "grant.body"
         body.write_bytes(framed(number_field(1, ttl_s)))
-        self._answer_end = number_field(3, ttl_s)       # missing for a lease that has ended
+        self._response_suffix = number_field(3, ttl_s)       # missing for a lease that has ended
         leases: list[int] = []
         while len(leases) < count:
             h2load.run(f"{self._leader}/etcdserverpb.Lease/LeaseGrant", GRANT, 1, body=body, headers=GRPC_HEADERS)
@@ -70,6 +70,6 @@ class FeaturedEtcd(Etcd):
         return leases[:count]
 
     def keep_alive(self, leases: Sequence[int]) -> None:
-        answers = self._stream.ask([number_field(1, lease) for lease in leases])
-        if not all(answer.endswith(self._answer_end) for answer in answers):
-            raise RivalError("a lease of etcd has ended")
+        responses = self._stream.request([number_field(1, lease) for lease in leases])
+        if not all(response.endswith(self._response_suffix) for response in responses):
+            raise BenchmarkError("a lease of etcd has ended")

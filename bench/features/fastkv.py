@@ -8,7 +8,7 @@ from functools import cached_property
 
 import fastkv
 from bench.compare.fastkv import FastKV
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 from fastkv._core.codes import Kind, LeaseOp, Opcode, Status
 from fastkv._core.frontend.frames import FrameReader, encode_frame
 from fastkv._core.log.command import encode_command, prefix_end
@@ -17,10 +17,10 @@ from fastkv.loadgen import runner
 from fastkv.wire.transactions import encode_lease_argument
 from fastkv.wire.watches import WatchRequest, encode_watch
 
-ANSWER_LIMIT_BYTES = 1 << 20
+RESPONSE_LIMIT_BYTES = 1 << 20
 
 
-class FeaturedFastKV(FastKV):
+class FastKVStore(FastKV):
     """Watchers are spread over the nodes; everything else asks the leader."""
 
     features = frozenset({"watchers", "many-watchers", "ttls", "leases"})
@@ -47,7 +47,7 @@ class FeaturedFastKV(FastKV):
         names = self._nodes.names
         watcher = self._connect(self._nodes.address(names[number % len(names)]))
         request = WatchRequest(prefix.encode(), prefix_end(prefix.encode()))
-        _ask(watcher, [(Opcode.WATCH, encode_watch(request))])
+        _request(watcher, [(Opcode.WATCH, encode_watch(request))])
         return watcher
 
     def change(self, prefix: str, number: int) -> None:
@@ -60,28 +60,28 @@ class FeaturedFastKV(FastKV):
         leases: list[int] = []
         while len(leases) < count:
             granted = self._lease(LeaseOp.GRANT, [0] * min(1000, count - len(leases)), 1000 * ttl_s)
-            leases += [int.from_bytes(answer[8:16], "little") for answer in granted]
+            leases += [int.from_bytes(response[8:16], "little") for response in granted]
         return leases
 
     def keep_alive(self, leases: Sequence[int]) -> None:
         self._lease(LeaseOp.KEEP_ALIVE, leases)
 
-    def _lease(self, deed: LeaseOp, leases: Sequence[int], ttl_ms: int = 0) -> list[bytes]:
-        terms = (encode_lease_argument(deed, lease, ttl_ms) for lease in leases)
-        return _ask(self._connection, [(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", term)) for term in terms])
+    def _lease(self, op: LeaseOp, leases: Sequence[int], ttl_ms: int = 0) -> list[bytes]:
+        terms = (encode_lease_argument(op, lease, ttl_ms) for lease in leases)
+        return _request(self._connection, [(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", term)) for term in terms])
 
 
-def _ask(connection: socket.socket, requests: Sequence[tuple[Opcode, bytes]]) -> list[bytes]:
-    """Send them all at once; the answers, in their order. RivalError where one is not OK."""
+def _request(connection: socket.socket, requests: Sequence[tuple[Opcode, bytes]]) -> list[bytes]:
+    """Send them all at once; the answers, in their order. BenchmarkError where one is not OK."""
     connection.sendall(b"".join(encode_frame(opcode, 0, 0, at, body) for at, (opcode, body) in enumerate(requests)))
-    answers: dict[int, bytes] = {}
-    reader = FrameReader(ANSWER_LIMIT_BYTES)
-    while len(answers) < len(requests):
-        received = connection.recv(ANSWER_LIMIT_BYTES)
+    responses: dict[int, bytes] = {}
+    reader = FrameReader(RESPONSE_LIMIT_BYTES)
+    while len(responses) < len(requests):
+        received = connection.recv(RESPONSE_LIMIT_BYTES)
         if not received:
-            raise RivalError("fastkv closed the connection")
+            raise BenchmarkError("fastkv closed the connection")
         for _, _, status, request_id, body in reader.feed(received):
             if status != Status.OK:
-                raise RivalError(f"fastkv answered {Status(status).name}")
-            answers[request_id] = body
-    return [answers[at] for at in range(len(requests))]
+                raise BenchmarkError(f"fastkv answered {Status(status).name}")
+            responses[request_id] = body
+    return [responses[at] for at in range(len(requests))]

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Sequence
 
 from bench.compare.grpc import framed
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 
 TIMEOUT_S = 30.0
 STREAM = 1
@@ -29,14 +29,14 @@ class Stream:
     def close(self) -> None:
         self._socket.close()
 
-    def ask(self, messages: Sequence[bytes]) -> list[bytes]:
-        """Send messages; as many answers. RivalError where the stream ends."""
+    def request(self, messages: Sequence[bytes]) -> list[bytes]:
+        """Send messages; as many answers. BenchmarkError where the stream ends."""
         self._http.send_data(STREAM, b"".join(map(framed, messages)))
-        answers: list[bytes] = []
-        while len(answers) < len(messages):
+        responses: list[bytes] = []
+        while len(responses) < len(messages):
             self._socket.sendall(self._http.data_to_send())
-            answers += self._read()
-        return answers
+            responses += self._read()
+        return responses
 
     def _read(self) -> list[bytes]:
         """The messages that come next, if they are whole."""
@@ -45,7 +45,7 @@ class Stream:
         received = self._socket.recv(1 << 16)
         events = self._http.receive_data(received)
         if not received or any(isinstance(event, (ConnectionTerminated, StreamEnded, StreamReset)) for event in events):
-            raise RivalError("the stream has ended")
+            raise BenchmarkError("the stream has ended")
         for event in events:
             if isinstance(event, DataReceived):
                 self._buffer += event.data

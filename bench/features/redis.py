@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from functools import cached_property
 
 from bench.compare.redis import Redis
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 
 TIMEOUT_S = 30.0
 
 
-class FeaturedRedis(Redis):
+class RedisStore(Redis):
     """Who changes a key says so on a channel, as programs on Redis do: its own notifications cost every write."""
 
     features = frozenset({"watchers", "many-watchers", "ttls"})
@@ -30,22 +30,22 @@ class FeaturedRedis(Redis):
 
     def watch(self, prefix: str, number: int) -> socket.socket:
         watcher = self._connect()
-        _ask(watcher, ["SUBSCRIBE", prefix], b"*3\r\n$9\r\nsubscribe\r\n")
+        _request(watcher, ["SUBSCRIBE", prefix], b"*3\r\n$9\r\nsubscribe\r\n")
         return watcher
 
     def change(self, prefix: str, number: int) -> None:
         key = f"{prefix}{number % 100}"
-        _ask(self._connection, ["SET", key, str(number)], b"+OK")
-        _ask(self._connection, ["PUBLISH", prefix, key], b":")
+        _request(self._connection, ["SET", key, str(number)], b"+OK")
+        _request(self._connection, ["PUBLISH", prefix, key], b":")
 
     def store(self, numbers: range, value: str, ttl_s: int | None) -> None:
-        ends = [] if ttl_s is None else ["EX", str(ttl_s)]
-        self._connection.sendall(b"".join(_command("SET", f"more-{number:011}", value, *ends) for number in numbers))
-        answers = b""
-        while len(answers) < len(b"+OK\r\n") * len(numbers):
-            answers += _received(self._connection)
-        if answers != b"+OK\r\n" * len(numbers):
-            raise RivalError(f"redis refused a write: {answers[:100]!r}")
+        expiry = [] if ttl_s is None else ["EX", str(ttl_s)]
+        self._connection.sendall(b"".join(_command("SET", f"more-{number:011}", value, *expiry) for number in numbers))
+        responses = b""
+        while len(responses) < len(b"+OK\r\n") * len(numbers):
+            responses += _received(self._connection)
+        if responses != b"+OK\r\n" * len(numbers):
+            raise BenchmarkError(f"redis refused a write: {responses[:100]!r}")
 
     def grant(self, count: int, ttl_s: int) -> Sequence[int]:
         raise NotImplementedError("Redis has no leases")
@@ -58,16 +58,16 @@ def _command(*words: str) -> bytes:
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word.encode()) for word in words)
 
 
-def _ask(connection: socket.socket, words: Sequence[str], expected: bytes) -> None:
-    """One command whose answer begins as expected; RivalError where it does not."""
+def _request(connection: socket.socket, words: Sequence[str], expected: bytes) -> None:
+    """One command whose answer begins as expected; BenchmarkError where it does not."""
     connection.sendall(_command(*words))
-    answer = _received(connection)
-    if not answer.startswith(expected):
-        raise RivalError(f"redis answered {' '.join(words)} with {answer[:100]!r}")
+    response = _received(connection)
+    if not response.startswith(expected):
+        raise BenchmarkError(f"redis answered {' '.join(words)} with {response[:100]!r}")
 
 
 def _received(connection: socket.socket) -> bytes:
     received = connection.recv(1 << 16)
     if not received:
-        raise RivalError("redis closed the connection")
+        raise BenchmarkError("redis closed the connection")
     return received

@@ -36,7 +36,7 @@ class Store(Protocol):
         """New leases."""
 
     def keep_alive(self, leases: Sequence[int]) -> None:
-        """Let each of them begin anew. RivalError where one has ended."""
+        """Let each of them begin anew. BenchmarkError where one has ended."""
 
     def close(self) -> None:
         """Close the connections of its own; the watchers' are their user's."""

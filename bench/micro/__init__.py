@@ -7,7 +7,7 @@ it, `--benchmark-json FILE` keeps everything; pytest-benchmark's own table comes
 
 * `bench_*`: one subject each; a docstring says what is measured, and why
 * `measure`: how a call becomes a figure; `conftest`: the table
-* `data`: keys, values and batches, the same in every run; `door`: connections on real sockets without an event loop
+* `data`: keys, values and batches, the same in every run; `frontend`: connections on real sockets without an event loop
 
 A figure includes the Python call where the node makes one too. Where it does not, because what the node uses is
 compiled on both sides, as many operations as possible are done in one call; what remains of the call is then in the

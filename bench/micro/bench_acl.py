@@ -9,7 +9,7 @@ from bench.micro.measure import Measure
 from fastkv._core.frontend.acl import Grants
 from fastkv._core.operations import KeyAccess
 
-ASKED = 1000
+LOOKUPS = 1000
 
 
 @pytest.mark.parametrize("ranges", [1, 64])
@@ -19,7 +19,7 @@ def bench_covers(measure: Measure, ranges: int) -> None:
     grants.replace([(key(2 * number), key(2 * number + 1)) for number in range(ranges)], [])
     start, end = key(2 * ranges - 2), key(2 * ranges - 2) + b"\0"
 
-    def ask() -> int:
-        return sum(grants.covers(KeyAccess.READS, start, end) for _ in range(ASKED))
+    def check() -> int:
+        return sum(grants.covers(KeyAccess.READS, start, end) for _ in range(LOOKUPS))
 
-    assert measure.repeat(ask, operations=ASKED) == ASKED
+    assert measure.repeat(check, operations=LOOKUPS) == LOOKUPS

@@ -11,7 +11,7 @@ from bench.micro.data import (
     KEYS,
     SIZES,
     VALUE_BYTES,
-    Applied,
+    TableState,
     batches_of,
     distinct_numbers,
     endless_keys,
@@ -40,13 +40,13 @@ def supply(bodies: Iterator[bytes], size: int, kind: int = Kind.ENTRY_PUT) -> Ca
 
 
 @pytest.fixture(scope="module")
-def state() -> Applied:
+def state() -> TableState:
     """One for all that leave its keys as they are."""
-    return Applied()
+    return TableState()
 
 
 @pytest.mark.parametrize("size", SIZES)
-def bench_overwrite(measure: Measure, state: Applied, size: int) -> None:
+def bench_overwrite(measure: Measure, state: TableState, size: int) -> None:
     """With results, as on the node that clients wait at."""
     results = measure.fresh(state.apply, supply(endless_puts(), size), operations=ROUND_OPERATIONS)
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
@@ -54,7 +54,7 @@ def bench_overwrite(measure: Measure, state: Applied, size: int) -> None:
 
 
 @pytest.mark.parametrize("size", SIZES)
-def bench_overwrite_without_results(measure: Measure, state: Applied, size: int) -> None:
+def bench_overwrite_without_results(measure: Measure, state: TableState, size: int) -> None:
     """As on a follower, where nobody waits."""
 
     def apply(batches: list[EntryBatch]) -> int:
@@ -71,7 +71,7 @@ def bench_overwrite_without_results(measure: Measure, state: Applied, size: int)
 @pytest.mark.parametrize("order", ["ascending", "random"])
 def bench_insert(measure: Measure, order: str) -> None:
     """New keys beside 100,000 others."""
-    state = Applied()
+    state = TableState()
     count = ROUNDS * ROUND_OPERATIONS
     new = range(KEYS, KEYS + count) if order == "ascending" else distinct_numbers(count, first=KEYS)
     results = measure.fresh(state.apply, supply(map(put, new), 1024), operations=ROUND_OPERATIONS, rounds=ROUNDS)
@@ -81,7 +81,7 @@ def bench_insert(measure: Measure, order: str) -> None:
 
 def bench_delete(measure: Measure) -> None:
     """A tombstone in the place of a record."""
-    state = Applied()
+    state = TableState()
     bodies = (encode_command(Kind.ENTRY_DELETE, key(number)) for number in distinct_numbers(KEYS))
     deletes = supply(bodies, 1024, Kind.ENTRY_DELETE)
     results = measure.fresh(state.apply, deletes, operations=ROUND_OPERATIONS, rounds=ROUNDS)
@@ -91,7 +91,7 @@ def bench_delete(measure: Measure) -> None:
 
 def bench_compare_and_set(measure: Measure) -> None:
     """An overwrite on the condition that the key has a certain revision, which it has."""
-    state = Applied()
+    state = TableState()
     chosen = distinct_numbers(KEYS, seed=2)
     records = {number: state.table.get(key(number)) or b"" for number in chosen}
     bodies = (put(number, compare=int.from_bytes(records[number][:8], "little")) for number in chosen)
@@ -99,7 +99,7 @@ def bench_compare_and_set(measure: Measure) -> None:
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
 
 
-def bench_compare_and_set_refused(measure: Measure, state: Applied) -> None:
+def bench_compare_and_set_mismatch(measure: Measure, state: TableState) -> None:
     """The same with a revision that no key has."""
     refused = (put(number, compare=1 << 60) for number in numbers(50 * ROUND_OPERATIONS))
     results = measure.fresh(state.apply, supply(refused, 1024), operations=ROUND_OPERATIONS)
@@ -107,25 +107,25 @@ def bench_compare_and_set_refused(measure: Measure, state: Applied) -> None:
 
 
 @pytest.fixture(scope="module")
-def stored(state: Applied) -> dict[bytes, bytes]:
+def stored(state: TableState) -> dict[bytes, bytes]:
     """Every key, in a store that costs as little as a store can."""
     with state.table.view(MemoryView({})) as view:
         return dict(view.items())
 
 
-def bench_overwrite_of_stored_keys(measure: Measure, state: Applied, stored: dict[bytes, bytes]) -> None:
+def bench_overwrite_of_stored_keys(measure: Measure, state: TableState, stored: dict[bytes, bytes]) -> None:
     """The first write to a key since the last checkpoints: it is fetched from the store, and its slot is new.
 
     The store is a dictionary, so that this is what the table adds to the store's own time.
     """
-    fresh = Applied(Table(stored.get, state.table.revision, KEYS, state.table.state_hash))
+    fresh = TableState(Table(stored.get, state.table.revision, KEYS, state.table.state_hash))
     writes = supply(map(put, distinct_numbers(KEYS)), 1024)
     results = measure.fresh(fresh.apply, writes, operations=ROUND_OPERATIONS, rounds=ROUNDS)
     assert fresh.table.key_count == KEYS
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
 
 
-def bench_get(measure: Measure, state: Applied) -> None:
+def bench_get(measure: Measure, state: TableState) -> None:
     """A record from the active memtable, as a bytes object; reads of clients are in `bench_ingress`."""
     named, get = endless_keys(), state.table.get
     records = measure.repeat(lambda: list(map(get, islice(named, ROUND_OPERATIONS))), operations=ROUND_OPERATIONS)
@@ -139,7 +139,7 @@ def bench_get_of_stored_keys(measure: Measure, stored: dict[bytes, bytes]) -> No
     assert None not in records
 
 
-def bench_transaction(measure: Measure, state: Applied) -> None:
+def bench_transaction(measure: Measure, state: TableState) -> None:
     """A comparison, two PUTs and a GET, in one entry each; for each transaction."""
     chosen = cycle(distinct_numbers(KEYS - 1))
 

@@ -18,19 +18,19 @@ def bench_writes(measure: Measure) -> None:
     assert len(batch) == COUNT
 
 
-def bench_answers(measure: Measure) -> None:
+def bench_responses(measure: Measure) -> None:
     """Their answers, as they come from the socket; for each."""
     pairs = [(key(number), value(number)) for number in range(COUNT)]
     revision = (9).to_bytes(8, "little")
-    answers = b"".join(
+    responses = b"".join(
         encode_frame(Opcode.PUT, FrameFlag.RESPONSE, Status.OK, 1 + number, revision) for number in range(COUNT)
     )
 
     def setup() -> tuple[FrameReader, Batch]:
         reader, batch = FrameReader(1 << 20), encode_writes(Opcode.PUT, pairs, (77, 1))
         batch.assign_ids(1)
-        memoryview(reader.get_buffer(len(answers)))[: len(answers)] = answers
-        reader.received(len(answers))
+        memoryview(reader.get_buffer(len(responses)))[: len(responses)] = responses
+        reader.received(len(responses))
         return reader, batch
 
     def take(received: tuple[FrameReader, Batch]) -> int:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.micro.data import Applied, batches_of, distinct_numbers, key, put, statuses
+from bench.micro.data import TableState, batches_of, distinct_numbers, key, put, statuses
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import CompareTarget, Kind, Relation, Status
 from fastkv._core.log.command import encode_command
@@ -16,7 +16,7 @@ from fastkv.wire.transactions import Compare, encode_transaction
 @pytest.mark.parametrize("begun", [False, True], ids=["without", "with"])
 def bench_delete(measure: Measure, begun: bool) -> None:
     """DELETEs of keys that are there."""
-    state, numbers = Applied(), distinct_numbers(ROUND_OPERATIONS)
+    state, numbers = TableState(), distinct_numbers(ROUND_OPERATIONS)
     if begun:
         steps = encode_transaction([Compare(key(0), CompareTarget.DELETION_OF, Relation.LESS, 1)], [])
         state.apply(batches_of([encode_command(Kind.ENTRY_TXN, b"", steps)], 1, Kind.ENTRY_TXN))

@@ -10,7 +10,7 @@ from fastkv._core.client.encode_pairs import encode_pairs
 
 
 @pytest.mark.parametrize("what", ["text", "bytes"])
-def bench_as_bytes(measure: Measure, what: str) -> None:
+def bench_encode_pairs(measure: Measure, what: str) -> None:
     """A thousand pairs; for each."""
     pairs = [(key(number), value(number)) for number in range(1024)]
     given = pairs if what == "bytes" else [(one.decode(), other.hex()) for one, other in pairs]

@@ -10,7 +10,7 @@ from fastkv._core.client.escape import escape_bytes
 
 
 @pytest.mark.parametrize("what", ["text", "bytes"])
-def bench_shown(measure: Measure, what: str) -> None:
+def bench_escape_bytes(measure: Measure, what: str) -> None:
     """A key, which is printable, and a value, which is not."""
     data = key(1) if what == "text" else value(1)
     assert len(measure.repeat(lambda: escape_bytes(data))) >= len(data)

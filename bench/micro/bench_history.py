@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.micro.data import KEYS, Applied, key
+from bench.micro.data import KEYS, TableState, key
 from bench.micro.measure import Measure
 from fastkv._core.codes import Status
 from fastkv._core.state.history import History
@@ -10,7 +10,7 @@ from fastkv._core.state.history import History
 
 def bench_read_as_of(measure: Measure) -> None:
     """A key that has changed since, 50,000 changes ago."""
-    table = Applied().table
+    table = TableState().table
     history: History = table.history
     assert history.compacted == 0
     name = key(KEYS - 1)

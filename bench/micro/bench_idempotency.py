@@ -10,7 +10,7 @@ from itertools import count, islice
 
 import pytest
 
-from bench.micro.data import KEYS, Applied, batches_of, put, statuses
+from bench.micro.data import KEYS, TableState, batches_of, put, statuses
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Status
 from fastkv._core.log.entry import EntryBatch
@@ -25,7 +25,7 @@ class Clients:
     """A table with all keys, and writes each of which carries an idempotency key of its own."""
 
     def __init__(self) -> None:
-        self.state = Applied()
+        self.state = TableState()
         self._bodies: Iterator[bytes] = (
             put(number % KEYS, session=(1 << 63 | number * FACTOR % (1 << 63), number * FACTOR % (1 << 64)))
             for number in count(1)
@@ -51,7 +51,7 @@ def bench_write(measure: Measure, clients: Clients) -> None:
     assert len(clients.state.table.system_records()) == KEPT
 
 
-def bench_write_that_comes_again(measure: Measure, clients: Clients) -> None:
+def bench_retried_write(measure: Measure, clients: Clients) -> None:
     """A key that was seen with the same command: it is answered as it was then."""
     again = clients.writes(ROUND_OPERATIONS)
     first = clients.state.apply(again)

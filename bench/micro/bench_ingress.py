@@ -8,7 +8,7 @@ from itertools import cycle, islice
 import pytest
 
 from bench.micro.data import KEYS, SIZES, endless_puts, numbers
-from bench.micro.frontend import Door, get_body
+from bench.micro.frontend import Frontend, get_body
 from bench.micro.measure import Measure
 from fastkv._core.codes import Consistency, Opcode
 from fastkv._core.frontend.ingress import Ingress
@@ -17,56 +17,56 @@ from fastkv._core.log.entry import EntryBatch
 
 
 @pytest.fixture(scope="module")
-def door() -> Iterator[Door]:
+def frontend() -> Iterator[Frontend]:
     """A node that nobody is connected to."""
-    door = Door(0)
-    yield door
-    door.close()
+    frontend = Frontend(0)
+    yield frontend
+    frontend.close()
 
 
 @pytest.mark.parametrize("size", SIZES)
-def bench_put(measure: Measure, door: Door, size: int) -> None:
+def bench_put(measure: Measure, frontend: Frontend, size: int) -> None:
     """Check a command, gather it, and hand the batch over with those who wait for it."""
-    ingress: Ingress = door.ingress
-    sink = door.connection()
+    ingress: Ingress = frontend.ingress
+    sink = frontend.connection()
     bodies = endless_puts()
     opcode = int(Opcode.PUT)
 
-    def gather() -> tuple[EntryBatch, Waiters] | None:
+    def submit() -> tuple[EntryBatch, Waiters] | None:
         ingress.reset_wake()
         for body in islice(bodies, size):
             ingress.submit_frame(sink, 7, opcode, body)
         return ingress.take_writes()
 
-    taken = measure.repeat(gather, operations=size)
+    taken = measure.repeat(submit, operations=size)
     assert taken is not None
     assert (taken[0].count, len(taken[1])) == (size, size)
 
 
 @pytest.mark.parametrize("size", SIZES)
-def bench_get(measure: Measure, door: Door, size: int) -> None:
+def bench_get(measure: Measure, frontend: Frontend, size: int) -> None:
     """Gather linearizable reads and serve them, once they are confirmed; the answers go to nobody."""
-    ingress: Ingress = door.ingress
-    sink = door.connection()
+    ingress: Ingress = frontend.ingress
+    sink = frontend.connection()
     bodies = cycle([get_body(number) for number in numbers(KEYS)])
     opcode = int(Opcode.GET)
 
-    def gather_and_serve() -> int:
+    def submit_and_serve() -> int:
         ingress.reset_wake()
         for body in islice(bodies, size):
             ingress.submit_frame(sink, 7, opcode, body)
         reads = ingress.take_reads()
         assert reads is not None
-        reads.serve(door.state.table)
+        reads.serve(frontend.state.table)
         return len(reads)
 
-    assert measure.repeat(gather_and_serve, operations=size) == size
+    assert measure.repeat(submit_and_serve, operations=size) == size
 
 
-def bench_stale_get(measure: Measure, door: Door) -> None:
+def bench_stale_get(measure: Measure, frontend: Frontend) -> None:
     """A read that is answered at once."""
-    ingress: Ingress = door.ingress
-    sink = door.connection()
+    ingress: Ingress = frontend.ingress
+    sink = frontend.connection()
     bodies = cycle([get_body(number, Consistency.STALE_READ) for number in numbers(KEYS)])
     opcode = int(Opcode.GET)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bench.micro.data import Applied, batches_of, distinct_numbers, key, value
+from bench.micro.data import TableState, batches_of, distinct_numbers, key, value
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Kind
 from fastkv._core.log.command import encode_command
@@ -21,30 +21,30 @@ def puts_with_ttl(ttl_ms: int) -> list[EntryBatch]:
     return batches_of(bodies, 1024)
 
 
-def times(count: int, now_ms: int) -> list[EntryBatch]:
+def time_entries(count: int, now_ms: int) -> list[EntryBatch]:
     """Entries that say how late it is."""
     return batches_of([now_ms.to_bytes(8, "little")] * count, count, Kind.ENTRY_TIME)
 
 
 def bench_put_with_ttl(measure: Measure) -> None:
     """Overwrites of keys that have another deadline: compare with `apply: overwrite`."""
-    state = Applied()
-    state.apply(times(1, 1_000_000))
+    state = TableState()
+    state.apply(time_entries(1, 1_000_000))
     ttl_ms = iter(range(1_000, 1_000_000))
     measure.fresh(state.apply, lambda: puts_with_ttl(next(ttl_ms)), operations=ROUND_OPERATIONS, rounds=20)
     assert state.table.leases.expiring_key_count == ROUND_OPERATIONS
 
 
-def bench_end(measure: Measure) -> None:
+def bench_expire(measure: Measure) -> None:
     """Keys that are due, as many in an entry as there may be; for each key."""
-    state = Applied()
+    state = TableState()
     entries = -(-ROUND_OPERATIONS // MAX_EXPIRED_PER_ENTRY)
     now_ms = iter(range(1_000_000, 1 << 40, 1_000))
 
     def setup() -> list[EntryBatch]:
         now = next(now_ms)
-        state.apply([*times(1, now), *puts_with_ttl(10)])
-        return times(entries, now + 10)
+        state.apply([*time_entries(1, now), *puts_with_ttl(10)])
+        return time_entries(entries, now + 10)
 
     measure.fresh(state.apply, setup, operations=ROUND_OPERATIONS, rounds=20)
     assert state.table.leases.expiring_key_count == 0

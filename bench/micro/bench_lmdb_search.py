@@ -9,20 +9,20 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from bench.micro.data import Applied, distinct_numbers, key
+from bench.micro.data import TableState, distinct_numbers, key
 from bench.micro.measure import Measure
 from fastkv._core.state.lmdb_search import LmdbSearch
 from fastkv.storage.lmdb.verify import attach_search
 from tests.sim.memory_store import MemoryView
 
-ASKED = 1000
+LOOKUPS = 1000
 
 
 @pytest.fixture(scope="module")
 def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
     """In the file of a store with every key."""
     directory: Path = tmp_path_factory.mktemp("store")
-    with Applied().table.view(MemoryView({})) as view, lmdb.open(str(directory), map_size=1 << 28, max_dbs=1) as store:
+    with TableState().table.view(MemoryView({})) as view, lmdb.open(str(directory), map_size=1 << 28, max_dbs=1) as store:
         data = store.open_db(b"data")
         with store.begin(write=True) as transaction, transaction.cursor(data) as cursor:
             cursor.putmulti(view.items(), append=True)
@@ -37,6 +37,6 @@ def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
 
 def bench_find(measure: Measure, search: LmdbSearch) -> None:
     """Records by their keys, each as an object; for each of them."""
-    keys = [key(number) for number in distinct_numbers(ASKED)]
-    found = measure.repeat(lambda: [search(one) for one in keys], operations=ASKED)
+    keys = [key(number) for number in distinct_numbers(LOOKUPS)]
+    found = measure.repeat(lambda: [search(one) for one in keys], operations=LOOKUPS)
     assert None not in found

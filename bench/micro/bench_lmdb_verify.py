@@ -9,7 +9,7 @@ from pathlib import Path
 import lmdb
 import pytest
 
-from bench.micro.data import KEYS, Applied
+from bench.micro.data import KEYS, TableState
 from bench.micro.measure import Measure
 from fastkv._core.state.lmdb_verify import PageWalk
 from fastkv.storage.lmdb.verify import MetaPage, read_metas
@@ -23,7 +23,7 @@ def file(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
     """The open file of a store with every key in its only tree."""
     directory: Path = tmp_path_factory.mktemp("store")
     with (
-        Applied().table.view(MemoryView({})) as view,
+        TableState().table.view(MemoryView({})) as view,
         lmdb.open(str(directory), map_size=1 << 28) as store,
         store.begin(write=True) as transaction,
         transaction.cursor() as cursor,

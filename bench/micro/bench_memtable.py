@@ -81,7 +81,7 @@ def bench_read(measure: Measure, table: Memtable) -> None:
     assert all(there for there, _ in found)
 
 
-def bench_read_of_no_key(measure: Measure, table: Memtable) -> None:
+def bench_read_missing_key(measure: Measure, table: Memtable) -> None:
     """What every look-up costs that has to go on to an older table or the store."""
     named = cycle([key(number) for number in distinct_numbers(KEYS, first=KEYS)])
     found = measure.repeat(

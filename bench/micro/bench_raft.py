@@ -43,7 +43,7 @@ def new_member(name: str) -> Raft:
     )
 
 
-def carry_out(raft: Raft) -> Ready:
+def process_ready(raft: Raft) -> Ready:
     """Take what is ready. The disk is done at once, the state machine too."""
     ready = raft.take_ready()
     if ready.segments:
@@ -70,9 +70,9 @@ def new_leader() -> Raft:
     raft.campaign()
     raft.step(Message(PRE_VOTE_REPLY, "b", "a", raft.term + 1))
     raft.step(Message(VOTE_REPLY, "b", "a", raft.term))
-    carry_out(raft)
+    process_ready(raft)
     acknowledge(raft, "b", "c")
-    carry_out(raft)
+    process_ready(raft)
     assert (raft.role, raft.commit_index) == (LEADER, 1)
     return raft
 
@@ -81,7 +81,7 @@ def new_follower() -> Raft:
     """A follower of `b`, with an empty log."""
     raft = new_member("a")
     raft.step(Message(HEARTBEAT, "b", "a", 1))
-    carry_out(raft)
+    process_ready(raft)
     assert (raft.role, raft.leader) == (FOLLOWER, "b")
     return raft
 
@@ -92,10 +92,10 @@ def bench_commit(measure: Measure) -> None:
 
     def commit() -> list[Segment]:
         raft.propose(batch)
-        sent = carry_out(raft)
+        sent = process_ready(raft)
         assert len(sent.send_now) == 2
         acknowledge(raft, "b")
-        committed = carry_out(raft).committed
+        committed = process_ready(raft).committed
         acknowledge(raft, "c")
         assert not raft.has_ready()
         trim(raft)
@@ -106,7 +106,7 @@ def bench_commit(measure: Measure) -> None:
     assert raft.commit_index == raft.log.last_index == segment.last_index
 
 
-def bench_commit_of_eight_in_a_row(measure: Measure) -> None:
+def bench_pipelined_commit(measure: Measure) -> None:
     """The same with eight proposals under way before the first is acknowledged: pipelined, as under load; for each."""
     raft, batch = new_leader(), batch_of(BATCH)
 
@@ -114,13 +114,13 @@ def bench_commit_of_eight_in_a_row(measure: Measure) -> None:
         first = raft.log.last_index + 1
         for _ in range(8):
             raft.propose(batch)
-            carry_out(raft)
+            process_ready(raft)
         committed: list[Segment] = []
         for number in range(1, 9):
             for peer in ("b", "c"):
                 raft.step(Message(APPEND_REPLY, peer, "a", raft.term, index=first - 1 + number * BATCH))
                 if raft.has_ready():
-                    committed += carry_out(raft).committed
+                    committed += process_ready(raft).committed
         trim(raft)
         return committed
 
@@ -140,7 +140,7 @@ def bench_append(measure: Measure) -> None:
                 index=last, log_term=raft.log.last_term, commit=last, segments=[Segment(last + 1, 1, batch)],
             )
         )  # fmt: skip
-        ready = carry_out(raft)
+        ready = process_ready(raft)
         trim(raft)
         return ready
 
@@ -166,7 +166,7 @@ def bench_election(measure: Measure) -> None:
             wire = []
             for raft in members.values():
                 if raft.has_ready():
-                    ready = carry_out(raft)
+                    ready = process_ready(raft)
                     wire += ready.send_now + ready.send_after_persist
         return members
 
@@ -191,9 +191,9 @@ def bench_read_index(measure: Measure) -> None:
 
     def read() -> Ready:
         raft.read(next(contexts))
-        heartbeats = carry_out(raft).send_now
+        heartbeats = process_ready(raft).send_now
         heartbeat_replies(raft, heartbeats[:1])
-        confirmed = carry_out(raft)
+        confirmed = process_ready(raft)
         heartbeat_replies(raft, heartbeats[1:])
         assert not raft.has_ready()
         return confirmed
@@ -212,7 +212,7 @@ def bench_tick_of_an_idle_leader(measure: Measure) -> None:
         for _ in range(ticks):
             raft.tick()
             if raft.has_ready():
-                heartbeats = carry_out(raft).send_now
+                heartbeats = process_ready(raft).send_now
                 sent += len(heartbeats)
                 heartbeat_replies(raft, heartbeats)
         return sent
@@ -233,14 +233,14 @@ def bench_tick_of_an_idle_follower(measure: Measure) -> None:
         for _ in range(ticks):
             raft.tick()
             if raft.has_ready():
-                answered += len(carry_out(raft).send_now)
+                answered += len(process_ready(raft).send_now)
         return answered
 
     assert measure.repeat(interval, operations=ticks) == 1
     assert raft.leader == "b"
 
 
-def bench_proposal_alone(measure: Measure) -> None:
+def bench_single_node_commit(measure: Measure) -> None:
     """A cluster of one: what of a commit is not about others."""
     raft = Raft(
         RaftParameters("a"),
@@ -251,13 +251,13 @@ def bench_proposal_alone(measure: Measure) -> None:
     )
     raft.campaign()
     while raft.has_ready():
-        carry_out(raft)
+        process_ready(raft)
     batch: EntryBatch = batch_of(BATCH)
 
     def commit() -> list[Segment]:
         raft.propose(batch)
-        carry_out(raft)
-        committed = carry_out(raft).committed
+        process_ready(raft)
+        committed = process_ready(raft).committed
         trim(raft)
         return committed
 

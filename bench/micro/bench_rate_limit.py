@@ -7,14 +7,14 @@ from fastkv._core.frontend.rate_limit import RateLimiter
 from fastkv._core.frontend.request_metrics import RequestStats
 
 
-def bench_ask(measure: Measure) -> None:
+def bench_acquire(measure: Measure) -> None:
     """Leave for a request, and its end."""
-    allowance = RateLimiter(RequestStats(), per_s=1_000_000_000, in_flight=1)
+    limiter = RateLimiter(RequestStats(), per_s=1_000_000_000, in_flight=1)
 
-    def ask() -> bool:
-        allowed = allowance.acquire()
-        allowance.release()
+    def acquire_and_release() -> bool:
+        allowed = limiter.acquire()
+        limiter.release()
         return allowed
 
-    measure.repeat(ask)
-    assert allowance.in_flight == 0
+    measure.repeat(acquire_and_release)
+    assert limiter.in_flight == 0

@@ -8,7 +8,7 @@ from itertools import islice
 
 import pytest
 
-from bench.micro.data import KEYS, Applied, batches_of, distinct_numbers, key, no_store, numbers, put, statuses
+from bench.micro.data import KEYS, TableState, batches_of, distinct_numbers, key, no_store, numbers, put, statuses
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import Status
 from fastkv._core.log.entry import EntryBatch
@@ -41,13 +41,13 @@ ENDS = [key(number + PAGE) for number in numbers(PAGES, below=KEYS - PAGE)]
 
 
 @pytest.fixture(scope="module")
-def state() -> Applied:
+def state() -> TableState:
     """Every key, in the active memtable."""
-    return Applied()
+    return TableState()
 
 
 @pytest.mark.parametrize("options", ["forward", "reverse", "keys only"])
-def bench_scan(measure: Measure, state: Applied, options: str) -> None:
+def bench_scan(measure: Measure, state: TableState, options: str) -> None:
     """Pages of 100 items out of the active memtable; for each item."""
     reverse, keys_only = options == "reverse", options == "keys only"
     ranges = [(b"", end) for end in ENDS] if reverse else [(start, b"") for start in STARTS]
@@ -59,7 +59,7 @@ def bench_scan(measure: Measure, state: Applied, options: str) -> None:
         assert measure.repeat(scan, operations=PAGES * PAGE) == PAGES * PAGE
 
 
-def bench_scan_of_stored_keys(measure: Measure, state: Applied) -> None:
+def bench_scan_of_stored_keys(measure: Measure, state: TableState) -> None:
     """The same where the store has all keys and the memtable every tenth, newer: a merge; for each item.
 
     The store is a sorted list, so that this is what the view adds to the store's own time.
@@ -67,7 +67,7 @@ def bench_scan_of_stored_keys(measure: Measure, state: Applied) -> None:
     with state.table.view(EMPTY) as view:
         store_view = StoredItems(list(view.items()))
     table = Table(no_store, KEYS, KEYS)
-    Applied(table).apply(batches_of(map(put, distinct_numbers(KEYS // 10)), 1024))
+    TableState(table).apply(batches_of(map(put, distinct_numbers(KEYS // 10)), 1024))
     with table.view(store_view) as view:
 
         def scan() -> int:
@@ -76,7 +76,7 @@ def bench_scan_of_stored_keys(measure: Measure, state: Applied) -> None:
         assert measure.repeat(scan, operations=PAGES * PAGE) == PAGES * PAGE
 
 
-def bench_items(measure: Measure, state: Applied) -> None:
+def bench_items(measure: Measure, state: TableState) -> None:
     """The whole state, in order; for each item."""
     with state.table.view(EMPTY) as view:
 
@@ -86,7 +86,7 @@ def bench_items(measure: Measure, state: Applied) -> None:
         assert measure.fresh(walk, lambda: view, operations=KEYS, rounds=3) == KEYS
 
 
-def bench_open_and_close(measure: Measure, state: Applied) -> None:
+def bench_open_and_close(measure: Measure, state: TableState) -> None:
     """What every first page of a listing pays."""
 
     def open_and_close() -> bool:
@@ -99,7 +99,7 @@ def bench_open_and_close(measure: Measure, state: Applied) -> None:
 
 def bench_overwrite_under_a_view(measure: Measure) -> None:
     """An overwrite of a record that an open view still needs: compare with `apply: overwrite`."""
-    state = Applied()
+    state = TableState()
     writes = iter(batches_of(map(put, distinct_numbers(20 * ROUND_OPERATIONS, seed=2)), 1024))
     opened: list[TableView] = []
 

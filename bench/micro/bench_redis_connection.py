@@ -9,7 +9,7 @@ import pytest
 
 from bench.micro.bench_resp import request
 from bench.micro.data import key, value
-from bench.micro.frontend import LIMIT_BYTES, Door, SocketTransport
+from bench.micro.frontend import LIMIT_BYTES, Frontend, SocketTransport
 from bench.micro.measure import Measure
 from fastkv._core.frontend.redis_connection import RedisConnection
 
@@ -36,35 +36,35 @@ class Owner:
 
 
 @pytest.fixture
-def ask() -> Iterator[Callable[[bytes], bytes]]:
+def pipeline() -> Iterator[Callable[[bytes], bytes]]:
     """Has a stream of commands done in one turn; the answers to it."""
-    door = Door(0)
+    frontend = Frontend(0)
     client, server = socket.socketpair()
     connection = RedisConnection(
-        door.outbox, door.ingress, Owner(), request_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
+        frontend.outbox, frontend.ingress, Owner(), request_limit_bytes=LIMIT_BYTES, output_limit_bytes=LIMIT_BYTES
     )
     connection.connection_made(SocketTransport(server))
     connection.configure(None, 2, fast_path=True, stale=False, unauthenticated=False)
 
-    def answers_to(stream: bytes) -> bytes:
+    def execute(stream: bytes) -> bytes:
         memoryview(connection.get_buffer(-1))[: len(stream)] = stream
         connection.buffer_updated(len(stream))
-        door.turn()
+        frontend.run_iteration()
         return client.recv(1 << 20)
 
-    yield answers_to
+    yield execute
     connection.connection_lost(None)
     client.close()
     server.close()
 
 
-def bench_set(measure: Measure, ask: Callable[[bytes], bytes]) -> None:
+def bench_set(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
     """A pipeline of SETs; for each."""
     stream = b"".join(request(b"SET", key(number), value(number)) for number in range(DEPTH))
-    assert measure.repeat(lambda: ask(stream), operations=DEPTH) == DEPTH * b"+OK\r\n"
+    assert measure.repeat(lambda: pipeline(stream), operations=DEPTH) == DEPTH * b"+OK\r\n"
 
 
-def bench_get(measure: Measure, ask: Callable[[bytes], bytes]) -> None:
+def bench_get(measure: Measure, pipeline: Callable[[bytes], bytes]) -> None:
     """A pipeline of GETs; for each."""
     stream = b"".join(request(b"GET", key(number)) for number in range(DEPTH))
-    assert measure.repeat(lambda: ask(stream), operations=DEPTH).count(b"$") >= DEPTH
+    assert measure.repeat(lambda: pipeline(stream), operations=DEPTH).count(b"$") >= DEPTH

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from bench.micro.data import SIZES, results_of
-from bench.micro.frontend import SHAPES, Door
+from bench.micro.frontend import SHAPES, Frontend
 from bench.micro.measure import Measure
 from fastkv._core.codes import Opcode, Status
 from fastkv._core.frontend.replies import CallbackSink, Outbox, Waiters
@@ -21,17 +21,17 @@ def shape(request: pytest.FixtureRequest) -> tuple[int, int]:
 
 
 @pytest.fixture
-def door(shape: tuple[int, int]) -> Iterator[Door]:
-    door = Door(shape[0])
-    yield door
-    door.close()
+def frontend(shape: tuple[int, int]) -> Iterator[Frontend]:
+    frontend = Frontend(shape[0])
+    yield frontend
+    frontend.close()
 
 
-class Waiting:
+class PendingRequests:
     """Requests that wait, on every connection of a door; and their answers, taken before the next ones wait."""
 
-    def __init__(self, door: Door, shape: tuple[int, int], status: int) -> None:
-        self._door = door
+    def __init__(self, frontend: Frontend, shape: tuple[int, int], status: int) -> None:
+        self._frontend = frontend
         self._depth = shape[1]
         self._status = status
         self.operations = shape[0] * shape[1]
@@ -44,44 +44,44 @@ class Waiting:
             self.check()
         self._waits = True
         waiters = Waiters()
-        for connection in self._door.connections:
+        for connection in self._frontend.connections:
             for request_id in range(self._depth):
                 waiters.append(connection, request_id, Opcode.PUT)
         return waiters
 
     def check(self) -> None:
         """Everybody has got the answers, in order."""
-        expected = [(request_id, self._status) for _ in self._door.connections for request_id in range(self._depth)]
-        assert self._door.answers(self._depth) == expected
+        expected = [(request_id, self._status) for _ in self._frontend.connections for request_id in range(self._depth)]
+        assert self._frontend.responses(self._depth) == expected
 
 
-def bench_deliver(measure: Measure, door: Door, shape: tuple[int, int]) -> None:
+def bench_deliver(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
     """Results into the connections' buffers, and out through the kernel."""
-    waiting = Waiting(door, shape, Status.OK)
-    results = results_of(waiting.operations)
+    pending = PendingRequests(frontend, shape, Status.OK)
+    results = results_of(pending.operations)
 
     def deliver(waiters: Waiters) -> int:
         waiters.deliver(results, 0)
-        door.outbox.flush()
+        frontend.outbox.flush()
         return len(waiters)
 
-    count = measure.fresh(deliver, waiting.waiters, operations=waiting.operations, rounds=waiting.rounds)
-    assert count == waiting.operations
-    waiting.check()
+    count = measure.fresh(deliver, pending.waiters, operations=pending.operations, rounds=pending.rounds)
+    assert count == pending.operations
+    pending.check()
 
 
-def bench_fail(measure: Measure, door: Door, shape: tuple[int, int]) -> None:
+def bench_fail(measure: Measure, frontend: Frontend, shape: tuple[int, int]) -> None:
     """An error and its text to everybody: what an overload costs the node that has it."""
-    waiting = Waiting(door, shape, Status.OVERLOADED)
+    pending = PendingRequests(frontend, shape, Status.OVERLOADED)
 
     def fail(waiters: Waiters) -> int:
         waiters.fail(Status.OVERLOADED)
-        door.outbox.flush()
+        frontend.outbox.flush()
         return len(waiters)
 
-    count = measure.fresh(fail, waiting.waiters, operations=waiting.operations, rounds=waiting.rounds)
-    assert count == waiting.operations
-    waiting.check()
+    count = measure.fresh(fail, pending.waiters, operations=pending.operations, rounds=pending.rounds)
+    assert count == pending.operations
+    pending.check()
 
 
 @pytest.mark.parametrize("size", SIZES)

@@ -17,8 +17,8 @@ from fastkv.server.metrics import NodeMetrics, NodeStats
 from fastkv.service.request_metrics import BinaryRequestMetrics, RequestMetrics
 
 COUNT = 1024
-ASKED = (Opcode.GET, Opcode.PUT, Opcode.DELETE, Opcode.SCAN, Opcode.STATUS, Opcode.SESSION, Opcode.ADMIN, Opcode.PING)
-ANSWERS = (Status.OK, Status.KEY_NOT_FOUND, Status.NO_LEADER, Status.OVERLOADED, Status.OUTCOME_UNKNOWN)
+OPCODES = (Opcode.GET, Opcode.PUT, Opcode.DELETE, Opcode.SCAN, Opcode.STATUS, Opcode.SESSION, Opcode.ADMIN, Opcode.PING)
+STATUSES = (Status.OK, Status.KEY_NOT_FOUND, Status.NO_LEADER, Status.OVERLOADED, Status.OUTCOME_UNKNOWN)
 ROUTES = ("get", "put", "delete", "scan", "metrics", "health", "readyz", "livez", "cluster_status", "other")
 
 
@@ -26,13 +26,13 @@ def counted() -> RequestStats:
     """Everything has been asked, and answered in many ways."""
     stats = RequestStats()
     stats.update_clock()
-    for opcode in ASKED:
-        for status in ANSWERS:
+    for opcode in OPCODES:
+        for status in STATUSES:
             stats.count(opcode, status, stats.now_us)
     return stats
 
 
-def figures() -> NodeStats:
+def node_stats() -> NodeStats:
     """A node of three, at some moment."""
     node = NodeStatus(
         node_id="node-1", role=LEADER, term=3, leader="node-1", election_reason="silence",
@@ -62,7 +62,7 @@ def bench_count(measure: Measure) -> None:
     assert stats.totals()[opcode, status] % COUNT == 0
 
 
-def bench_look(measure: Measure) -> None:
+def bench_update_clock(measure: Measure) -> None:
     """The clock: once for a turn of the loop, once for a batch of answers."""
     stats = RequestStats()
     measure.repeat(lambda: [stats.update_clock() for _ in range(COUNT)], operations=COUNT)
@@ -75,5 +75,5 @@ def bench_scrape(measure: Measure) -> None:
     for op in ROUTES:
         for code in ("OK", "KEY_NOT_FOUND", "NO_LEADER", "OVERLOADED"):
             http.observe(op, code, 0.001)
-    node = NodeMetrics(figures, [http, BinaryRequestMetrics(counted())])
+    node = NodeMetrics(node_stats, [http, BinaryRequestMetrics(counted())])
     assert measure.repeat(node.render).count(b"\n") > 400

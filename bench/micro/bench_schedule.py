@@ -8,9 +8,9 @@ from fastkv._core.loadgen.schedule import Schedule
 COUNT = 1024
 
 
-def bench_moments(measure: Measure) -> None:
+def bench_due_times(measure: Measure) -> None:
     """A random number and a logarithm for each."""
     schedule = Schedule(100_000.0, 64, 16, 1, 1_000_000)
-    moments = measure.repeat(lambda: schedule.due_times(COUNT), operations=COUNT)
-    assert moments == sorted(moments)
-    assert len(moments) == COUNT
+    due_times = measure.repeat(lambda: schedule.due_times(COUNT), operations=COUNT)
+    assert due_times == sorted(due_times)
+    assert len(due_times) == COUNT

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.micro.data import KEYS, Applied, batches_of, put, statuses
+from bench.micro.data import KEYS, TableState, batches_of, put, statuses
 from bench.micro.measure import ROUND_OPERATIONS, Measure
 from fastkv._core.codes import SESSION_WINDOW, Kind, Status
 from fastkv._core.log.command import encode_session
@@ -25,14 +25,14 @@ class Clients:
     """A table with all keys, and the sessions, used in random order."""
 
     def __init__(self) -> None:
-        self.state = Applied()
+        self.state = TableState()
         self.ids = [self.state.index + number for number in range(1, OPEN + 1)]
         self.state.apply(batches_of([encode_session(LIMIT)] * OPEN, 1024, Kind.ENTRY_SESSION))
         self._sequences = dict.fromkeys(self.ids, 0)
         self._rng = random.Random(1)
-        self.state.apply(batches_of(self._in_turn(SESSION_WINDOW), 1024))
+        self.state.apply(batches_of(self._round_robin(SESSION_WINDOW), 1024))
 
-    def _in_turn(self, writes: int) -> Iterator[bytes]:
+    def _round_robin(self, writes: int) -> Iterator[bytes]:
         """So many writes of each session."""
         for _ in range(writes):
             yield from map(self._next, self.ids)
@@ -59,7 +59,7 @@ def bench_write(measure: Measure, clients: Clients) -> None:
     assert statuses(results) == {Status.OK: ROUND_OPERATIONS}
 
 
-def bench_write_that_comes_again(measure: Measure, clients: Clients) -> None:
+def bench_retried_write(measure: Measure, clients: Clients) -> None:
     """A write that was applied before: it is answered as it was then."""
     again = clients.writes(ROUND_OPERATIONS)
     first = clients.state.apply(again)
@@ -69,7 +69,7 @@ def bench_write_that_comes_again(measure: Measure, clients: Clients) -> None:
 
 def bench_open(measure: Measure) -> None:
     """A new session where as many are open as may be: the one that was used longest ago goes."""
-    state = Applied()
+    state = TableState()
     opening = batches_of([encode_session(LIMIT)] * LIMIT, 1024, Kind.ENTRY_SESSION)
     state.apply(opening)
     results = measure.repeat(lambda: state.apply(opening), operations=LIMIT)
@@ -81,7 +81,7 @@ def bench_checkpoint(measure: Measure, clients: Clients) -> None:
     """What a checkpoint keeps of a session that was used since the last one: 16 KiB, whatever was new; for each."""
 
     def setup() -> None:
-        clients.state.apply(batches_of(clients._in_turn(1), 1024))
+        clients.state.apply(batches_of(clients._round_robin(1), 1024))
 
     changes = measure.fresh(
         lambda _: clients.state.table.take_system_changes(), setup, operations=OPEN, rounds=50

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 import pytest
 
-from bench.micro.data import KEYS, Applied
+from bench.micro.data import KEYS, TableState
 from bench.micro.measure import Measure
 from fastkv._core.state.state_hash import hash_of
 from tests.sim.memory_store import MemoryView
 
 
 @pytest.fixture(scope="module")
-def state() -> Applied:
-    return Applied()
+def state() -> TableState:
+    return TableState()
 
 
-def bench_hash_of(measure: Measure, state: Applied) -> None:
+def bench_hash_of(measure: Measure, state: TableState) -> None:
     """The sum over all keys with their records; for each. The apply loop digests each record it writes the same way."""
     with state.table.view(MemoryView({})) as view:
         items = list(view.items())
     assert measure.fresh(hash_of, lambda: items, operations=KEYS, rounds=20) == state.table.state_hash
 
 
-def bench_hash_points(measure: Measure, state: Applied) -> None:
+def bench_hash_points(measure: Measure, state: TableState) -> None:
     """The hashes that a node tells the others, a few times a second."""
     points = measure.repeat(state.table.hash_points)
     assert points[-1][0] == state.index // 64 * 64

@@ -21,7 +21,7 @@ from fastkv.storage.wal.format import padding_of, record_bytes
 
 DATA_DIR = Path(__file__).parents[2] / "data" / "bench"
 FILE_BYTES = 4 << 20
-PATIENCE_S = 60
+TIMEOUT_S = 60
 HEADER = bytes(range(WAL_RECORD_HEADER_BYTES))
 GROUP = 16
 
@@ -56,7 +56,7 @@ class Log:
 
     def wait(self) -> int:
         """Until everything is durable, and the signal of it is taken."""
-        assert self.writer.wait(self.ticket, PATIENCE_S)
+        assert self.writer.wait(self.ticket, TIMEOUT_S)
         return self.writer.collect()
 
 
@@ -100,16 +100,16 @@ def bench_group_commit(measure: Measure, log: Log) -> None:
     assert measure.fresh(write, lambda: None, operations=GROUP, rounds=200) == log.ticket
 
 
-def bench_hand_over(measure: Measure, log: Log) -> None:
+def bench_submit_and_wake(measure: Measure, log: Log) -> None:
     """What the event loop pays for a record: it submits and goes on. The thread is idle before."""
     record = Record(16)
 
-    def hand_over(_: int) -> int:
+    def submit_and_wake(_: int) -> int:
         log.submit(record)
         log.writer.kick()
         return log.ticket
 
-    assert measure.fresh(hand_over, log.wait, operations=1, rounds=200) == log.ticket
+    assert measure.fresh(submit_and_wake, log.wait, operations=1, rounds=200) == log.ticket
     assert log.wait() == log.ticket
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.micro.data import KEYS, Applied, key
+from bench.micro.data import KEYS, TableState, key
 from bench.micro.measure import Measure
 from fastkv._core.state.watch_index import WatchGroup, WatchIndex
 
@@ -14,22 +14,22 @@ CHANGES = 1000
 @pytest.mark.parametrize("watched", [1, 10_000])
 def bench_collect(measure: Measure, watched: int) -> None:
     """A thousand changes, of which hardly any concerns somebody; for each change."""
-    table = Applied().table
-    interests = WatchIndex()
+    table = TableState().table
+    index = WatchIndex()
     for number in range(watched):
-        interests.add(WatchGroup(key(KEYS + number), None))
-    touched = measure.repeat(lambda: interests.collect(table.history, KEYS - CHANGES), operations=CHANGES)
+        index.add(WatchGroup(key(KEYS + number), None))
+    touched = measure.repeat(lambda: index.collect(table.history, KEYS - CHANGES), operations=CHANGES)
     assert touched == []
 
 
 def bench_collect_for_a_prefix(measure: Measure) -> None:
     """A thousand changes, all of which somebody wants; for each change."""
-    table = Applied().table
-    interests, everything = WatchIndex(), WatchGroup(b"key-", b"key.")
-    interests.add(everything)
+    table = TableState().table
+    index, everything = WatchIndex(), WatchGroup(b"key-", b"key.")
+    index.add(everything)
 
     def collect() -> int:
-        interests.collect(table.history, KEYS - CHANGES)
+        index.collect(table.history, KEYS - CHANGES)
         return len(everything.take())
 
     assert measure.repeat(collect, operations=CHANGES) > CHANGES * 100

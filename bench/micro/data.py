@@ -100,7 +100,7 @@ def _filling() -> Sequence[EntryBatch]:
     return batches_of(map(put, distinct_numbers(KEYS, seed=0)), 1024)
 
 
-class Applied:
+class TableState:
     """A table that holds every key in its active memtable, and how far it has applied the log."""
 
     def __init__(self, table: Table | None = None) -> None:

@@ -11,7 +11,7 @@ import socket
 import struct
 from typing import Any
 
-from bench.micro.data import Applied, key, put
+from bench.micro.data import TableState, key, put
 from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Consistency, Opcode
 from fastkv._core.frontend.binary_connection import BinaryConnection, Role
@@ -51,11 +51,11 @@ class SocketTransport(asyncio.Transport):
         """The door closes the socket."""
 
 
-class Door:
+class Frontend:
     """So many clients of a node that holds every key."""
 
     def __init__(self, clients: int) -> None:
-        self.state = Applied()
+        self.state = TableState()
         self.outbox = Outbox()
         self.ingress = Ingress(
             self.state.table, self._woken, value_limit_bytes=LIMIT_BYTES, open_limit_bytes=LIMIT_BYTES
@@ -127,7 +127,7 @@ class Door:
                 memoryview(connection.get_buffer(-1))[: len(part)] = part
                 connection.buffer_updated(len(part))
 
-    def turn(self) -> None:
+    def run_iteration(self) -> None:
         """Do what was asked, and send the answers: what a node does in a turn, but for consensus and the log."""
         self.ingress.reset_wake()
         writes, reads = self.ingress.take_writes(), self.ingress.take_reads()
@@ -141,7 +141,7 @@ class Door:
             reads.serve(self.state.table)
         self.outbox.flush()
 
-    def answers(self, count: int) -> list[tuple[int, int]]:
+    def responses(self, count: int) -> list[tuple[int, int]]:
         """Request id and status of `count` answers to each client, in their order."""
         found: list[tuple[int, int]] = []
         for client, reader in self._clients:

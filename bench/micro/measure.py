@@ -38,9 +38,9 @@ class Measure:
     def repeat(self, call: Callable[[], T], *, operations: int = 1) -> T:
         """Call again and again, for as long as pytest-benchmark says; what the last call answered."""
         self._benchmark.extra_info["operations"] = operations
-        answer: T = self._benchmark(call)
-        self._note(operations)
-        return answer
+        result: T = self._benchmark(call)
+        self._record(operations)
+        return result
 
     def fresh(
         self, call: Callable[[State], T], setup: Callable[[], State], *, operations: int, rounds: int = 50
@@ -48,11 +48,11 @@ class Measure:
         """Call once a round, each time with what `setup` makes, which is not measured; what the last call answered."""
         self._benchmark.extra_info["operations"] = operations
         pedantic: Any = self._benchmark.pedantic
-        answer: T = pedantic(call, setup=lambda: ((setup(),), {}), rounds=rounds)
-        self._note(operations)
-        return answer
+        result: T = pedantic(call, setup=lambda: ((setup(),), {}), rounds=rounds)
+        self._record(operations)
+        return result
 
-    def _note(self, operations: int) -> None:
+    def _record(self, operations: int) -> None:
         measured = self._benchmark.stats
         if measured is not None:
             factor = 1e9 / operations

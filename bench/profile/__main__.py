@@ -12,16 +12,16 @@ from functools import partial
 from pathlib import Path
 
 from bench import profile
-from bench.cluster.idle import REST_S
-from bench.compare.baseline import Floor
+from bench.cluster.idle import SETTLE_S
+from bench.compare.baseline import Baseline
 from bench.compare.fastkv import FastKV
 from bench.compare.loads import Data, Load
-from bench.compare.system import Measurement, RivalError
+from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
 from bench.profile import critical_path, perf, schedstat
 from fastkv.config.settings import RaftSettings
 
-RIVALS = {rival.name: rival for rival in (FastKV, Floor)}
+SYSTEMS = {system.name: system for system in (FastKV, Baseline)}
 DATA = Data(keys=100_000, value_bytes=128)
 TRACED_S = 0.5
 
@@ -31,7 +31,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         "python -m bench.profile", description=profile.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rivals", default=",".join(RIVALS), help="(default: %(default)s)")
+    parser.add_argument("--rivals", default=",".join(SYSTEMS), help="(default: %(default)s)")
     parser.add_argument("--loads", default="put-c1,put-c64,get-c1", help="(default: %(default)s)")
     parser.add_argument("--seconds", type=float, default=3.0, help="of each run (default: %(default)s)")
     parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
@@ -39,24 +39,24 @@ def main() -> int:
     options = parser.parse_args()
     try:
         loads = [Load.parse(text) for text in options.loads.split(",")]
-        rivals = [RIVALS[name]() for name in options.rivals.split(",")]
+        systems = [SYSTEMS[name]() for name in options.systems.split(",")]
     except ValueError as error:
         parser.error(str(error))
     except KeyError as error:
-        parser.error(f"--rivals knows {', '.join(RIVALS)}, not {error}")
+        parser.error(f"--rivals knows {', '.join(SYSTEMS)}, not {error}")
     if not shutil.which("perf"):
         parser.error("missing, and not installed by this program: perf (Debian: linux-perf)")
     options.data_dir.mkdir(parents=True, exist_ok=True)
-    for rival in rivals:
+    for system in systems:
         with tempfile.TemporaryDirectory(dir=options.data_dir.resolve()) as made, Servers(Path(made)) as servers:
-            rival.start(Path(made), servers)
+            system.start(Path(made), servers)
             recorded = Path(made) / "perf.data"
-            if options.idle and isinstance(rival, FastKV):
-                time.sleep(REST_S)
-                show(rival, servers.pids, "heartbeats", heartbeats, options.seconds, recorded)
-            rival.fill(DATA)
-            for load in filter(rival.supports, loads):
-                show(rival, servers.pids, str(load), partial(rival.run, load, DATA), options.seconds, recorded)
+            if options.idle and isinstance(system, FastKV):
+                time.sleep(SETTLE_S)
+                show(system, servers.pids, "heartbeats", heartbeats, options.seconds, recorded)
+            system.fill(DATA)
+            for load in filter(system.supports, loads):
+                show(system, servers.pids, str(load), partial(system.run, load, DATA), options.seconds, recorded)
     return 0
 
 
@@ -68,7 +68,7 @@ def heartbeats(seconds: float) -> Measurement:
 
 
 def show(
-    rival: FastKV | Floor,
+    system: FastKV | Baseline,
     pids: Mapping[str, int],
     load: str,
     run: Callable[[float], Measurement],
@@ -76,14 +76,14 @@ def show(
     recorded: Path,
 ) -> None:
     """Measure one load, which `run` makes for so many seconds, and print its account."""
-    leader = pids[rival.leader()]
-    before = {pid: schedstat.counted(pid) for pid in pids.values()}
+    leader = pids[system.leader()]
+    before = {pid: schedstat.read_counters(pid) for pid in pids.values()}
     measured = run(seconds)
-    counts = {pid: schedstat.counted(pid) - before[pid] for pid in before}
+    counts = {pid: schedstat.read_counters(pid) - before[pid] for pid in before}
     perf.record(perf.SAMPLES, counts, recorded, partial(run, seconds))
-    samples = perf.samples(perf.lines_of(recorded, "pid,ip,dso"))
+    samples = perf.samples(perf.script_lines(recorded, "pid,ip,dso"))
     traced = perf.record(perf.CALLS, counts, recorded, partial(run, TRACED_S))
-    calls = sorted(perf.calls(perf.lines_of(recorded, "pid,tid,time,event,trace")))
+    calls = sorted(perf.calls(perf.script_lines(recorded, "pid,tid,time,event,trace")))
 
     def column(pid: int) -> dict[str, float]:
         each = {name: count / measured.operations for name, count in counts[pid].items()}
@@ -92,7 +92,7 @@ def show(
         locks = [call.ended_us - call.began_us for call in own if call.kind == "lock" and call.on_loop]
         return {
             "processor, µs": each["ran"],
-            **{f"… {part}": each["ran"] * samples[pid][part] / max(samples[pid].total(), 1) for part in perf.PARTS},
+            **{f"… {part}": each["ran"] * samples[pid][part] / max(samples[pid].total(), 1) for part in perf.COMPONENTS},
             "system calls": len(own) / traced.operations,
             "wake-ups": each["wake-ups"],
             "syncs": len(syncs) / traced.operations,
@@ -103,19 +103,19 @@ def show(
         }
 
     columns = [column(pid) for pid in sorted(counts, key=lambda pid: (pid != leader, -counts[pid]["ran"]))]
-    print(f"\n{rival.name}, {load}: {measured.throughput:,.0f} a second", end=", ")
+    print(f"\n{system.name}, {load}: {measured.throughput:,.0f} a second", end=", ")
     print(f"p50 {measured.p50_us:,.0f} µs, p99 {measured.p99_us:,.0f} µs\n")
     print("| for one request | leader | follower | follower |\n|---|---:|---:|---:|")
     for name in columns[0]:
         print(f"| {name} |", *(f"{each[name]:,.2f} |" for each in columns))
     if load == "put-c1":
         print(f"\n| its way, traced: {traced.p50_us:,.0f} µs | µs |\n|---|---:|")
-        for leg, took_us in zip(critical_path.LEGS, critical_path.legs_us(calls, leader), strict=True):
-            print(f"| {leg} | {took_us:,.0f} |")
+        for stage, took_us in zip(critical_path.STAGES, critical_path.stage_times_us(calls, leader), strict=True):
+            print(f"| {stage} | {took_us:,.0f} |")
 
 
 if __name__ == "__main__":
     try:
         sys.exit(main())
-    except RivalError as error:
+    except BenchmarkError as error:
         sys.exit(str(error))

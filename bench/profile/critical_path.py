@@ -9,7 +9,7 @@ from statistics import median
 
 from bench.profile.perf import Call
 
-LEGS = (
+STAGES = (
     "the leader reads the request, and proposes it",
     "it is sent, and a follower wakes up",
     "the follower reads it, and hands it to the disk",
@@ -21,22 +21,22 @@ LEGS = (
 )
 
 
-def legs_us(calls: Sequence[Call], leader: int) -> list[float]:
-    """The median time of each of the `LEGS`. `calls` are those of a load of one connection, sorted by their start."""
-    client = _client_of([call for call in calls if call.pid == leader and call.on_loop])
+def stage_times_us(calls: Sequence[Call], leader: int) -> list[float]:
+    """The median time of each of the `STAGES`. `calls` are those of a load of one connection, sorted by their start."""
+    client = _client_fd([call for call in calls if call.pid == leader and call.on_loop])
     starts = [at for at, call in enumerate(calls) if (call.pid, call.kind, call.fd) == (leader, "receive", client)]
-    ways = [way for start, end in pairwise(starts) if (way := _way(calls[start : end + 1], leader, client))]
-    return [median(way[leg + 1] - way[leg] for way in ways) for leg in range(len(LEGS))]
+    paths = [path for start, end in pairwise(starts) if (path := _stage_starts(calls[start : end + 1], leader, client))]
+    return [median(path[stage + 1] - path[stage] for path in paths) for stage in range(len(STAGES))]
 
 
-def _client_of(calls: Sequence[Call]) -> int:
+def _client_fd(calls: Sequence[Call]) -> int:
     """The client's socket: the newest of those that are both read and written all the time."""
     both = Counter(call.fd for call in calls if call.kind == "receive")
     both &= Counter(call.fd for call in calls if call.kind == "send")
     return max(fd for fd, count in both.items() if 2 * count > max(both.values()))
 
 
-def _way(calls: Sequence[Call], leader: int, client: int) -> list[float] | None:
+def _stage_starts(calls: Sequence[Call], leader: int, client: int) -> list[float] | None:
     """When each leg begins, by the follower that syncs first. None if these calls do not show a whole way."""
 
     def first(pid: int, kind: str, after_us: float) -> float:
@@ -49,9 +49,9 @@ def _way(calls: Sequence[Call], leader: int, client: int) -> list[float] | None:
         read = first(follower, "receive", sent)
         stored = first(follower, "store", read)
         acknowledged = first(follower, "send", synced)
-        heard = first(leader, "receive", acknowledged)
-        answered = min(c.began_us for c in calls if (c.pid, c.kind, c.fd) == (leader, "send", client))
+        ack_received = first(leader, "receive", acknowledged)
+        responded = min(c.began_us for c in calls if (c.pid, c.kind, c.fd) == (leader, "send", client))
     except ValueError:
         return None
-    way = [calls[0].began_us, sent, read, stored, synced, acknowledged, heard, answered, calls[-1].began_us]
-    return way if way == sorted(way) else None
+    path = [calls[0].began_us, sent, read, stored, synced, acknowledged, ack_received, responded, calls[-1].began_us]
+    return path if path == sorted(path) else None

@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-from bench.compare.system import RivalError
+from bench.compare.system import BenchmarkError
 
 Result = TypeVar("Result")
 
-PARTS = {
+COMPONENTS = {
     "kernel": r"\[kernel", "Cython core": r"/_core/", "compiled turn": r"__mypyc",
     "Python's runtime": r"python[\d.]*(\.so[\d.]*)?\)", "libc, uvloop": "",
 }  # fmt: skip
@@ -51,7 +51,7 @@ def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[]
         assert perf.stdout is not None
         perf.stdin.write(b"enable\n")
         if b"ack" not in perf.stdout.readline():
-            raise RivalError(f"perf cannot record: {perf.communicate()[1].decode()}")
+            raise BenchmarkError(f"perf cannot record: {perf.communicate()[1].decode()}")
         try:
             return work()
         finally:
@@ -59,31 +59,31 @@ def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[]
             perf.wait()
 
 
-def lines_of(recorded: Path, fields: str) -> list[str]:
+def script_lines(recorded: Path, fields: str) -> list[str]:
     """A line for each event, with these fields."""
     done = subprocess.run(["perf", "script", "-i", recorded, "-F", fields], capture_output=True, encoding="latin-1")
     if done.returncode:
-        raise RivalError(f"perf cannot read what it has recorded: {done.stderr}")
+        raise BenchmarkError(f"perf cannot read what it has recorded: {done.stderr}")
     return done.stdout.splitlines()
 
 
 def samples(lines: Iterable[str]) -> dict[int, Counter[str]]:
-    """How often each process was found in each of the `PARTS`, from lines of `pid,ip,dso`."""
+    """How often each process was found in each of the `COMPONENTS`, from lines of `pid,ip,dso`."""
     found: dict[int, Counter[str]] = defaultdict(Counter)
     for line in lines:
         pid, _, file = line.split(maxsplit=2)
-        found[int(pid)][next(part for part, pattern in PARTS.items() if re.search(pattern, file))] += 1
+        found[int(pid)][next(part for part, pattern in COMPONENTS.items() if re.search(pattern, file))] += 1
     return found
 
 
 def calls(lines: Iterable[str]) -> Iterator[Call]:
     """The system calls in lines of `pid,tid,time,event,trace`, as they end."""
-    under_way: dict[str, tuple[float, str, int]] = {}
+    in_flight: dict[str, tuple[float, str, int]] = {}
     for event in filter(None, map(_EVENT.match, lines)):
         pid, thread, seconds, name, fd = event.groups()
         now_us = float(seconds) * 1e6
         if name:
-            under_way[thread] = now_us, KINDS[name], int(fd or "-1", 0)
+            in_flight[thread] = now_us, KINDS[name], int(fd or "-1", 0)
         else:
-            began_us, kind, number = under_way.pop(thread, (now_us, "", -1))
+            began_us, kind, number = in_flight.pop(thread, (now_us, "", -1))
             yield Call(began_us, now_us, int(pid), pid == thread, kind, number)

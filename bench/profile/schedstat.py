@@ -7,7 +7,7 @@ from collections import Counter
 from pathlib import Path
 
 
-def counted(pid: int) -> Counter[str]:
+def read_counters(pid: int) -> Counter[str]:
     """Microseconds on a processor and in the queue for one, and wake-ups: of the loop, and of the other threads."""
     found: Counter[str] = Counter()
     for task in Path(f"/proc/{pid}/task").iterdir():
@@ -16,6 +16,6 @@ def counted(pid: int) -> Counter[str]:
             slept = re.findall(r"^voluntary_ctxt_switches:\s*(\d+)", (task / "status").read_text(), re.MULTILINE)
         except (FileNotFoundError, ProcessLookupError):
             continue        # the thread has ended
-        whose = "loop" if task.name == str(pid) else "threads"
-        found.update({"ran": ran_ns // 1000, f"{whose} queued": queued_ns // 1000, "wake-ups": int(slept[0])})
+        group = "loop" if task.name == str(pid) else "threads"
+        found.update({"ran": ran_ns // 1000, f"{group} queued": queued_ns // 1000, "wake-ups": int(slept[0])})
     return found

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.compare.baseline import Floor, FloorResp
+from bench.compare.baseline import Baseline, BaselineResp
 from bench.compare.loads import Data, Load
 from bench.processes import Servers
 
@@ -13,20 +13,20 @@ pytestmark = pytest.mark.long
 
 @pytest.mark.e2e
 def test_what_was_answered_is_in_two_logs(tmp_path):
-    floor, data = Floor(), Data(keys=1, value_bytes=128)
+    baseline, data = Baseline(), Data(keys=1, value_bytes=128)
     with Servers(tmp_path) as servers:
-        floor.start(tmp_path, servers)
-        floor.fill(data)
-        answered = sum(floor.run(Load.parse(load), data, 0.1).operations for load in ("put-c1", "put-c64"))
+        baseline.start(tmp_path, servers)
+        baseline.fill(data)
+        answered = sum(baseline.run(Load.parse(load), data, 0.1).operations for load in ("put-c1", "put-c64"))
     assert answered >= 65
     assert [log.read_bytes().count(b"v") for log in tmp_path.glob("*.wal")].count(answered * 144) >= 2
 
 
 @pytest.mark.e2e
 def test_redis_own_tool_can_be_its_client(tmp_path):
-    floor, data = FloorResp(), Data(keys=1, value_bytes=128)
+    baseline, data = BaselineResp(), Data(keys=1, value_bytes=128)
     with Servers(tmp_path) as servers:
-        floor.start(tmp_path, servers)
-        floor.fill(data)
-        answered = floor.run(Load.parse("put-c64"), data, 0.1).operations
+        baseline.start(tmp_path, servers)
+        baseline.fill(data)
+        answered = baseline.run(Load.parse("put-c64"), data, 0.1).operations
     assert sum(log.read_bytes().count(b"SET") >= answered for log in tmp_path.glob("*.wal")) >= 2

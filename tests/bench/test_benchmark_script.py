@@ -40,10 +40,10 @@ def test_against_the_cluster_that_runs(running: Nodes, mode: str) -> None:
         cwd=ROOT, capture_output=True, text=True, timeout=200, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    said = json.loads(done.stdout)
-    assert (said["workload"], said["ok"], said["missing"]) == (mode, 2000, 0)
-    assert said["leader"] in running.endpoints
-    assert {"p50", "p90", "p99", "p999", "max"} <= set(said["latency_us"])
+    output = json.loads(done.stdout)
+    assert (output["workload"], output["ok"], output["missing"]) == (mode, 2000, 0)
+    assert output["leader"] in running.endpoints
+    assert {"p50", "p90", "p99", "p999", "max"} <= set(output["latency_us"])
 
 
 @pytest.mark.e2e

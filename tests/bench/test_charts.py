@@ -13,9 +13,9 @@ from bench import charts
 pytestmark = pytest.mark.long
 
 
-def row(load: str, rival: str, throughput: float, p999_us: float | None = 900.0) -> dict[str, Any]:
+def row(load: str, system: str, throughput: float, p999_us: float | None = 900.0) -> dict[str, Any]:
     return {
-        "load": load, "rival": rival, "throughput": throughput, "lowest": throughput * 0.9, "highest": throughput * 1.2,
+        "load": load, "rival": system, "throughput": throughput, "lowest": throughput * 0.9, "highest": throughput * 1.2,
         "p50_us": 100.0, "p99_us": 500.0, "p999_us": p999_us,
     }  # fmt: skip
 
@@ -48,25 +48,25 @@ def test_a_percentile_that_a_tool_does_not_tell_is_left_out() -> None:
 
 
 def test_throughput_is_drawn_against_latency_for_each_operation() -> None:
-    put, get = charts.trade(ROWS).axes
+    put, get = charts.throughput_latency(ROWS).axes
     assert (put.get_title(), get.get_title()) == ("put", "http-get")
     assert list(put.lines[0].get_xdata()) == [900, 7000]  # type: ignore[arg-type]
 
 
 def test_each_curve_has_its_panel() -> None:
-    panels = charts.growth(POINTS).axes
+    panels = charts.scaling(POINTS).axes
     assert [panel.get_xlabel() for panel in panels] == list(charts.CURVES.values())
     assert all(len(panel.lines) == 2 for panel in panels)
 
 
 def test_the_program_writes_files_that_are_the_same_each_time(tmp_path: Path) -> None:
-    rivals, growth = tmp_path / "rivals.json", tmp_path / "growth.json"
-    rivals.write_text(json.dumps({"rows": ROWS}))
-    growth.write_text(json.dumps({"points": POINTS}))
+    systems, scaling = tmp_path / "rivals.json", tmp_path / "growth.json"
+    systems.write_text(json.dumps({"rows": ROWS}))
+    scaling.write_text(json.dumps({"points": POINTS}))
     written = []
     for name in ("first", "second"):
         output = tmp_path / name
-        assert charts.main(["--rivals", str(rivals), "--growth", str(growth), "--output", str(output)]) == 0
+        assert charts.main(["--rivals", str(systems), "--growth", str(scaling), "--output", str(output)]) == 0
         written.append({path.name: path.read_bytes() for path in output.iterdir()})
     assert written[0] == written[1]
     assert set(written[0]) == {"throughput.svg", "latency.svg", "throughput-latency.svg", "scaling.svg"}

@@ -53,7 +53,7 @@ def test_the_figures_of_a_round() -> None:
 
 def test_a_point_of_a_curve(tmp_path: Path) -> None:
     loads = (scaling.Load("put", 2, 2), scaling.Load("get", 1, 1))
-    points = scaling.measure("nodes", 1, scaling.Shape(nodes=1, keys=500), loads, 0.3, tmp_path)
+    points = scaling.measure("nodes", 1, scaling.ClusterSpec(nodes=1, keys=500), loads, 0.3, tmp_path)
     assert [(point.x, point.load) for point in points] == [(1, "put c2x2"), (1, "get c1")]
     assert all(point.throughput > 0 and 0 < point.p50_us <= point.p99_us for point in points)
     assert "put c2x2" in scaling.table(points)
@@ -61,22 +61,22 @@ def test_a_point_of_a_curve(tmp_path: Path) -> None:
 
 
 def test_nodes_may_be_far_apart(tmp_path: Path) -> None:
-    far = scaling.Shape(keys=100, delay_ms=10)
+    far = scaling.ClusterSpec(keys=100, delay_ms=10)
     (point,) = scaling.measure("delay", 10, far, (scaling.Load("put", 1, 1),), 0.5, tmp_path)
     assert point.p50_us >= 20_000       # there and back
 
 
 @pytest.mark.parametrize("name", scaling.CURVES)
 def test_the_curves_are_what_a_generator_can_do(name: str) -> None:
-    for _, shape, loads in scaling.curve(name):
+    for _, spec, loads in scaling.curve(name):
         for each in loads:
-            assert each.connections * each.depth * (shape.value_bytes + 64) <= 1 << 30
-            assert shape.keys * shape.value_bytes <= 2 << 30
+            assert each.connections * each.depth * (spec.value_bytes + 64) <= 1 << 30
+            assert spec.keys * spec.value_bytes <= 2 << 30
 
 
 def test_idle_nodes_are_measured_beside_bare_loops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idle, "REST_S", 0)
-    found = dict(islice(idle.in_turn(tmp_path, 0.1), 3))
+    monkeypatch.setattr(idle, "SETTLE_S", 0)
+    found = dict(islice(idle.measure_all(tmp_path, 0.1), 3))
     assert {cluster: len(shares) for cluster, shares in found.items()} == {"3 nodes": 3, "1 nodes": 1, "bare loops": 3}
     assert all("the leader" in shares for shares in found.values())
 
@@ -94,18 +94,18 @@ def test_steadiness_is_measured(tmp_path: Path, what: str) -> None:
         cwd=ROOT, capture_output=True, text=True, timeout=200, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    said = json.loads(output.read_text())
+    results = json.loads(output.read_text())
     if what == "checkpoints":
-        assert said["rounds"]["none"][0]["checkpoints"] == 0
-        assert said["rounds"]["many"][0]["checkpoints"] > 0
+        assert results["rounds"]["none"][0]["checkpoints"] == 0
+        assert results["rounds"]["many"][0]["checkpoints"] > 0
     else:
-        assert said["rounds"][0]["rate"] == 5 * said["rounds"][0]["peak"]["throughput"]
-        assert said["goodput"] > 0
+        assert results["rounds"][0]["rate"] == 5 * results["rounds"][0]["peak"]["throughput"]
+        assert results["goodput"] > 0
 
 
 def test_a_load_is_measured_minute_by_minute(tmp_path: Path) -> None:
     few = replace(stability.LOADS["documents"], keys=20)
-    found = stability.minutes_of(few, tmp_path, minutes=0.02)
+    found = stability.measure_by_minute(few, tmp_path, minutes=0.02)
     (minute,) = found["minutes"]
     assert minute["operations"]["put"]["count"] > 0
     assert found["unknown"] + found["refused"] == sum(minute["errors"].values()) + minute["lost"] + minute["unanswered"]
@@ -137,8 +137,8 @@ def test_nodes_find_the_password_of_postgres_from_their_own_directory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    parser = common.options_of("any", None)
-    common.offer_postgres(parser)
-    settings = common.storage_of(parser.parse_args(["--postgres", "postgresql://me:word@127.0.0.1/db"]))
+    parser = common.make_parser("any", None)
+    common.add_postgres_option(parser)
+    settings = common.storage_settings(parser.parse_args(["--postgres", "postgresql://me:word@127.0.0.1/db"]))
     monkeypatch.chdir(tmp_path.parent)
     assert Path(settings["storage"]["postgres"]["password_file"]).read_text() == "word"

@@ -17,7 +17,7 @@ from bench.compare.etcd import Etcd
 from bench.compare.grpc import field, framed, number_field
 from bench.compare.loads import Data, Load
 from bench.compare.redis_benchmark import _set_batches
-from bench.compare.system import Measurement, RivalError
+from bench.compare.system import BenchmarkError, Measurement
 from bench.processes import Servers
 
 pytestmark = pytest.mark.long
@@ -60,7 +60,7 @@ def test_a_grpc_body_is_framed_protobuf() -> None:
     assert framed(message) == b"\0" + struct.pack(">I", len(message)) + message
 
 
-SAID = """
+H2LOAD_OUTPUT = """
 finished in 2.10s, 14291.74 req/s, 958.90KB/s
 requests: 30010 total, 30010 started, 30000 done, 29990 succeeded, 10 failed, 3 errored, 0 timeout
 status codes: 29980 2xx, 0 3xx, 10 4xx, 0 5xx
@@ -68,7 +68,7 @@ traffic: 1.97MB (2061158) total, 59.34KB (60768) headers (space savings 94.67%),
 """
 
 
-def scripted(monkeypatch: pytest.MonkeyPatch, said: str, log: str = "", code: int = 0) -> list[list[str]]:
+def scripted(monkeypatch: pytest.MonkeyPatch, output: str, log: str = "", code: int = 0) -> list[list[str]]:
     """Let h2load say something; the commands it was called with."""
     commands: list[list[str]] = []
 
@@ -77,7 +77,7 @@ def scripted(monkeypatch: pytest.MonkeyPatch, said: str, log: str = "", code: in
         for argument in command:
             if argument.startswith("--log-file="):
                 Path(argument.partition("=")[2]).write_text(log)
-        return subprocess.CompletedProcess(command, code, said, "its complaint")
+        return subprocess.CompletedProcess(command, code, output, "its complaint")
 
     monkeypatch.setattr(subprocess, "run", run)
     return commands
@@ -85,7 +85,7 @@ def scripted(monkeypatch: pytest.MonkeyPatch, said: str, log: str = "", code: in
 
 def test_h2load_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     log = "".join(f"1700000000\t200\t{took}\n" for took in range(1000, 0, -1))
-    commands = scripted(monkeypatch, SAID, log)
+    commands = scripted(monkeypatch, H2LOAD_OUTPUT, log)
     result = h2load.run(
         "http://x/", Load("put", 64, 16), 2.4, body=tmp_path / "b", headers=["a: b"], log=tmp_path / "l"
     )
@@ -94,15 +94,15 @@ def test_h2load_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_pa
     assert (result.percentile_us(50), result.percentile_us(99), result.percentile_us(100)) == (501, 991, 1000)
 
 
-@pytest.mark.parametrize(("said", "code"), [("", 0), (SAID, 1), ("finished in 1.00s, 5 req/s, 1KB/s", 0)])
-def test_h2load_failing_is_no_figure(monkeypatch: pytest.MonkeyPatch, said: str, code: int) -> None:
-    scripted(monkeypatch, said, code=code)
-    with pytest.raises(RivalError, match="h2load failed"):
+@pytest.mark.parametrize(("said", "code"), [("", 0), (H2LOAD_OUTPUT, 1), ("finished in 1.00s, 5 req/s, 1KB/s", 0)])
+def test_h2load_failing_is_no_figure(monkeypatch: pytest.MonkeyPatch, output: str, code: int) -> None:
+    scripted(monkeypatch, output, code=code)
+    with pytest.raises(BenchmarkError, match="h2load failed"):
         h2load.run("http://x/", Load("get", 1, 1), 1)
 
 
 def test_percentiles_that_were_not_taken_are_not_made_up() -> None:
-    with pytest.raises(RivalError):
+    with pytest.raises(BenchmarkError):
         h2load.Result(1.0, 1, 0, 1, 1.0, []).percentile_us(50)
 
 
@@ -110,24 +110,24 @@ def test_etcd_answers_are_checked_against_what_was_counted() -> None:
     put, get, data = Load("put", 1, 1), Load("get", 1, 1), Data(10, 128)
     Etcd()._check(put, data, 1000, 0, 1000)
     Etcd()._check(get, data, 1000, 128_000, 0)
-    with pytest.raises(RivalError, match="999 writes"):
+    with pytest.raises(BenchmarkError, match="999 writes"):
         Etcd()._check(put, data, 1000, 0, 999)
-    with pytest.raises(RivalError, match="without their values"):
+    with pytest.raises(BenchmarkError, match="without their values"):
         Etcd()._check(get, data, 1000, 40_000, 0)
 
 
-WRK_SAID = """Running 2s test @ http://x/
+WRK_OUTPUT = """Running 2s test @ http://x/
   1 threads and 64 connections
 {"requests": 1010, "duration_us": 2000000, "bytes": 300000, "failed": 10, "p50": 800, "p99": 2000, "p999": 9000}
 """
 
 
 def test_wrk_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    commands = scripted(monkeypatch, WRK_SAID)
+    commands = scripted(monkeypatch, WRK_OUTPUT)
     result = wrk.run("http://x/", Load("http-put", 64, 1), 2.4, tmp_path, method="PUT", body='{"value": "v"}')
     assert {"--connections=64", "--duration=2s", "http://x/"} < set(commands[0])
     assert (result.throughput, result.succeeded, result.failed) == (500, 1000, 10)
-    assert (result.p50_us, result.p99_us, result.p999_us, result.answer_bytes) == (800, 2000, 9000, 300_000)
+    assert (result.p50_us, result.p99_us, result.p999_us, result.response_bytes) == (800, 2000, 9000, 300_000)
     script = (tmp_path / "wrk.lua").read_text()
     assert 'wrk.method = "PUT"' in script
     assert 'wrk.body = "\\123\\034value\\034\\058\\032\\034v\\034\\125"' in script
@@ -135,18 +135,18 @@ def test_wrk_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_path:
 
 @pytest.mark.parametrize(
     ("said", "code", "text"),
-    [("", 0, "wrk failed"), (WRK_SAID, 1, "wrk failed"), (WRK_SAID.replace(": 10,", ": 1010,"), 0, "no request")],
+    [("", 0, "wrk failed"), (WRK_OUTPUT, 1, "wrk failed"), (WRK_OUTPUT.replace(": 10,", ": 1010,"), 0, "no request")],
 )
 def test_wrk_failing_is_no_figure(
-    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, said: str, code: int, text: str
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, output: str, code: int, text: str
 ) -> None:
-    scripted(monkeypatch, said, code=code)
-    with pytest.raises(RivalError, match=text):
+    scripted(monkeypatch, output, code=code)
+    with pytest.raises(BenchmarkError, match=text):
         wrk.run("http://x/", Load("http-get", 64, 1), 2, tmp_path, method="GET")
 
 
 def test_http_has_no_pipelines(tmp_path: Path) -> None:
-    with pytest.raises(RivalError, match="one request in flight"):
+    with pytest.raises(BenchmarkError, match="one request in flight"):
         wrk.run("http://x/", Load("http-get", 64, 2), 2, tmp_path, method="GET")
 
 
@@ -155,12 +155,12 @@ def measured(throughput: float, p99_us: float, p999_us: float | None = None) -> 
 
 
 def test_rows_are_medians_and_ratios_of_medians() -> None:
-    by_rival = {
+    by_system = {
         "etcd": {"put-c1": [measured(100, 900), measured(90, 800), measured(300, 1000)]},
         "fastkv": {"put-c1": [measured(400, 100, 200), measured(500, 90, 300), measured(600, 110, 400)], "get-c1": []},
     }
-    etcd, fastkv = report.rows(by_rival, ["put-c1", "get-c1"])
-    assert (etcd.rival, etcd.throughput, etcd.lowest, etcd.highest, etcd.p99_us) == ("etcd", 100, 90, 300, 900)
+    etcd, fastkv = report.rows(by_system, ["put-c1", "get-c1"])
+    assert (etcd.system, etcd.throughput, etcd.lowest, etcd.highest, etcd.p99_us) == ("etcd", 100, 90, 300, 900)
     assert etcd.ratio == 5.0
     assert etcd.p99_ratio == pytest.approx(100 / 900)
     assert etcd.cpu_us_each == pytest.approx(30)
@@ -195,8 +195,8 @@ def test_what_is_missing_is_named_and_not_installed(
     monkeypatch.setattr(shutil, "which", lambda name: None)
     monkeypatch.setattr("bench.compare.etcd.program", lambda: None)
     assert program.main(["--rivals", "etcd,redis"]) == 2
-    said = capsys.readouterr().err
-    assert all(word in said for word in ("etcd-server", "nghttp2-client", "redis-server", "Debian: wrk"))
+    output = capsys.readouterr().err
+    assert all(word in output for word in ("etcd-server", "nghttp2-client", "redis-server", "Debian: wrk"))
 
 
 def test_servers_are_watched_and_always_stopped(tmp_path: Path) -> None:
@@ -245,4 +245,4 @@ def test_a_server_that_ends_is_told_with_its_last_words(tmp_path: Path) -> None:
 
 
 def test_the_floor_runs_beside_the_one_for_redis_clients() -> None:
-    assert program.parse(["--rivals", "floor-resp", "--floor"]).rivals == "floor-resp,floor"
+    assert program.parse(["--rivals", "floor-resp", "--floor"]).systems == "floor-resp,floor"

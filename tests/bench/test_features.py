@@ -9,14 +9,14 @@ import pytest
 from bench.cluster import expiry
 from bench.cluster.nodes import running
 from bench.features.__main__ import FEATURES, Round, measure, started, table
-from bench.features.fastkv import FeaturedFastKV
+from bench.features.fastkv import FastKVStore
 
 pytestmark = pytest.mark.long
 
 
 @pytest.mark.e2e
 def test_writes_go_on_beside_each_feature(tmp_path: Path) -> None:
-    store = FeaturedFastKV()
+    store = FastKVStore()
     with started(store, tmp_path) as servers:
         for feature in FEATURES:
             (found,) = measure(store, servers, feature, 50, 0.5, 1)

@@ -144,10 +144,10 @@ def test_the_time_limit_ends_the_run(node: FakeNode) -> None:
 
 
 def test_progress_is_told_and_an_exception_of_it_ends_the_run(node: FakeNode) -> None:
-    told: list[int] = []
-    runner.run(node.address, puts(), count=10**9, max_seconds=1.0, on_progress=told.append)
-    assert told
-    assert told == sorted(told)
+    reported: list[int] = []
+    runner.run(node.address, puts(), count=10**9, max_seconds=1.0, on_progress=reported.append)
+    assert reported
+    assert reported == sorted(reported)
 
     def stop(answers: int) -> None:
         raise KeyboardInterrupt
@@ -194,13 +194,13 @@ def test_each_kind_of_operation_is_told_apart(node: FakeNode) -> None:
     node.requests.clear()
     mix = Workload({"get": 2, "put": 1, "scan": 1, "insert": 1}, keys=200)
     result = runner.run(node.address, mix, connections=2, depth=3, count=500)
-    kinds = {kind: said["count"] for kind, said in result["operations"].items()}
+    kinds = {kind: output["count"] for kind, output in result["operations"].items()}
     assert result["ok"] == sum(kinds.values()) == 500
     assert kinds["get"] == len(node.asked(Opcode.GET))
     assert kinds["scan"] == len(node.asked(Opcode.SCAN))
     assert kinds["put"] + kinds["insert"] == len(node.asked(Opcode.PUT))
     assert len(node.state.records) == 200 + kinds["insert"]
-    slowest = max(said["latency_us"]["max"] for said in result["operations"].values())
+    slowest = max(output["latency_us"]["max"] for output in result["operations"].values())
     assert slowest == result["latency_us"]["max"] == result["curve_us"][-1][1]
 
 

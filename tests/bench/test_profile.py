@@ -18,7 +18,7 @@ def test_samples_go_to_whose_code_it_is():
         "/fastkv/_turn__mypyc.cpython-311-x86_64-linux-gnu.so", "/lib/libpython3.11.so.1.0",
         "/lib/python3.11/site-packages/uvloop/loop.cpython-311-x86_64-linux-gnu.so",
     ]  # fmt: skip
-    assert perf.samples(f" 7  7f00 ({file})" for file in files) == {7: dict.fromkeys(perf.PARTS, 1)}
+    assert perf.samples(f" 7  7f00 ({file})" for file in files) == {7: dict.fromkeys(perf.COMPONENTS, 1)}
 
 
 @pytest.mark.parametrize("fields", ["fd: 0x0000001e, buf: 0x7f", "[FAILED TO PARSE] __syscall_nr=1 fd=0x1e buf=0x7f"])
@@ -40,4 +40,4 @@ def test_the_way_follows_the_follower_that_syncs_first():
         (280, 281, LEADER, True, "send", CLIENT),
     ]  # fmt: skip
     calls = [Call(start + began, start + ended, *rest) for start in (0, 360, 720) for began, ended, *rest in one]
-    assert critical_path.legs_us(calls, LEADER) == [10, 20, 30, 40, 50, 60, 70, 80]
+    assert critical_path.stage_times_us(calls, LEADER) == [10, 20, 30, 40, 50, 60, 70, 80]

@@ -13,9 +13,9 @@ pytestmark = pytest.mark.long
 
 
 def gaps_ns(rate: float, count: int, seed: int = 1) -> list[int]:
-    moments = Schedule(rate, 1, 1, seed, 1_000_000).due_times(count)
-    assert moments[0] >= 1_000_000
-    return [later - earlier for earlier, later in pairwise(moments)]
+    due_times = Schedule(rate, 1, 1, seed, 1_000_000).due_times(count)
+    assert due_times[0] >= 1_000_000
+    return [later - earlier for earlier, later in pairwise(due_times)]
 
 
 @pytest.mark.parametrize("rate", [10.0, 12_345.0, 500_000.0])
