@@ -4,8 +4,8 @@
         revision = kv.put("user:john", "John Doe")
         kv.get("user:john").value
 
-Names are imported when they are first used: a node does not load the client, and a script that only wants
-`fastkv.__version__` loads neither.
+Public names are imported lazily, so that neither a server nor a script that only reads `fastkv.__version__` loads the
+client.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""The Python modules that a build compiles, and when their sources run instead.
+"""The list of modules that mypyc compiles, and the switch between their compiled and interpreted forms.
 
-They are what a node runs for each batch, and for each HTTP request about a key. mypyc translates them as they stand, by
-their annotations, and puts each beside its source, where Python prefers it (docs/adr/0038). Compiled functions call
-each other directly, so a debugger does not see them and a test cannot replace one. All of them are therefore
-interpreted with FASTKV_INTERPRETED=1, and in a checkout in which one has changed since the build.
+A node runs these modules for each batch and for each HTTP key request. mypyc compiles them from their annotations and
+puts each extension module beside its source, where Python prefers it (docs/adr/0038). Compiled functions call each
+other directly, so debuggers cannot see them and tests cannot patch them. All of them are therefore interpreted if
+FASTKV_INTERPRETED=1, or in a checkout in which any has changed since the build.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ _BY_DIRECTORY = {
     "wire": "peer",
 }
 SOURCES = [os.path.join(place, f"{name}.py") for place, names in _BY_DIRECTORY.items() for name in names.split()]
-"""Below the package."""
+"""Paths relative to the package."""
 LIBRARY = "_turn__mypyc"
-"""The module in the package that has the code of them all."""
+"""The shared extension module that contains the code of all compiled modules."""
 _PACKAGE = os.path.dirname(__file__)
 
 
 def is_current() -> bool:
-    """Whether the modules are compiled, from the sources that are there. File times count only in a checkout."""
+    """Return whether the compiled modules exist and are up to date. Timestamps are compared only in a checkout."""
     library = os.path.join(_PACKAGE, LIBRARY + EXTENSION_SUFFIXES[0])
     if not os.path.exists(library):
         return False
@@ -42,11 +42,11 @@ def is_current() -> bool:
 
 
 IN_USE = os.environ.get("FASTKV_INTERPRETED") != "1" and is_current()
-"""Whether this process runs them compiled."""
+"""Whether this process uses the compiled modules."""
 
 
 def configure_imports() -> None:
-    """Hide the compiled modules from `import` unless they are `IN_USE`. To be called before any is imported."""
+    """Hide the compiled modules from `import` unless `IN_USE` is true. Call this before importing any of them."""
     if not IN_USE:
         for directory in {os.path.dirname(os.path.join(_PACKAGE, source)) for source in SOURCES}:
             sys.path_importer_cache[directory] = FileFinder(directory, (SourceFileLoader, SOURCE_SUFFIXES))

@@ -1,11 +1,12 @@
-"""The errors that a user can meet, each with a stable code and what to do about it.
+"""The exceptions that fastkv raises, each with a stable error code.
 
-Two families matter more than any single class:
+Two families matter most, and they never overlap:
 
-* `NotDone`: provably not applied. Trying again is safe.
-* `OutcomeUnknown`: the write may or may not have been applied. Trying again may apply it twice.
+* `NotDone`: the request was provably not applied. It is safe to retry.
+* `OutcomeUnknown`: the write may or may not have been applied. A retry may apply it twice.
 
-They are never mixed up. A broken invariant is no error in this sense: it is an assertion and stops the node.
+The first line of each docstring is the exception's default message. A broken invariant is not an error in this sense:
+it is an assertion failure, and stops the node.
 """
 
 from __future__ import annotations
@@ -164,7 +165,7 @@ class PreconditionFailed(FastKVError):
     def __init__(self, message: str = "", *, revision: int = 0) -> None:
         super().__init__(message)
         self.revision = revision
-        """The key's current mod revision, 0 where the key does not exist."""
+        """The key's current mod revision, or 0 if the key does not exist."""
 
 
 class PartlyDone(FastKVError):
@@ -183,13 +184,13 @@ class PartlyDone(FastKVError):
     ) -> None:
         super().__init__(message)
         self.done = done
-        """How many writes were carried out."""
+        """The number of writes that were applied."""
         self.created = created
-        """How many of these made a key that was not there."""
+        """The number of those writes that created a key."""
         self.not_done = dict(not_done or {})
-        """Keys that were certainly not written, and why: trying these again is safe."""
+        """The keys that were certainly not written, with their errors. It is safe to retry these."""
         self.unknown = dict(unknown or {})
-        """Keys that may or may not have been written, and why: read before trying again."""
+        """The keys that may or may not have been written, with their errors. Read these before retrying."""
 
 
 class NotANumber(FastKVError):
@@ -419,7 +420,7 @@ _BY_STATUS: dict[int, type[FastKVError]] = {
 
 
 def error_for(status: int, message: str = "") -> FastKVError:
-    """The error for a response's status. `status` is a `Status` other than OK and KEY_NOT_FOUND."""
+    """Return the exception for a response status other than OK and KEY_NOT_FOUND."""
     kind = _BY_STATUS.get(status)
     if kind is None:
         return ProtocolError(message or f"the server responded with unknown status {status}")

@@ -1,11 +1,10 @@
-"""Logs: one line an event on stderr, each with the node, its role and its term.
+"""Logging: one line per event on stderr, with the node's ID, role and term.
 
-Two formats: `console` for a person, and `json`, one object a line, for a collector. Fields given as `extra=` follow the
-message. Nothing that a client may send is logged as it stands: control characters are escaped, so that no key or value
-can forge a line. Python's own warnings and errors that nobody has caught go the same way, so that a collector can read
-all that a node says.
+There are two formats: the human-readable `console`, and `json` with one object per line. Fields passed as `extra=`
+follow the message. Control characters are escaped, so that a client's key or value cannot forge a log line. Python
+warnings and uncaught exceptions are logged in the same format, so that a collector can parse all of a node's output.
 
-Nobody waits for a line to be written: see `background_stream`.
+Logging never blocks; see `nonblocking_stream`.
 """
 
 from __future__ import annotations
@@ -26,11 +25,11 @@ from fastkv.nonblocking_stream import NonblockingStream
 from fastkv.redaction import redact
 
 _KNOWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
-"""What every record has; the rest of a record came from `extra=`."""
+"""The standard attributes of a log record. All others come from `extra=`."""
 
 
 class NodeContext:
-    """What the node is at the moment; one for a process, changed on the loop's thread."""
+    """The node's current ID, term and role. There is one per process, updated on the event loop's thread."""
 
     __slots__ = ("node", "role", "term")
 
@@ -44,9 +43,10 @@ _context = NodeContext()
 
 
 def setup_logging(settings: LoggingSettings, node_id: str, stream: IO[str] | None = None) -> None:
-    """Log to stderr, or to `stream`, from now on, and nowhere else.
+    """Send all logging to stderr, or to `stream` if given.
 
-    stderr is replaced by a stream that never holds up whoever writes to it, a traceback of the interpreter's included.
+    Without `stream`, `sys.stderr` is replaced with a non-blocking stream, so interpreter tracebacks do not block
+    either.
     """
     _context.node, _context.term, _context.role = node_id, 0, "Follower"
     formatter = JsonFormatter(_context) if settings.format == "json" else ConsoleFormatter(_context)
@@ -73,12 +73,12 @@ def _nonblocking_stderr(formatter: logging.Formatter) -> TextIO:
 
 
 def lost_lines() -> int:
-    """How many lines of the log were never written."""
+    """Return the number of log lines that were dropped."""
     return sys.stderr.lost if isinstance(sys.stderr, NonblockingStream) else 0
 
 
 def flush_logs() -> None:
-    """Wait until the log is written, before the process ends without any ceremony; but not for long."""
+    """Wait briefly until the log is written. Call this before an exit that skips the atexit handlers."""
     if isinstance(sys.stderr, NonblockingStream):
         sys.stderr.drain()
 
@@ -89,7 +89,7 @@ def _log_uncaught(kind: type[BaseException], error: BaseException | None, traceb
 
 
 def set_node_context(*, term: int, role: str) -> None:
-    """Put this term and role on every line from now on."""
+    """Set the term and role that subsequent log lines show."""
     _context.term, _context.role = term, role
 
 
@@ -111,7 +111,7 @@ def _printable(text: str) -> str:
 
 
 class _NodeFormatter(logging.Formatter):
-    """A formatter that knows whose lines these are."""
+    """A formatter with access to the node's context."""
 
     def __init__(self, context: NodeContext) -> None:
         super().__init__()
@@ -119,10 +119,10 @@ class _NodeFormatter(logging.Formatter):
 
 
 class ConsoleFormatter(_NodeFormatter):
-    """`node-1 Leader 3 | 2026-01-31T12:00:00.000Z info  message key=value`. A traceback follows on lines of its own."""
+    """Formats `node-1 Leader 3 | 2026-01-31T12:00:00.000Z info  message key=value`, followed by any traceback."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record as text."""
+        """Format the record as text."""
         context = self._context
         extra = "".join(f" {key}={_printable(redact(str(value)))}" for key, value in _fields(record).items())
         level = record.levelname.lower()
@@ -136,10 +136,10 @@ class ConsoleFormatter(_NodeFormatter):
 
 
 class JsonFormatter(_NodeFormatter):
-    """`{"time", "level", "node", "role", "term", "logger", "message", …, "exception"}` on one line."""
+    """Formats `{"time", "level", "node", "role", "term", "logger", "message", …, "exception"}` on one line."""
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record as text."""
+        """Format the record as JSON."""
         context = self._context
         line: dict[str, Any] = {
             "time": _time(record),

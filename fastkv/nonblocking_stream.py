@@ -1,8 +1,8 @@
-"""A text stream whose writers never wait for its reader.
+"""A text stream whose writers never block.
 
-A pipe that is full, a terminal that is paused and a disk that hangs all hold up a write, and an event loop that waits
-for one log line serves nobody. So a thread of its own does the writing. What it cannot get rid of in time is lost,
-oldest lines first, and the place where they are missing is marked.
+A full pipe, a paused terminal or a hung disk can block a write, and an event loop that waits for a log line serves no
+requests. A background thread therefore does the writing. If the backlog overflows, the oldest lines are dropped, and a
+notice marks the gap.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from collections.abc import Callable
 from typing import TextIO
 
 BACKLOG_BYTES = 1 << 20
-"""How much may wait to be written."""
+"""The maximum amount of unwritten output."""
 DRAIN_LIMIT_S = 2.0
-"""How long a process that ends waits for its last lines to be taken."""
+"""How long an exiting process waits for its last lines to be written."""
 
 
 class NonblockingStream(io.TextIOBase):
-    """Writes to the file of another stream, from a thread; takes that stream's place.
+    """Replaces another text stream, and writes to its file descriptor from a background thread.
 
-    `notice` makes the line that says how many are missing. `on_gone` is called, on the thread, when a write finds that
-    the terminal or the reader of the pipe is gone.
+    `notice` builds the line that reports how many lines were dropped. `on_gone` is called on that thread if a write
+    finds that the terminal or the pipe's reader has closed.
     """
 
     def __init__(
@@ -39,7 +39,7 @@ class NonblockingStream(io.TextIOBase):
     ) -> None:
         target.flush()
         self.lost = 0
-        """Lines that were never written."""
+        """The number of dropped lines."""
         self._target = target
         self._fd = target.fileno()
         self._notice = notice
@@ -49,15 +49,15 @@ class NonblockingStream(io.TextIOBase):
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
         self._unmarked = 0
-        """Of the lost lines, those that no notice has told of."""
+        """The number of dropped lines that no notice has reported yet."""
         self._is_idle = True
         self._is_torn = False
-        """Whether the last line in the file is only the beginning of one."""
-        # Its lock is reentrant: a destructor that complains may run in the middle of a write.
+        """Whether the output ends with a partially written line."""
+        # Its lock is reentrant, because a destructor may emit a warning in the middle of a write.
         self._changed = threading.Condition()
         threading.Thread(target=self._work, name="output", daemon=True).start()
 
-    # -- as a text stream --------------------------------------------------------------------------------------------
+    # -- text stream interface -----------------------------------------------------------------------------------------
 
     @property
     def encoding(self) -> str:      # type: ignore[override]
@@ -65,19 +65,19 @@ class NonblockingStream(io.TextIOBase):
         return self._target.encoding
 
     def fileno(self) -> int:
-        """The descriptor of the file."""
+        """Return the underlying file descriptor."""
         return self._fd
 
     def isatty(self) -> bool:
-        """Whether the file is a terminal."""
+        """Return whether the underlying file is a terminal."""
         return self._target.isatty()
 
     def writable(self) -> bool:
-        """Always."""
+        """Return True."""
         return True
 
     def write(self, text: str) -> int:
-        """Take a text; the thread writes it once its last line is complete."""
+        """Buffer text, and queue it for writing once its last line is complete."""
         with self._changed:
             self._unfinished += text
             if text.endswith("\n"):
@@ -85,7 +85,7 @@ class NonblockingStream(io.TextIOBase):
         return len(text)
 
     def flush(self) -> None:
-        """Let the thread write what has been taken. Does not wait: see `drain`."""
+        """Queue the buffered text for writing, without waiting; see `drain`."""
         with self._changed:
             if self._unfinished:
                 chunk = self._unfinished.encode(self.encoding, "backslashreplace")
@@ -96,12 +96,12 @@ class NonblockingStream(io.TextIOBase):
                     self._drop_oldest()
                 self._changed.notify_all()
 
-    # -- at the end --------------------------------------------------------------------------------------------------
+    # -- shutdown ------------------------------------------------------------------------------------------------------
 
     def drain(self, limit_s: float = DRAIN_LIMIT_S) -> bool:
-        """Wait until everything is written, but not for longer than that; whether it is.
+        """Wait up to `limit_s` until everything is written, and return whether it is.
 
-        The last words matter most: when half of the time has passed, all that waits before them gives way.
+        The final output matters most, so after half of the time everything queued before it is dropped.
         """
         with self._changed:
             self.flush()
@@ -114,7 +114,7 @@ class NonblockingStream(io.TextIOBase):
     def _is_done(self) -> bool:
         return self._is_idle and not self._waiting
 
-    # -- under the lock ----------------------------------------------------------------------------------------------
+    # -- with the lock held --------------------------------------------------------------------------------------------
 
     def _take_oldest(self) -> bytes:
         chunk = self._waiting.popleft()
@@ -129,7 +129,7 @@ class NonblockingStream(io.TextIOBase):
         self.lost += lines
         self._unmarked += lines
 
-    # -- on the thread -----------------------------------------------------------------------------------------------
+    # -- background thread ---------------------------------------------------------------------------------------------
 
     def _work(self) -> None:
         while True:
@@ -155,5 +155,5 @@ class NonblockingStream(io.TextIOBase):
             try:
                 rest = rest[os.write(self._fd, rest) :]
                 self._is_torn = bool(rest)
-            except BlockingIOError:         # whoever shares the terminal or pipe may have made it non-blocking
+            except BlockingIOError:  # another process that shares the terminal or pipe may have made it non-blocking
                 select.select([], [self._fd], [])

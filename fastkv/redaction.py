@@ -31,7 +31,7 @@ _SECRETS = [
 
 
 def redact(text: str) -> str:
-    """Return the text with everything hidden that has the form of a secret."""
+    """Return the text with everything that looks like a secret masked."""
     for pattern in _SECRETS:
         text = pattern.sub(rf"\1{HIDDEN}", text)
     return text

@@ -1,10 +1,14 @@
-"""What applications import: `AsyncClient` for asyncio, `connect` and `Client` for everything else.
+"""The client library: `AsyncClient` for asyncio, `connect` and `Client` for synchronous code.
 
-From the bottom up: `connection` is one pipelined framed connection; `cluster` chooses nodes, follows the leader and
-decides what may be tried again; `session` sees to it that a write is carried out once, however often it is sent;
-`sender` sends many writes as one batch, those of `many` keys in one call and those that many tasks await (`coalesced`);
-`feed` keeps a watch going; `aio` is the interface, with `scan`, `watch` and `transaction` for its stateful parts;
-`sync` runs it on a thread.
+From the bottom up:
+
+* `connection` is one pipelined connection to one node.
+* `cluster` chooses nodes, follows the leader and decides what may be retried.
+* `session` ensures that a retried write is applied exactly once.
+* `batch_sender` sends many requests as one batch, for bulk calls (`bulk_writes`) and concurrent tasks (`coalescing`).
+* `watch_stream` resumes watches across reconnects.
+* `aio` is the public API, with its stateful parts in `scan`, `watch`, `leases`, `transaction` and `recipes`.
+* `sync` runs that API on a background thread.
 """
 
 from fastkv.client.aio import AsyncClient

@@ -1,4 +1,4 @@
-"""Where nodes listen: `host:port`, `[v6]:port`, and lists of them as users write them."""
+"""Parsing of node addresses: `host:port`, `[v6]:port`, and lists of them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ DEFAULT_ENDPOINT = f"localhost:{DEFAULT_PORT}"
 
 
 class Address(NamedTuple):
-    """A raw-TCP address of a node."""
+    """The address of a node's binary protocol port."""
 
     host: str
     port: int
@@ -22,8 +22,9 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """Read `host:port`; ValueError for anything else. The port is 9001 where there is none, and a port
-        alone is this machine's.
+        """Parse `host:port`. Raises ValueError if the text is invalid.
+
+        The port defaults to 9001. A port without a host refers to localhost.
         """
         _reject_credentials(text)
         text = text.strip()
@@ -45,7 +46,10 @@ class Address(NamedTuple):
 
 
 def parse_endpoints(endpoints: str | Iterable[str]) -> list[Address]:
-    """The addresses of `"h1:p1,h2:p2"` or of a list of such, each once, in order. ValueError where there is none."""
+    """Parse `"h1:p1,h2:p2"`, or a list of such strings, into unique addresses in their original order.
+
+    Raises ValueError if an endpoint is invalid or the list is empty.
+    """
     texts = [endpoints] if isinstance(endpoints, str) else list(endpoints)
     for text in texts:
         _reject_credentials(text)       # before the split: a password may contain a comma
@@ -61,6 +65,6 @@ def _reject_credentials(text: str) -> None:
 
 
 def _unquoted(text: str) -> str:
-    """The text without the quotes around it: files of variables have them, and some readers leave them there."""
+    """Strip surrounding quotes, which some readers of environment files leave in place."""
     text = text.strip()
     return text[1:-1] if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'" else text

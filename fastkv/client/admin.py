@@ -1,4 +1,4 @@
-"""What a client can ask about the cluster itself: its members, its leader, its log."""
+"""Cluster administration calls: members, leadership, status and the Raft log."""
 
 from __future__ import annotations
 
@@ -13,17 +13,30 @@ from fastkv.wire.client import LOG_ENTRIES, MAX_LOG_ENTRIES, encode_log_request
 
 
 class AdminMixin:
-    """The part of `AsyncClient` that is about the cluster and not about keys."""
+    """The cluster administration methods of `AsyncClient`."""
 
     _cluster: Cluster
 
     async def admin(
         self, request: dict[str, Any], *, timeout: float | None = None  # noqa: ASYNC109
     ) -> dict[str, Any]:
-        """Change or list the members, the leader, or who may do what.
+        """List or change the members, transfer leadership, or manage users and roles.
 
-        `request` has what `POST /cluster/members` and its kin take, and says with `do` what is asked. Raises
-        ChangeRefused if nothing was changed, and OutcomeUnknown if the answer was lost: look before you try again.
+        Args:
+            request: The action in `do`, such as "members", "add", "promote", "remove", "update" or "transfer", and the
+                fields that `POST /cluster/members` and the related HTTP routes accept.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            The server's JSON response.
+
+        Raises:
+            ChangeRefused: The change is not possible now. Nothing was changed.
+            RequestError: The request is invalid or not permitted.
+            OutcomeUnknown: The response was lost. Check the cluster's state before retrying.
+
+        Example:
+            await kv.admin({"do": "transfer", "to": "node-2"})
         """
         is_read = request.get("do") in ("members", "access")
         reply = await self._cluster.request(
@@ -40,23 +53,46 @@ class AdminMixin:
         return answer
 
     async def status(self, *, timeout: float | None = None) -> dict[str, Any]:  # noqa: ASYNC109
-        """The cluster as the connected node sees it: `GET /cluster/status`, `leader`, and the node's own `health`."""
+        """Return the cluster status as seen by the connected node.
+
+        Args:
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            The fields of `GET /cluster/status`, plus `leader` and the node's own `health`.
+
+        Example:
+            print((await kv.status())["cluster_size"])
+        """
         return await self._request_json(Opcode.STATUS, b"", timeout)
 
     async def log(
         self, first: int = 0, limit: int = LOG_ENTRIES, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> dict[str, Any]:
-        """Entries of the connected node's log, for a person to read: what `GET /cluster/log` answers.
+        """Return human-readable entries of the connected node's Raft log.
 
-        At most `limit` from index `first` on, the newest if that is 0. With `follow_leader=False` it is the log of the
-        node that was asked for.
+        To inspect one particular node, connect to it with `follow_leader=False`.
+
+        Args:
+            first: The index of the first entry, or 0 for the newest entries.
+            limit: The maximum number of entries, from 1 to 1000.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            The same object as `GET /cluster/log`.
+
+        Raises:
+            ValueError: `first` or `limit` is out of range.
+
+        Example:
+            entries = (await kv.log(limit=5))["entries"]
         """
         if not 0 <= first < 1 << 64 or not 1 <= limit <= MAX_LOG_ENTRIES:
             raise ValueError(f"first must be a log index and limit 1 to {MAX_LOG_ENTRIES}, got {first} and {limit}")
         return await self._request_json(Opcode.LOG, encode_log_request(first, limit), timeout)
 
     async def _request_json(self, opcode: int, body: bytes, timeout_s: float | None) -> dict[str, Any]:
-        """An answer that is a JSON object."""
+        """Send a read request whose response is a JSON object, and return that object."""
         reply = await self._cluster.request(opcode, body, writes=False, timeout_s=timeout_s)
         if reply.status != Status.OK:
             raise error_from_reply(reply)

@@ -1,4 +1,4 @@
-"""The asyncio client: what applications call."""
+"""The asyncio client."""
 
 from __future__ import annotations
 
@@ -52,23 +52,44 @@ from fastkv.wire.client import decode_write_result, encode_append_argument, enco
 
 
 class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
-    """A client of a cluster for one event loop: pipelined, follows the leader, reconnects.
+    """An asyncio client that pipelines requests, follows the leader and reconnects automatically.
 
-    `endpoints` are raw-TCP addresses, `"h1:9001,h2:9001"` or a list; one that answers is enough. At most
-    `max_in_flight` requests are under way at once; further calls wait for their turn. `timeout` is in seconds. It
-    limits a call from its turn on, with all its tries; before that, it limits how long the line may stand still. A
-    call's own `timeout` limits all that the call does, waiting included. With `cluster`, the client refuses clusters of
-    any other name. `follow_leader=False` stays with the endpoints, for tools that look at one node.
+    A client is bound to one event loop. Keys and values are `bytes`, or `str`, which is encoded as UTF-8.
 
-    With `tls`, connections are encrypted: True believes the system's authorities, and a path those in that file. `cert`
-    is a file with the client's own certificate and its key, or a file for each. Where a cluster asks who its clients
-    are, they are `user` with `password`, or whoever has `token`.
+    In addition to the exceptions that it documents, every method that contacts the cluster may raise:
 
-    A write whose answer is lost is sent again, and carried out once: the client opens a session for that before its
-    first write. `exactly_once=False` does without; then such a write ends with `OutcomeUnknown`.
+    * `Unavailable`, `Overloaded`, `Timeout` or another `NotDone`: nothing was done, so it is safe to retry.
+    * `OutcomeUnknown`, for writes only: the write was sent, but no response arrived in time.
+    * `Unauthenticated` or `PermissionDenied`, if the cluster requires authentication.
+    * `InvalidKey` or `KeyTooLarge`, for a key that is empty or longer than 511 bytes.
+    * `ClientClosed`, after `close`.
 
-    Every call may raise `Unavailable`, `Overloaded` and `Timeout` (nothing was done: trying again is safe), and
-    `ClientClosed`. Writes may raise `OutcomeUnknown`: the write was sent, and no answer came in time.
+    Args:
+        endpoints: Binary protocol addresses, as `"h1:9001,h2:9001"` or a list. One reachable node is enough.
+        timeout: The default time limit of a call in seconds, including retries. It starts when the call gets an
+            in-flight slot; a queued call times out only if no request is answered for this long. A method's own
+            `timeout` argument covers the whole call, including queueing.
+        connect_timeout: The seconds that one address may take to accept a connection and complete the handshake.
+            Password authentication gets 4 seconds more.
+        max_in_flight: The maximum number of concurrent requests. Further calls are queued.
+        cluster: The expected cluster name. If set, nodes of other clusters are rejected with `WrongCluster`.
+        credentials: A raw HTTP `Authorization` value. It takes precedence over `user`, `password` and `token`.
+        tls: True to use TLS with the system trust store, the path of a CA bundle or directory, or an `SSLContext`.
+        cert: The client certificate: one file that includes the key, or a `(certificate, key)` pair of files.
+        user: The user name, for password authentication.
+        password: The password of `user`.
+        token: An access token, instead of `user` and `password`.
+        follow_leader: If False, use only the given endpoints. This is for tools that inspect one node.
+        exactly_once: If True, open a session before the first write, so that a write whose response is lost can be
+            resent and is applied only once. If False, such a write raises `OutcomeUnknown`.
+
+    Raises:
+        ValueError: An argument is invalid, or two arguments conflict.
+        OSError: A certificate or key file cannot be loaded.
+
+    Example:
+        async with fastkv.AsyncClient("localhost:9001,localhost:9002") as kv:
+            await kv.put("greeting", "hello")
     """
 
     def __init__(
@@ -105,14 +126,31 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         self._feeds: set[ChangeFeed] = set()
 
     async def connect(self, timeout: float | None = None) -> None:  # noqa: ASYNC109
-        """Connect to some node, so that problems show here. Calls also connect by themselves.
+        """Connect to any node. This is optional: calls connect on demand, and `async with` calls this method.
 
-        Unavailable if no node answers in time; WrongCluster, Unauthenticated or Unsupported if all refuse us.
+        Args:
+            timeout: The time limit for this call, in seconds.
+
+        Raises:
+            Unavailable: No node responded in time.
+            WrongCluster: The nodes belong to a different cluster.
+            Unauthenticated: The credentials were rejected.
+            Unsupported: The nodes do not support this client's protocol version.
+
+        Example:
+            kv = fastkv.AsyncClient("localhost:9001")
+            await kv.connect()
         """
         await self._cluster.connect(timeout)
 
     async def close(self) -> None:
-        """Close the connections. Calls under way end with ClientClosed, and writes already sent with OutcomeUnknown."""
+        """Close all connections and watches. Leaving an `async with` block calls this method.
+
+        Calls in progress raise `ClientClosed`, or `OutcomeUnknown` if they have already sent a write.
+
+        Example:
+            await kv.close()
+        """
         await self._cluster.close()
         await self._puts.close()
         await self._gets.close()
@@ -145,13 +183,28 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> int:
-        """Store a value, and return the cluster's revision of this write.
+        """Store a value. Without `ttl` or `lease`, this clears any expiry that the key had.
 
-        The key ends by itself after `ttl` seconds, or with a `lease`, if one of them is given.
+        Args:
+            key: The key, 1 to 511 bytes.
+            value: The value.
+            if_revision: Write only if the key is at this revision. 0 means that the key must not exist.
+            ttl: Expire the key after this many seconds.
+            lease: Attach the key to this lease, given as a `Lease` or an ID. Cannot be combined with `ttl`.
+            timeout: The time limit for this call, in seconds.
 
-        With `if_revision`, only if the key is at that revision; 0 means that it must not exist. Otherwise
-        PreconditionFailed, with the key's current revision. InvalidKey, KeyTooLarge and ValueTooLarge for what cannot
-        be stored.
+        Returns:
+            The revision of this write.
+
+        Raises:
+            PreconditionFailed: `if_revision` did not match. The exception's `revision` is the key's current revision.
+            ValueTooLarge: The value exceeds the cluster's limit.
+            LeaseNotFound: The lease does not exist or has expired.
+            ValueError: `ttl` or `if_revision` is out of range, or both `ttl` and `lease` are given.
+
+        Example:
+            revision = await kv.put("config", "v1", if_revision=0)
+            await kv.put("config", "v2", if_revision=revision)
         """
         encoded, data = key_bytes(key), text_bytes(value, "a value")
         if if_revision is None and ttl is None and lease is None and timeout is None:
@@ -172,13 +225,27 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Written:
-        """Store many values, from a mapping or from pairs: many writes, pipelined, and no transaction.
+        """Store many values with pipelined writes. This is not atomic: other clients may see some writes first.
 
-        Others may see some of them before the rest. If a key comes twice, its last value is stored. If a key or a value
-        is of a type that cannot be stored, nothing is sent. `ttl` and `lease` as for `put`, for each of them.
+        All keys and value types are validated before anything is sent. If every write fails in the same way, this
+        raises the same exception as `put`.
 
-        PartlyDone if only some were written. It names the others, and says of each whether it was certainly not written
-        or may have been. If all ended alike, it is the error that `put` raises.
+        Args:
+            items: A mapping, or an iterable of `(key, value)` pairs. For a duplicate key, the last value is stored.
+            ttl: Expire each key after this many seconds.
+            lease: Attach each key to this lease. Cannot be combined with `ttl`.
+            timeout: The time limit for the whole call, in seconds. By default, each batch has the client's timeout.
+
+        Returns:
+            The number of keys written, the number of those that are new, and the revision of the last write.
+
+        Raises:
+            PartlyDone: The writes had different outcomes. Its `not_done` has the keys that were not written, and its
+                `unknown` the keys that may have been.
+
+        Example:
+            written = await kv.put_many({"stock:7": "4", "stock:8": "0"})
+            print(written.keys, written.created)
         """
         values, expiry = normalize_pairs(items), lease_field(ttl, lease)
         tally = WriteTally()
@@ -194,10 +261,24 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         consistency: ConsistencyName = "linearizable",
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> list[Item]:
-        """Read many keys; an item for each, in the order asked, as from `get`.
+        """Read many keys.
 
-        Up to 1024 keys are read as of one moment, if their values have less than 4 MiB together, and `consistency` is
-        not another. Otherwise each is read by itself.
+        A linearizable read of up to 1024 keys is atomic if the values total less than 4 MiB. Otherwise each key is read
+        separately.
+
+        Args:
+            keys: The keys to read.
+            consistency: "linearizable", "lease" or "stale"; see `get`.
+            timeout: The time limit for the whole call, in seconds.
+
+        Returns:
+            One item per key, in the order of `keys`. The item of a missing key is false and has no value.
+
+        Raises:
+            ValueError: `consistency` is invalid.
+
+        Example:
+            first, second = await kv.get_many(["stock:7", "stock:8"])
         """
         remaining_s, encoded = self._remaining_timeout(timeout), [key_bytes(key) for key in keys]
         if consistency == "linearizable" and 1 < len(encoded) <= MAX_ATOMIC_READ_KEYS:
@@ -207,7 +288,7 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         return await read_all(BatchReader(self._cluster, consistency_code(consistency)), encoded, remaining_s)
 
     def _remaining_timeout(self, timeout_s: float | None) -> Callable[[], float | None]:
-        """The time for each part of a call that makes many requests: what is left of its own limit, if it has one."""
+        """Return a function that yields the time left for a multi-request call, or None if it has no own timeout."""
         until = self._cluster.deadline(timeout_s)
         if timeout_s is None:
             return lambda: None
@@ -221,7 +302,22 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         if_revision: int | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> bool:
-        """Delete a key, and return whether it existed. `if_revision` as for `put`."""
+        """Delete a key.
+
+        Args:
+            key: The key.
+            if_revision: Delete only if the key is at this revision.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            True if the key existed.
+
+        Raises:
+            PreconditionFailed: `if_revision` did not match.
+
+        Example:
+            existed = await kv.delete("user:john")
+        """
         encoded, compare = key_bytes(key), check_if_revision(if_revision)
         reply = await self._write(Opcode.DELETE, Kind.ENTRY_DELETE, encoded, b"", compare, timeout)
         if reply.status not in (Status.OK, Status.KEY_NOT_FOUND):
@@ -231,20 +327,44 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     async def delete_prefix(
         self, prefix: Text, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> int:
-        """Delete the keys that begin with `prefix`, and return how many there were.
+        """Delete all keys with a prefix.
 
-        An empty prefix deletes every key and issues a UserWarning; `delete_all` does so without the warning.
+        Up to 25,000 keys are deleted atomically, at one revision. Larger ranges are deleted in chunks, so other clients
+        may see a partial result. A cluster that is still being upgraded and lacks range deletes deletes each key
+        separately.
 
-        All are deleted at one revision, which the answer has. More than 25,000 keys are deleted in parts, and others
-        may see some gone before the rest. PartlyDone if only some were deleted; calling again deletes the rest.
+        Args:
+            prefix: The key prefix. An empty prefix deletes every key and issues a UserWarning; use `delete_all` to
+                avoid the warning.
+            timeout: The time limit for the whole call, in seconds.
 
-        A cluster that is being upgraded deletes one key after the other, as many deletes would.
+        Returns:
+            The number of keys deleted. After a range delete, its `revision` attribute is the (last) revision.
+
+        Raises:
+            PartlyDone: Only some keys were deleted. Call again to delete the rest.
+
+        Example:
+            count = await kv.delete_prefix("sessions/")
         """
         warn_if_empty(prefix)
         return await self._delete_prefix(prefix, timeout)
 
     async def delete_all(self, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
-        """Delete every key, and return how many there were. Atomicity and errors are those of `delete_prefix`."""
+        """Delete every key, with the same atomicity as `delete_prefix`.
+
+        Args:
+            timeout: The time limit for the whole call, in seconds.
+
+        Returns:
+            The number of keys deleted.
+
+        Raises:
+            PartlyDone: Only some keys were deleted. Call again to delete the rest.
+
+        Example:
+            await kv.delete_all()
+        """
         return await self._delete_prefix(b"", timeout)
 
     async def _delete_prefix(self, prefix: Text, timeout_s: float | None) -> int:
@@ -258,11 +378,23 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     async def incr(
         self, key: Text, by: int = 1, *, ttl: float | None = None, timeout: float | None = None  # noqa: ASYNC109
     ) -> Number:
-        """Add to a whole number, which is stored as decimal text, and return the sum. A missing key counts as 0.
+        """Atomically add to an integer that is stored as decimal text. A missing key counts as 0.
 
-        A key that ends by itself still ends when it would have. One that does not ends after `ttl` seconds, if given.
+        Args:
+            key: The key.
+            by: The amount to add, which may be negative.
+            ttl: Expire the key after this many seconds. A key that already has an expiry keeps it.
+            timeout: The time limit for this call, in seconds.
 
-        NotANumber if something else is stored, or if the sum has more than 64 bits.
+        Returns:
+            The new value. Its `revision` attribute is the revision of this write.
+
+        Raises:
+            NotANumber: The stored value is not a signed 64-bit integer, or the sum would overflow.
+            ValueError: `by` or `ttl` is out of range.
+
+        Example:
+            allowed = await kv.incr("calls:john", ttl=60) <= 100
         """
         number, expiry = encode_increment(by), lease_field(ttl, None)
         reply = await self._write(Opcode.INCR, Kind.ENTRY_INCR, key_bytes(key), number, None, timeout, expiry)
@@ -273,11 +405,22 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
     async def append(
         self, key: Text, value: Text, *, ttl: float | None = None, timeout: float | None = None  # noqa: ASYNC109
     ) -> Number:
-        """Append to the value of a key, and return how many bytes it has then. A missing key counts as empty.
+        """Atomically append to a value. A missing key counts as empty.
 
-        `ttl` as for `incr`: a key that ends by itself still ends when it would have.
+        Args:
+            key: The key.
+            value: The data to append.
+            ttl: Expire the key after this many seconds. A key that already has an expiry keeps it.
+            timeout: The time limit for this call, in seconds.
 
-        ValueTooLarge if the value would be too long: nothing was changed.
+        Returns:
+            The new length in bytes. Its `revision` attribute is the revision of this write.
+
+        Raises:
+            ValueTooLarge: The result would exceed the cluster's limit. Nothing was changed.
+
+        Example:
+            length = await kv.append("visitors", "john,")
         """
         data, expiry = encode_append_argument(text_bytes(value, "a value")), lease_field(ttl, None)
         reply = await self._write(Opcode.APPEND_VALUE, Kind.ENTRY_APPEND, key_bytes(key), data, None, timeout, expiry)
@@ -295,10 +438,20 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         lease: SupportsIndex | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Item:
-        """Store a value, and return the item that it replaces, with the revision of this write as `replaced_at`.
+        """Atomically store a value and return the previous item. The arguments are those of `put`.
 
-        `if_revision`, `ttl` and `lease` as for `put`. AnswerLost if the write was done, but its answer was lost, and
-        was too long to be kept.
+        Returns:
+            The previous item, which is false if the key did not exist. `replaced_at` is the revision of this write.
+
+        Raises:
+            PreconditionFailed: `if_revision` did not match.
+            ValueTooLarge: The value exceeds the cluster's limit.
+            LeaseNotFound: The lease does not exist or has expired.
+            AnswerLost: The write was applied, but the response was lost and was too large to keep for the retry.
+
+        Example:
+            previous = await kv.get_and_set("theme", "dark")
+            print(previous.text)
         """
         encoded, data, compare = key_bytes(key), text_bytes(value, "a value"), check_if_revision(if_revision)
         expiry = lease_field(ttl, lease)
@@ -314,9 +467,18 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         if_revision: int | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Item:
-        """Delete a key, and return the item that there was, with the revision of the delete as `replaced_at`.
+        """Atomically delete a key and return its item. The arguments are those of `delete`.
 
-        `if_revision` as for `put`, AnswerLost as for `get_and_set`.
+        Returns:
+            The deleted item, with the revision of the delete in `replaced_at`. It is false if the key did not exist.
+
+        Raises:
+            PreconditionFailed: `if_revision` did not match.
+            AnswerLost: The key was deleted, but the response was lost and was too large to keep for the retry.
+
+        Example:
+            if ticket := await kv.get_and_delete("ticket:1"):
+                print(ticket.text)
         """
         encoded, compare = key_bytes(key), check_if_revision(if_revision)
         reply = await self._write(Opcode.GET_AND_DELETE, Kind.ENTRY_GET_AND_DELETE, encoded, b"", compare, timeout)
@@ -349,12 +511,27 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         revision: int | None = None,
         timeout: float | None = None,  # noqa: ASYNC109
     ) -> Item:
-        """Read a key. If it does not exist, the item's `value` is None.
+        """Read a key.
 
-        With `revision`, as it was then: Compacted if the changes since are not kept any more.
+        Args:
+            key: The key.
+            consistency: "linearizable" sees every write that was acknowledged before the call. "lease" does too, but
+                the leader relies on its clock instead of contacting a majority. "stale" returns the node's local state
+                immediately, and sets the item's `applied_index` and `age_ms`.
+            revision: Read the key as it was at this revision. `consistency` then has no effect.
+            timeout: The time limit for this call, in seconds.
 
-        `linearizable` sees every write acknowledged before the call. So does `lease`, but its leader trusts its clock
-        instead of asking the others. `stale` is what the node has, at once, with `applied_index` and `age_ms`.
+        Returns:
+            The item. If the key does not exist, the item is false and its `value` is None.
+
+        Raises:
+            Compacted: `revision` is older than the retained history.
+            FutureRevision: The cluster has not reached `revision` yet.
+            ValueError: `consistency` or `revision` is invalid.
+
+        Example:
+            if item := await kv.get("user:john"):
+                print(item.text, item.revision)
         """
         encoded = key_bytes(key)
         if consistency == "linearizable" and revision is None and timeout is None:
@@ -381,30 +558,82 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         revision: int | None = None,
         timeout: float | None = None,
     ) -> Scan:
-        """The items whose keys begin with `prefix`, or lie in [`start`, `end`); all of them by default.
+        """Iterate over a range of keys in byte order; by default, over all keys.
 
-        In the keys' byte order, or backwards with `reverse`; at most `limit`; without values with `keys_only`. All
-        items show one view of the data, whatever is written meanwhile: the present one, or that of a `revision`.
-        `timeout` is for each page.
+        All items come from one consistent view, regardless of concurrent writes. Pages are fetched during iteration.
+
+        Args:
+            prefix: Scan the keys with this prefix. Cannot be combined with `start` or `end`.
+            start: The lower bound, inclusive.
+            end: The upper bound, exclusive.
+            limit: The maximum number of items.
+            reverse: Iterate in descending order.
+            keys_only: Omit the values.
+            consistency: "linearizable", "lease" or "stale"; see `get`.
+            revision: Scan the keys as they were at this revision.
+            timeout: The time limit for each page, in seconds.
+
+        Returns:
+            An asynchronous iterator of items.
+
+        Raises:
+            ValueError: An argument is invalid, or two arguments conflict.
+            CursorExpired: During iteration, if the node has released the view. Restart the scan.
+            OutOfHistory: During iteration, if `revision` is compacted or in the future.
+
+        Example:
+            async for item in kv.scan("user:", limit=10):
+                print(item.key, item.text)
         """
         request = scan_request(prefix, start, end, limit, reverse, keys_only, consistency_code(consistency))
         request = replace(request, revision=past_revision(revision))
         return Scan(self._cluster, request, limit, timeout)
 
     def txn(self, *, timeout: float | None = None) -> AsyncTransaction:
-        """A transaction: `async with kv.txn() as t:` gathers what is to be done, and commits it at the end.
+        """Create a transaction that is committed at the end of its `async with` block.
 
-        PreconditionFailed if something that it requires is not so, and nothing is to be done otherwise.
+        If the block raises an exception, nothing is sent. Leaving the block may raise any exception of `commit`.
+
+        Args:
+            timeout: The time limit for the commit, in seconds.
+
+        Returns:
+            An empty `Transaction` that is also an asynchronous context manager.
+
+        Example:
+            async with kv.txn() as t:
+                t.require("stock:7", "!=", value="0")
+                left = t.incr("stock:7", -1)
+            print(left.result)
         """
         return AsyncTransaction(lambda transaction: self.commit(transaction, timeout=timeout))
 
     async def commit(
         self, transaction: Transaction, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> Transaction:
-        """Carry out a transaction, all of it at one revision or nothing, and return it with what came of it.
+        """Commit a transaction atomically, at one revision.
 
-        AnswerLost if it was done, but its answer was lost, and was too long to be kept. After any other error you may
-        commit it again.
+        After any exception except `AnswerLost`, the same object can be committed again.
+
+        Args:
+            transaction: The transaction.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            The same transaction, with `succeeded`, `revision` and `results` set.
+
+        Raises:
+            PreconditionFailed: A condition failed and the transaction has no `otherwise` steps.
+            TransactionTooLarge: The transaction exceeds the limit on steps, nesting or result size.
+            FastKVError: A step failed, for example with `NotANumber` or `LeaseNotFound`. Nothing was changed.
+            AnswerLost: The transaction committed, but the response was lost and was too large to keep for the retry.
+            RuntimeError: The transaction is already committed.
+
+        Example:
+            t = fastkv.Transaction()
+            t.put("a", "1")
+            t.delete("b")
+            print((await kv.commit(t)).revision)
         """
         encoded = transaction.encode()
         if transaction.reads_only:
@@ -431,13 +660,32 @@ class AsyncClient(AdminMixin, LeaseMixin, RecipesMixin):
         prev: bool = False,
         former: bool = False,
     ) -> Watch:
-        """The changes of a key, of the keys that begin with `prefix`, or of all: from now on, or behind `after`.
+        """Watch a key, the keys with a prefix or, by default, all keys.
 
-        Each comes once, in order, whatever becomes of connections and nodes. With `prev`, each has the item that was
-        there before. Compacted if no node keeps the changes behind that revision any more.
+        Every change is delivered exactly once and in order, even across reconnects and node failures.
+
+        Args:
+            key: Watch this key. Cannot be combined with `prefix`.
+            prefix: Watch the keys with this prefix.
+            after: Deliver the changes after this revision. By default, the watch starts at the current revision.
+            prev: Include the previous item in each change, as `Change.prev`.
+            former: An alias of `prev`.
+
+        Returns:
+            An asynchronous iterator of changes, which is also an asynchronous context manager.
+
+        Raises:
+            ValueError: Both `key` and `prefix` are given, or `after` is out of range.
+            Compacted: On entering or during iteration, if no node retains the changes that come next.
+            TooManyWatches: On entering or during iteration, if every node has reached its limit on watches.
+
+        Example:
+            async with kv.watch(prefix="flags/") as changes:
+                async for change in changes:
+                    print(change.kind, change.key, change.text)
         """
         return Watch(ChangeFeed(self._cluster, watch_request(key, prefix, after, prev or former)), self._feeds)
 
     def go_on_with(self, watch: Watch) -> Watch:
-        """The same watch for this client, behind what was taken, where it was made by the client of another process."""
+        """Return a copy of a watch inherited from the parent process that resumes on this client. Internal."""
         return Watch(watch.feed.copy(self._cluster), self._feeds)

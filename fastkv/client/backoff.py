@@ -1,4 +1,4 @@
-"""Pauses between tries: growing, so that a struggling cluster is left alone; random, so that clients differ."""
+"""Exponential backoff with jitter, so that retries neither overload a struggling cluster nor arrive in step."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import random
 
 
 class Backoff:
-    """Each pause is twice the one before, up to a cap, less a random part of up to a half."""
+    """Doubles the delay up to a cap, and subtracts a random fraction of up to half."""
 
     __slots__ = ("_cap_s", "_first_s", "_next_s", "_rng")
 
@@ -17,11 +17,11 @@ class Backoff:
         self._next_s = first_s
 
     def next_s(self) -> float:
-        """The next pause in seconds."""
+        """Return the next delay in seconds."""
         pause_s = self._next_s
         self._next_s = min(self._cap_s, 2 * pause_s)
         return pause_s * self._rng.uniform(0.5, 1.0)
 
     def reset(self) -> None:
-        """Begin again with the shortest pause: something worked."""
+        """Return to the shortest delay, after a success."""
         self._next_s = self._first_s

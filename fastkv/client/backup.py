@@ -1,8 +1,8 @@
-"""Fetches a backup from a running node: what `fastkv snapshot save` does on the wire.
+"""Downloads a backup from a running node: the network side of `fastkv snapshot save`.
 
-The node makes the backup. Then the connection carries nothing but its bytes, which this module receives straight into
-the memory from which they are written. That part is plain blocking code, on a socket that the event loop has given up.
-If the connection breaks, the bytes so far are of no use, because another node has another backup.
+After the node has created the backup, the connection carries only its bytes. They are received directly into the
+caller's write buffer, with blocking calls on a socket that is detached from the event loop. A broken download cannot be
+resumed, because another node would send a different backup.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ from fastkv.wire.backup import BackupOffer, BackupRequest, decode_backup_offer, 
 from fastkv.wire.client import CLIENT_ROLE, encode_hello_body
 
 RECEIVE_BYTES = 256 * 1024
-"""How many bytes are received at a time: few enough to stay in a core's cache for the next step."""
+"""The size of one receive: small enough to stay in a core's cache for the next step."""
 ANSWER_LIMIT_BYTES = 64 * 1024
-"""The longest answer that is no backup."""
+"""The maximum size of a response frame. The backup itself is not framed."""
 
 
 class Download:
-    """One backup of one node, which holds it ready. Made by `open`; take its `pieces`, then `close`."""
+    """A backup that a node has prepared. Create it with `open`, iterate over `pieces`, then call `close`."""
 
     offer: BackupOffer
-    """Which backup it is, and how long."""
+    """The identity and size of the backup."""
 
     def __init__(self, address: Address, node_id: str, taken: socket.socket) -> None:
         self.node_id = node_id
@@ -44,10 +44,10 @@ class Download:
 
     @classmethod
     async def open(cls, address: Address, settings: Settings, *, stale: bool, timeout_s: float) -> Download:
-        """Have the node make a backup within `timeout_s`. Later, the next bytes may take as long, too.
+        """Request a backup from the node. `timeout_s` limits its creation, and later each receive.
 
-        Unavailable and Timeout if the node cannot be reached or does not answer, NoSpace if it has no room for a
-        backup, WrongCluster, and whatever else it refuses with.
+        Raises Unavailable or Timeout if the node is unreachable or does not respond, NoSpace if it lacks disk space for
+        a backup, and WrongCluster or any other error with which the node rejects the request.
         """
         try:
             connection = await Dialer(settings).open(address)
@@ -69,15 +69,15 @@ class Download:
             raise Timeout(f"timed out after {timeout_s:g} s waiting for {address} to create a backup") from None
         except BaseException:
             with contextlib.suppress(OSError):
-                taken.shutdown(socket.SHUT_RDWR)        # a thread that still waits for the answer ends
+                taken.shutdown(socket.SHUT_RDWR)        # unblock the thread that waits for the response
             taken.close()
             raise
         return download
 
     def pieces(self, buffer: Callable[[], memoryview]) -> Iterator[int]:
-        """Receive the whole backup, in order, into the memory that `buffer()` returns; yields the length of each piece.
+        """Receive the backup in order into the memory that `buffer()` returns, and yield the length of each piece.
 
-        Unavailable, Timeout, ProtocolError, and whatever the node refuses with: then the pieces so far are of no use.
+        Raises Unavailable, Timeout, ProtocolError or the node's error. The pieces received so far are then useless.
         """
         try:
             if self._send_request(BackupRequest(self.offer.index, self.offer.state_hash)):
@@ -94,7 +94,7 @@ class Download:
             ) from None
 
     def close(self) -> None:
-        """End the connection; the node lets go of the backup. Idempotent."""
+        """Close the connection, which makes the node release the backup. Idempotent."""
         self._socket.close()
 
     def _request_offer(self, stale: bool) -> BackupOffer:
@@ -106,7 +106,7 @@ class Download:
             raise ProtocolError(f"invalid backup offer from {self._address}: {error}") from None
 
     def _send_request(self, request: BackupRequest) -> bytes:
-        """Ask for a backup, or for its bytes; the body of the answer."""
+        """Send a BACKUP request and return the response body."""
         self._send(encode_frame(Opcode.BACKUP, 0, 0, 1, encode_backup_request(request)))
         reader = FrameReader(ANSWER_LIMIT_BYTES)
         head = self._receive_all(FRAME_HEADER_BYTES)
@@ -125,7 +125,7 @@ class Download:
     def _set_timeout(self, timeout_s: float) -> None:
         if isinstance(self._socket, ssl.SSLSocket) or sys.platform != "linux":  # SO_RCVTIMEO's format varies
             self._socket.settimeout(timeout_s)
-        else:       # so that MSG_WAITALL fills the room
+        else:       # keep the socket blocking, so that MSG_WAITALL fills the buffer
             timeval = struct.pack("@ll", int(timeout_s), int(timeout_s % 1 * 1e6))
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, timeval)
 
@@ -144,7 +144,7 @@ class Download:
         return bytes(received)
 
     def _receive(self, buffer: memoryview) -> int:
-        """Fill `buffer`, or as much of it as comes in time, and return how much that is. Timeout if nothing comes."""
+        """Fill as much of `buffer` as arrives in time and return the byte count. Raises Timeout if nothing arrives."""
         try:
             flags = socket.MSG_WAITALL if self._socket.gettimeout() is None else 0
             got = self._socket.recv_into(buffer, 0, flags)
@@ -158,14 +158,13 @@ class Download:
 
 
 class _ConnectionClosed(Exception):
-    """The other side has closed the connection."""
+    """The node closed the connection."""
 
 
 async def _blocking(connection: Connection, settings: Settings) -> socket.socket:
-    """The connection as a blocking socket that has said HELLO.
+    """Return a blocking socket to the same node, with the HELLO handshake complete.
 
-    The event loop can hand over the socket of a connection in clear text. The keys of an encrypted one stay with it, so
-    another connection is made to the same place.
+    A plaintext socket can be detached from the event loop. TLS session state cannot, so a TLS client reconnects.
     """
     if settings.tls is None:
         return connection.detach()
@@ -190,7 +189,7 @@ def _reconnect_with_tls(peer_address: tuple[str, int], host: str, settings: Sett
 
 
 def _check(status: int, body: bytes) -> None:
-    """Raise the error that the node's answer stands for, if any."""
+    """Raise the error that corresponds to the response status, if any."""
     text = body.decode(errors="replace")
     if status == Status.KEY_NOT_FOUND:
         raise Unavailable(text)

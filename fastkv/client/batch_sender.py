@@ -1,7 +1,7 @@
-"""Sends many requests as one batch; each write is one of its own, with its own number in the client's session.
+"""Sends many requests as one batch. Each write remains separate, with its own sequence number in the session.
 
-Where all goes well a batch costs little more than a single request. One whose answer is unusual, or was lost, goes on
-by itself: it is sent again, a write under the same number, as any other request is.
+Normally a batch costs little more than a single request. A request whose response is lost or unusual is retried
+individually, like any other request; a write keeps its sequence number.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ from fastkv.errors import FastKVError
 from fastkv.wire.client import encode_get
 
 DEFAULT_BATCH_SIZE = 256
-"""Requests of a batch, if nobody asks for another number: while one is answered, others are on their way."""
+"""Requests per batch: small enough that some batches are in transit while the node answers another."""
 
 OutcomeCallback = Callable[[int, Reply | FastKVError], None]
-"""Hears what came of a write that had no ordinary answer at first, by its number in the batch."""
+"""Receives the index in the batch and the outcome of a write that had no ordinary response at first."""
 
 
 class SendPermit(NamedTuple):
-    """Leave to send so many writes until a deadline, and their numbers in the session, if there is one."""
+    """Permission to send up to `max_count` requests before a deadline, with their session sequence numbers, if any."""
 
     deadline: float
     max_count: int
@@ -38,12 +38,12 @@ class SendPermit(NamedTuple):
     first: int
 
     def numbers(self, number: int = 0) -> tuple[int, int] | None:
-        """The session's id, and the sequence of one of the writes."""
+        """Return the session ID and the sequence number of the write at this index, or None without a session."""
         return None if self.session is None else (self.session.id, self.first + number)
 
 
 class BatchWriter:
-    """Sends writes of one kind."""
+    """Sends writes of one kind in batches."""
 
     def __init__(
         self, cluster: Cluster, sessions: Sessions | None, opcode: int, kind: int, lease: int | None = None
@@ -56,7 +56,7 @@ class BatchWriter:
 
     @asynccontextmanager
     async def permit(self, timeout_s: float | None, max_count: int = DEFAULT_BATCH_SIZE) -> AsyncIterator[SendPermit]:
-        """Wait until at least one write may be sent. Errors as of `Sessions.write` before it sends anything."""
+        """Wait until at least one write may be sent. Raises what `Sessions.write` raises before it sends."""
         async with _acquire_slots(self._cluster, timeout_s, max_count) as (deadline, count):
             if self._sessions is None:
                 yield SendPermit(deadline, count, None, 0)
@@ -74,10 +74,10 @@ class BatchWriter:
         on_outcome: OutcomeCallback,
         waiting: list[asyncio.Future[Any]] | None = None,
     ) -> Batch:
-        """Write some pairs of a key and an argument, at most `permit.max_count`, and wait until all have ended.
+        """Write up to `permit.max_count` (key, argument) pairs, and wait until all have finished.
 
-        The batch has counted the ordinary answers; their revisions go to the futures in `waiting`, if given. `on_outcome`
-        hears of the others. Raises where no node could take any of them: nothing was sent.
+        The returned batch counts the ordinary responses, whose revisions go to the futures in `waiting`, if given. All
+        other outcomes go to `on_outcome`. Raises only if no node could accept the batch, so nothing was sent.
         """
         batch = encode_writes(self._opcode, part, permit.numbers(), self._lease, waiting)
         retry = RetryState(writes=True, idempotent=permit.session is not None)
@@ -95,7 +95,7 @@ class BatchWriter:
         attempt: AttemptResult,
         on_outcome: OutcomeCallback,
     ) -> None:
-        """Go on with one write behind its first try, and tell what comes of it."""
+        """Finish one write after its first attempt, and report its outcome."""
         try:
             reply = await self._retry_write(permit, pair, permit.numbers(number), attempt)
             if reply.status != Status.OK and (self._opcode, reply.status) != (Opcode.DELETE, Status.KEY_NOT_FOUND):
@@ -122,7 +122,7 @@ class BatchWriter:
 
 
 class BatchReader:
-    """Sends GETs in batches, as `BatchWriter` does writes. `part` has keys, and `on_outcome` and `waiting` get items."""
+    """Sends GETs in batches. It has the interface of `BatchWriter`, but takes keys and delivers items."""
 
     def __init__(self, cluster: Cluster, consistency: int) -> None:
         self._cluster = cluster
@@ -141,7 +141,7 @@ class BatchReader:
         on_outcome: Callable[[int, Item | FastKVError], None],
         waiting: list[asyncio.Future[Any]] | None = None,
     ) -> Batch:
-        """Read some keys, at most `permit.max_count`, and wait until all have ended. Raises where no node could take any."""
+        """Read up to `permit.max_count` keys and wait for all of them. Raises if no node could accept the batch."""
         batch = encode_reads(part, self._consistency, ITEMS, waiting)
         unfinished = await self._cluster.send_batch(permit.deadline, batch, RetryState(writes=False))
 
@@ -165,14 +165,14 @@ async def _retry_individually(
     waiting: list[asyncio.Future[Any]] | None,
     finish: Callable[[int, AttemptResult], Coroutine[Any, Any, None]],
 ) -> None:
-    """Finish each request of a batch that had no ordinary answer, unless nobody waits for it any more."""
+    """Finish each request that had no ordinary response, unless its caller has stopped waiting."""
     if not unfinished:
         return
     async with asyncio.TaskGroup() as tasks:
         for number, attempt in unfinished:
             if waiting is None:
                 tasks.create_task(finish(number, attempt))
-            elif not waiting[number].done():        # one that was cancelled is forgotten, and never sent again
+            elif not waiting[number].done():        # a cancelled request is never resent
                 task = tasks.create_task(finish(number, attempt))
                 waiting[number].add_done_callback(partial(_cancel, task))
 
@@ -183,7 +183,7 @@ def _cancel(task: asyncio.Task[None], _: object) -> None:
 
 @asynccontextmanager
 async def _acquire_slots(cluster: Cluster, timeout_s: float | None, max_count: int) -> AsyncIterator[tuple[float, int]]:
-    """Wait for a turn, and take further ones as far as they are free: the deadline, and how many requests may go."""
+    """Wait for one slot and take any others that are free, up to `max_count`. Yield the deadline and the count."""
     slot = cluster.acquire_slot(timeout_s)
     more = 0
     try:

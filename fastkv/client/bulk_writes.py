@@ -1,4 +1,4 @@
-"""Many writes in one call, each a write of its own. They are pipelined, and errors are reported for each key."""
+"""Bulk calls that pipeline many separate reads or writes. Write errors are reported per key."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ if TYPE_CHECKING:
     from fastkv.client.aio import AsyncClient
 
 WORKERS = 4
-"""Batches of one call that are under way at once."""
+"""The number of concurrent batches per call."""
 MAX_BATCH_WRITES = 1024
-"""The most writes of a batch. The nodes spend a fixed time on each batch, whatever is in it."""
+"""The maximum number of writes per batch. Nodes have a fixed cost per batch, whatever its size."""
 MAX_BATCH_BYTES = 1 << 20
-"""About so many bytes of keys and values are in a batch at most, unless a single one has more."""
+"""The approximate limit on key and value bytes per batch. A single write may exceed it."""
 
 EncodedPairs = Mapping[bytes, bytes]
-"""Keys, each with the argument of its write."""
+"""Maps each key to the argument of its write."""
 RemainingTimeout = Callable[[], float | None]
-"""Says how many seconds the next request of a call may take; None for the client's own limit."""
+"""Returns the seconds left for the call's next request, or None for the client's default timeout."""
 PLACEHOLDER = Item(b"", None)
-"""Stands where an item is yet to come."""
+"""Fills the position of an item that has not been read yet."""
 
 
 def normalize_pairs(items: Pairs) -> dict[bytes, bytes]:
-    """Keys and values as bytes; of a key that comes twice, the last value. Errors as for a single write."""
+    """Convert keys and values to bytes, validating them as `put` does. For a duplicate key, the last value wins."""
     pairs = items.items() if isinstance(items, Mapping) else items
     return encode_pairs(pairs, key_bytes, partial(text_bytes, what="a value"))
 
@@ -51,9 +51,9 @@ class WriteTally:
         self.failed: dict[bytes, FastKVError] = {}
 
     def finish(self) -> None:
-        """Raise the error for the whole call, if there is one.
+        """Raise the error for the whole call, if any write failed.
 
-        If all writes ended in the same way, it is the error of any one of them; PartlyDone otherwise.
+        If all writes had the same outcome, raise the first write's error. Otherwise raise PartlyDone.
         """
         if not self.failed:
             return
@@ -72,7 +72,7 @@ class WriteTally:
 
 
 class _UnsentWrites:
-    """The writes that have not begun. Their pairs are made batch by batch, while the nodes work on those before."""
+    """The writes not yet started. Pairs are built batch by batch, while the nodes process earlier batches."""
 
     def __init__(self, pairs: EncodedPairs) -> None:
         self._pairs: Iterator[tuple[bytes, bytes]] = iter(pairs.items())
@@ -82,16 +82,16 @@ class _UnsentWrites:
         return self._count
 
     def take(self, max_count: int) -> list[tuple[bytes, bytes]]:
-        """The next ones."""
+        """Remove and return up to `max_count` pairs."""
         part = list(islice(self._pairs, max_count))
         self._count -= len(part)
         return part
 
 
 class BulkWriter:
-    """Carries out writes of one kind for many keys, in batches.
+    """Executes writes of one kind for many keys, in batches.
 
-    A write that the cluster could not take in its time ends all: what was not begun is not done.
+    The first write that the cluster cannot accept in time stops the call. Unsent writes are reported as not done.
     """
 
     def __init__(self, sender: BatchWriter) -> None:
@@ -99,7 +99,7 @@ class BulkWriter:
         self._stopped: FastKVError | None = None
 
     async def execute(self, pairs: EncodedPairs, remaining_s: RemainingTimeout, tally: WriteTally) -> None:
-        """Write all pairs of a key and an argument. `remaining_s` says how long the next batch may take."""
+        """Write all (key, argument) pairs and record their outcomes in `tally`."""
         left = _UnsentWrites(pairs)
         nbytes = sum(map(len, pairs)) + sum(map(len, pairs.values()))
         batch_size = max(1, min(MAX_BATCH_WRITES, MAX_BATCH_BYTES * len(left) // max(1, nbytes)))
@@ -128,7 +128,7 @@ class BulkWriter:
             part = []
             try:
                 async with self._sender.permit(remaining_s(), batch_size) as permit:
-                    if left and self._stopped is None:      # others may have taken all meanwhile
+                    if left and self._stopped is None:      # other workers may have taken the rest meanwhile
                         part = left.take(permit.max_count)
                         batch = await self._sender.send(permit, part, on_outcome)
                         tally.done += batch.succeeded
@@ -141,7 +141,7 @@ class BulkWriter:
 
 
 async def read_all(reader: BatchReader, keys: list[bytes], remaining_s: RemainingTimeout) -> list[Item]:
-    """Read many keys, in batches, each key by itself. The first error ends all."""
+    """Read many keys in batches, not atomically. The first error aborts the call."""
     items: list[Item] = [PLACEHOLDER] * len(keys)
     places = deque(range(len(keys)))
 
@@ -173,19 +173,19 @@ async def read_all(reader: BatchReader, keys: list[bytes], remaining_s: Remainin
         await asyncio.gather(*workers)
     finally:
         for worker in workers:
-            worker.cancel()             # where one has failed, nobody waits for the others
+            worker.cancel()             # after a failure, the other results are not needed
     return items
 
 
 async def delete_individually(
     kv: AsyncClient, deletes: BulkWriter, prefix: bytes, remaining_s: RemainingTimeout
 ) -> int:
-    """Delete the present keys with a prefix, and count them. `remaining_s` says how long the next request may take."""
+    """Delete the existing keys with a prefix, one write per key, and return their number."""
     tally = WriteTally()
     start, end = prefix, prefix_end(prefix)
     began_at: int | None = None
     while True:
-        # Each page is a listing of its own, so that no node has to keep anything for the next one.
+        # Each page is a separate scan, so that no node has to keep a view open.
         page = kv.scan(start=start, end=end, limit=PAGE_ITEMS, keys_only=True, timeout=remaining_s())
         try:
             items = await page.next_page()

@@ -1,19 +1,19 @@
-"""The cluster as a client sees it: which node to talk to, and what to do when that does not work.
+"""Node selection, leader tracking and retries.
 
-One connection carries all requests. Any node will do, since followers forward; the leader is best, so whenever the
-connection's node is not known to lead, a background task looks for the one that does and moves over: requests in flight
-end on the old connection, new ones go to the new one.
+One connection carries all requests. Any node will do, because followers forward requests, but the leader is fastest.
+While the current node is not known to be the leader, a background task searches for the leader and switches to it.
+Requests in flight finish on the old connection.
 
-What may be tried again is decided here and nowhere else:
+This module alone decides what is retried until the deadline:
 
-* a request that was never sent, or whose answer says that nothing was done: again, until its deadline;
-* a read: again, until its deadline;
-* a write that was sent and not answered: again only in a session, whose sequence numbers let the cluster carry it out
-  once, however often it is sent (`session`). Else never: it may have been applied, and only the caller knows whether
-  twice is harmless.
+* A request that was never sent, or whose response says that nothing was done, is retried.
+* A read is retried.
+* A write that was sent but not answered is retried only in a session, whose sequence numbers let the cluster
+  deduplicate it (see `session`). Without a session it is never retried: it may have been applied, and only the caller
+  knows whether applying it twice is harmless.
 
-So the client sends no write while the cluster has no leader. The write would wait at a node, and if the caller's time
-ran out, nobody could say what became of it. The client sends a read first, and the write once that is answered.
+For the same reason, the client sends no write while the cluster has no leader. The write would wait at a node, and its
+outcome would be unknown if the caller timed out. The client sends a read first, and the write once that succeeds.
 """
 
 from __future__ import annotations
@@ -47,31 +47,31 @@ from fastkv.net.happy_eyeballs import AllFailed
 from fastkv.wire.client import encode_get
 
 FOLLOW_UP_LINGER_S = 1.0
-"""For so long a connection that was opened for a `follow_up` takes more of them."""
-# Of what may be tried again, the ones that another node may not have.
+"""How long a connection opened by `follow_up` stays available for further follow-ups."""
+# Statuses after which the client switches nodes, because another node may not have the problem.
 _FAILOVER_STATUSES = (RETRYABLE_STATUSES - {Status.OVERLOADED}) | {Status.OUTCOME_UNKNOWN}
-# A server that answers one of these would answer the same again.
+# Handshake errors that a retry would only repeat.
 _PERMANENT_ERRORS = (Unauthenticated, Unsupported, WrongCluster)
 _LEADER_SEARCH_CAP_S = 5.0
 _PROBE_READ = encode_get(b"any")
 
 
 class Cluster:
-    """Carries requests to whichever node can take them. Lives on one event loop."""
+    """Routes requests to a node that can serve them. Bound to one event loop."""
 
     def __init__(self, endpoints: Sequence[Address], settings: Settings) -> None:
         self._settings = settings
         self._rng = random.Random()
         self._endpoints = list(endpoints)
-        self._learned: list[Address] = []  # where a node said that nodes are
+        self._learned: list[Address] = []  # node addresses from the last STATUS response
         self._leader_address: Address | None = None
-        self._avoided: Address | None = None  # the last node that had no leader
+        self._avoided: Address | None = None  # the last node that failed or had no leader
         self._limiter = ConcurrencyLimiter(settings.max_in_flight, settings.timeout_s)
         self._dialer = Dialer(settings, self._lost, self._silent)
         self._connections: set[Connection] = set()
         self._current: Connection | None = None
-        self._on_leader = False  # whether the current connection's node is known to lead
-        self._leaderless = False  # whether the node that was asked last knew no leader
+        self._on_leader = False  # whether the current node is known to be the leader
+        self._leaderless = False  # whether the last node contacted knew of no leader
         self._dial_task: asyncio.Task[FastKVError | None] | None = None
         self._dial_backoff = Backoff(self._rng)
         self._unreachable: Unavailable | None = None  # why the last attempt to reach any node failed
@@ -82,10 +82,10 @@ class Cluster:
     # -- requests ----------------------------------------------------------------------------------------------------
 
     async def request(self, opcode: int, body: bytes, *, writes: bool, timeout_s: float | None = None) -> Reply:
-        """Carry out one request. The answer's status is none of those that say *try again*.
+        """Execute one request, with retries. The reply never has a retryable status.
 
-        Timeout, Unavailable, Overloaded: not done within the deadline. OutcomeUnknown: a write that was sent and not
-        answered. ClientClosed: after `close`.
+        Raises Timeout, Unavailable or Overloaded if the request was not done by its deadline, OutcomeUnknown for a
+        write that was sent but not answered, and ClientClosed after `close`.
         """
         deadline = self.acquire_slot(timeout_s)
         try:
@@ -96,7 +96,7 @@ class Cluster:
             self.release_slot(deadline)
 
     async def follow_up(self, before: Connection, opcode: int, body: bytes, *, timeout_s: float | None = None) -> Reply:
-        """A read that only the node of an earlier answer can serve. Unavailable if that node cannot be reached."""
+        """Send a read that only the node behind connection `before` can serve. Raises Unavailable if it is down."""
         deadline = self.acquire_slot(timeout_s)
         try:
             if not isinstance(deadline, float):
@@ -116,37 +116,37 @@ class Cluster:
             self.release_slot(deadline)
 
     def acquire_slot(self, timeout_s: float | None) -> Slot:
-        """Ask for a turn. Returns the request's deadline, by the loop's clock, or a future of it; see `count`.
+        """Request an in-flight slot. Return the deadline in loop time, or a future of it; see `concurrency_limit`.
 
-        The caller has to call `end`, whatever comes of the request.
+        The caller must call `release_slot`, whatever the outcome.
         """
         deadline = self.deadline(timeout_s)
         return deadline if self._limiter.try_acquire() else self._limiter.wait(None if timeout_s is None else deadline)
 
     @property
     def is_idle(self) -> bool:
-        """Whether no request has a turn."""
+        """Whether no request holds a slot."""
         return self._limiter.is_idle
 
     @property
     def response_count(self) -> int:
-        """How many times something was answered: as long as this stays the same, nothing moves."""
+        """The number of responses so far. While it stays the same, the client is making no progress."""
         return self._limiter.response_count
 
     def acquire_extra(self, max_count: int) -> int:
-        """Further turns for a request that has its own, as many as are free; to be given back to `release_extra`."""
+        """Take up to `max_count` more free slots for a request that holds one, and return how many were taken."""
         return self._limiter.acquire_extra(max_count)
 
     def release_extra(self, count: int) -> None:
-        """Give back what `acquire_extra` has taken."""
+        """Release slots taken by `acquire_extra`."""
         self._limiter.release_extra(count)
 
     def release_slot(self, slot: Slot) -> None:
-        """The request that began so has ended."""
+        """Release the slot that `acquire_slot` returned."""
         self._limiter.release(slot)
 
     def deadline(self, timeout_s: float | None) -> float:
-        """When a request that begins now has to be done, by the loop's clock."""
+        """Return the deadline, in loop time, of a request that starts now."""
         if self._closed:
             raise ClientClosed
         timeout_s = self._settings.timeout_s if timeout_s is None else timeout_s
@@ -169,9 +169,9 @@ class Cluster:
     async def request_with_retries(
         self, deadline: float, opcode: int, body: bytes, retry: RetryState, attempt: AttemptResult = None
     ) -> Reply:
-        """Carry out a request that has its turn: again and again, as far as `retry` allows, until its deadline.
+        """Execute a request that holds a slot, retrying until its deadline as far as `retry` allows.
 
-        `attempt` is what came of a first try, if there was one. Errors as of `request`.
+        `attempt` is the result of an earlier first attempt, if any. Raises the same errors as `request`.
         """
         loop = asyncio.get_running_loop()
         backoff: Backoff | None = None
@@ -210,17 +210,17 @@ class Cluster:
             await asyncio.sleep(pause_s)
 
     async def send_batch(self, deadline: float, batch: Batch, retry: RetryState) -> list[tuple[int, AttemptResult]]:
-        """Send the requests of a batch together, once, where a node can take them.
+        """Send a batch once, without retries.
 
-        Returns those without an ordinary answer, by their number, with what came of each, for `request_with_retries` to go on.
-        Raises where no node can take any of them: nothing was sent.
+        Returns the index and result of each request without an ordinary response, for `request_with_retries` to finish.
+        Raises only if no node could accept the batch, so nothing was sent.
         """
         connection = await self._ready(deadline, retry)
         failure: AttemptResult = None
         try:
             self._track_leadership(await connection.request_all(batch, deadline, idempotent=retry.safe_to_resend))
         except TooLarge:
-            return [(number, None) for number in range(len(batch))]     # each by itself: which one it is shows then
+            return [(number, None) for number in range(len(batch))]     # send singly to find the large one
         except (DeadlinePassedError, ConnectionLostError) as failed:
             failure = failed
         if batch.outstanding < len(batch):
@@ -232,7 +232,7 @@ class Cluster:
         ]
 
     async def _ready(self, deadline: float, retry: RetryState) -> Connection:
-        """The connection to a node that can take such a request."""
+        """Return a connection to a node that can accept this kind of request."""
         while True:
             connection = await self._connected(deadline)
             if not (self._leaderless and retry.writes):
@@ -240,7 +240,7 @@ class Cluster:
             await self._wait_for_leader(deadline)
 
     async def _wait_for_leader(self, deadline: float) -> None:
-        """Wait until a read succeeds. Raises the read's error or, if its time runs out, that there is no leader."""
+        """Wait until a read succeeds. Raises the read's error, or Unavailable (no leader) if the read times out."""
         try:
             await self.request_with_retries(deadline, Opcode.GET, _PROBE_READ, RetryState(writes=False))
         except Timeout:
@@ -248,7 +248,7 @@ class Cluster:
         self._leaderless = False
 
     def _track_leadership(self, reply: Reply) -> None:
-        """Notice from an answer that the connection's node does not lead."""
+        """Switch nodes or search for the leader if the reply shows that the current node is not the leader."""
         connection = reply.connection
         if connection is not self._current:
             return
@@ -264,30 +264,30 @@ class Cluster:
     # -- connecting --------------------------------------------------------------------------------------------------
 
     async def connect(self, timeout_s: float | None = None) -> None:
-        """Be connected to some node. Unavailable where none answers in time; the error of a node that refuses us."""
+        """Connect to any node. Raises Unavailable if none responds in time, or the error of a rejected handshake."""
         await self._connected(self.deadline(timeout_s))
 
     async def connected(self) -> Connection:
-        """A connection for a request that goes on and on. It waits as long as it takes; errors as of `connect`."""
+        """Return a connection for a long-lived request. Like `connect`, but waits indefinitely for a node."""
         while True:
             try:
                 return await self._connected(self.deadline(None))
             except Unavailable:
-                continue        # whoever waits for changes waits for a node, too
+                continue        # a watcher waits through an outage
 
     async def connected_to(self, address: Address) -> Connection:
-        """A connection of its own to one node, which the caller retires. Errors as of `Connection.open`."""
+        """Open a dedicated connection to one node; the caller must retire it. Raises as `Connection.open` does."""
         return await self._open(address)
 
     async def nodes(self) -> list[Address]:
-        """Where all nodes are that this client may ask."""
+        """Return the addresses of all nodes that this client may contact."""
         if not self._settings.follow_leader:
             return self._endpoints
         _, _, nodes = parse_status(await self.request(Opcode.STATUS, b"", writes=False))
         return nodes
 
     async def _connected(self, deadline: float) -> Connection:
-        """The current connection, or a new one. All waiting requests share one attempt to connect."""
+        """Return the current connection, or a new one. All waiting requests share one connection attempt."""
         failure: FastKVError | None = None
         while True:
             if self._closed:
@@ -310,7 +310,7 @@ class Cluster:
                 raise failure or self._unreachable or Unavailable(f"timed out connecting to the cluster: {silent}")
 
     async def _dial(self) -> FastKVError | None:
-        """Try every known node once. If none accepts, pause and return the error."""
+        """Try every known node once. If none accepts, back off and return the error."""
         candidates = self._candidates()
         try:
             self._adopt(self._owned(await self._dialer.first(candidates)))
@@ -327,18 +327,18 @@ class Cluster:
         return None
 
     def _candidates(self) -> list[Address]:
-        """The leader as last heard of, then the endpoints and what was learned, each group in random order."""
+        """Return the last known leader, then the endpoints, then the learned addresses, each group shuffled."""
         known = [] if self._leader_address is None else [self._leader_address]
         known += self._rng.sample(self._endpoints, len(self._endpoints))
         known += self._rng.sample(self._learned, len(self._learned))
-        known.sort(key=lambda address: address == self._avoided)  # stable: the avoided one comes last
+        known.sort(key=lambda address: address == self._avoided)  # stable sort: the avoided node comes last
         return list(dict.fromkeys(known))
 
     async def _open(self, address: Address) -> Connection:
         return self._owned(await self._dialer.open(address))
 
     def _owned(self, connection: Connection) -> Connection:
-        """Let this client close the connection when it ends. ClientClosed if it has ended already."""
+        """Register the connection so that `close` closes it. Raises ClientClosed if the client is already closed."""
         if self._closed:
             connection.lose(ClientClosed())
             raise ClientClosed
@@ -367,7 +367,7 @@ class Cluster:
                 self._leader_address = None
 
     def _silent(self, connection: Connection) -> bool:
-        """Leave a node that has answered nothing for too long, if there is another one."""
+        """Abandon a node that has answered no request for too long. Return False if no other node is known."""
         known = {*self._endpoints, *self._learned}
         if known <= {connection.address}:
             return False
@@ -382,20 +382,20 @@ class Cluster:
     # -- finding the leader ------------------------------------------------------------------------------------------
 
     def _start_leader_search(self) -> None:
-        """Begin to look, at once: a search under way may be pausing."""
+        """Restart the search immediately, because a running search may be backing off."""
         if self._leader_search is not None:
             self._leader_search.cancel()
         if self._settings.follow_leader and not self._closed:
             self._leader_search = asyncio.create_task(self._search_for_leader())
 
     async def _search_for_leader(self) -> None:
-        """Ask the current node where the nodes and the leader are, and move there, until the current one leads."""
+        """Ask the current node for the leader's address and switch to it, until the current node is the leader."""
         backoff = Backoff(self._rng, cap_s=_LEADER_SEARCH_CAP_S)
         while True:
             asked = self._current
             if asked is None or not asked.usable:
-                return  # the next connection looks for itself
-            # Unreachable for now is no failure: the node that we have goes on forwarding.
+                return  # the next connection starts its own search
+            # An unreachable leader is not an error: the current node keeps forwarding.
             with contextlib.suppress(OSError, ConnectionLostError, DeadlinePassedError, FastKVError):
                 await self._move_to_leader(asked)
             if self._on_leader:
@@ -417,12 +417,12 @@ class Cluster:
         if connection.hello.leader_id == connection.hello.node_id:
             self._adopt(connection)
         else:
-            connection.retire()  # it has stopped leading, or does not know yet that it leads
+            connection.retire()  # it is no longer the leader, or does not know yet that it is
 
-    # -- the end -----------------------------------------------------------------------------------------------------
+    # -- shutdown ------------------------------------------------------------------------------------------------------
 
     async def close(self) -> None:
-        """Close every connection and end every task. Requests in flight end with ClientClosed or OutcomeUnknown."""
+        """Close all connections and cancel all tasks. In-flight requests raise ClientClosed or OutcomeUnknown."""
         self._closed = True
         tasks = [task for task in (self._dial_task, self._leader_search) if task is not None and not task.done()]
         for task in tasks:

@@ -1,10 +1,10 @@
-"""Puts and gets of many tasks that leave together.
+"""Batches the puts and gets of concurrent tasks.
 
-Tasks that await one request each ask for all of them in the same turn of the event loop, because the answers to their
-last ones came together. So these join a batch: one that waits is a future and its key and value, and nothing is done
-for it alone until its answer comes. A hundred thousand in one `gather` wait here, too, until their turn comes.
+Tasks that each await one request tend to issue their next requests in the same event-loop iteration, because their
+previous responses arrived together. Those requests are coalesced into batches. A waiting request costs only a future, a
+key and a value until its response arrives, even in a `gather` of a hundred thousand.
 
-A request that finds no other one under way goes by itself, which is the shorter way for one.
+If no other request is in flight, a request is sent directly, which is faster for a single one.
 """
 
 from __future__ import annotations
@@ -21,30 +21,30 @@ from fastkv.client.results import Item
 from fastkv.errors import FastKVError, Timeout
 
 Outcome = asyncio.Future[Any]
-"""The item that was read; the revision of a put, or the answer that has it; or the error to raise.
+"""Resolves to the item read, the revision or reply of a put, or the error to raise.
 
-A failure travels as a result: a future's unretrieved exception would be logged after a cancellation.
+An error is set as the result, because asyncio would log an unretrieved exception after a cancellation.
 """
 WORKERS = 4
-"""Batches of one group that are under way at once, whatever is in them."""
+"""The number of concurrent batches per group."""
 SMALL_VALUE_WORKERS = 16
-"""The same for puts of small values: then the nodes have work while this process wakes those who have their answers."""
+"""The same for puts of small values: it keeps the nodes busy while this process wakes the tasks that have responses."""
 SMALL_BYTES = 1024
 
 
 class _Group:
-    """Requests that were asked for in one turn of the loop, in order: those that are not sent yet."""
+    """The unsent requests from one event-loop iteration, in order."""
 
     __slots__ = ("futures", "loop", "requests", "workers")
 
     def __init__(self) -> None:
         self.requests: deque[Any] = deque()
         self.futures: deque[Outcome] = deque()
-        self.loop = asyncio.get_running_loop()      # kept, because to ask for it takes a system call
+        self.loop = asyncio.get_running_loop()      # cached, because the lookup costs a system call
         self.workers = SMALL_VALUE_WORKERS
 
     def take(self, max_count: int) -> tuple[list[Any], list[Outcome]]:
-        """The next ones that somebody still waits for."""
+        """Remove and return up to `max_count` requests with their futures, skipping cancelled ones."""
         requests: list[Any] = []
         futures: list[Outcome] = []
         while self.requests and len(requests) < max_count:
@@ -56,7 +56,7 @@ class _Group:
 
 
 def unwrap_revision(outcome: int | Reply | FastKVError) -> int:
-    """The revision of a put that has ended. Raises its error, if it is one."""
+    """Return the revision of a finished put, or raise its error."""
     if isinstance(outcome, int):
         return outcome
     if isinstance(outcome, FastKVError):
@@ -65,14 +65,14 @@ def unwrap_revision(outcome: int | Reply | FastKVError) -> int:
 
 
 def unwrap_item(outcome: Item | FastKVError) -> Item:
-    """What a get has read. Raises its error, if it is one."""
+    """Return the item of a finished get, or raise its error."""
     if isinstance(outcome, FastKVError):
         raise outcome
     return outcome
 
 
 class RequestCoalescer:
-    """Requests of one kind that the tasks of a client await one by one."""
+    """Batches requests of one kind that different tasks await individually."""
 
     def __init__(self, cluster: Cluster, sender: BatchWriter | BatchReader) -> None:
         self._cluster = cluster
@@ -81,15 +81,15 @@ class RequestCoalescer:
         self._workers: set[asyncio.Task[None]] = set()
 
     def join(self, request: Any, small: bool = False) -> Outcome | None:
-        """Join the others, and get a future of what comes of it. None if there are none: it goes by itself.
+        """Add a request to the current group and return its future, or None if the caller should send it directly.
 
-        What is asked is a pair of a key and its value, or the key to read. It is `small` if request and answer are.
+        `request` is a (key, value) pair, or a key to read. `small` means that request and response are both small.
         """
         group = self._open
         if group is None:
             if self._cluster.is_idle:
                 return None
-            self._cluster.deadline(None)        # refuses where the client is closed, or lives on another loop
+            self._cluster.deadline(None)        # raises if the client is closed or bound to another loop
             group = self._open = _Group()
             group.loop.call_soon(self._start_workers, group)
         if not small:
@@ -126,11 +126,11 @@ class RequestCoalescer:
                 failure = error
                 _fail_all(futures or group.take(DEFAULT_BATCH_SIZE)[1], error)
             if self._cluster.response_count == response_count:
-                # Nothing was answered in all the time there was, and the others have waited as long.
+                # No response arrived during a whole timeout, and the remaining requests have waited just as long.
                 _fail_all(group.take(len(group.requests))[1], failure)
 
     async def close(self) -> None:
-        """Wait until all have ended, which they do once the connections are closed."""
+        """Wait for the workers, which finish once the connections are closed."""
         while self._workers:
             await asyncio.wait(self._workers)
 
@@ -138,4 +138,4 @@ class RequestCoalescer:
 def _fail_all(futures: list[Outcome], error: FastKVError) -> None:
     for future in futures:
         if not future.done():
-            future.set_result(type(error)(str(error)))      # one for each: it gets the traceback of whoever raises it
+            future.set_result(type(error)(str(error)))      # a copy each, because raising sets the traceback

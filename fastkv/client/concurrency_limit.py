@@ -1,10 +1,10 @@
-"""The line in which requests wait while enough others are under way.
+"""A FIFO limit on the number of in-flight requests.
 
-A request's time counts from its turn. While it waits, it counts from the last answer that came for one of those before
-it: a long line that moves is no failure, and one that stands still ends for everybody at the same time.
+A request's timeout starts when it gets a slot. While it is queued, the timeout counts from the last response to any
+earlier request. A long queue that advances is thus not a failure, and a stalled queue times out for all at once.
 
-A hundred thousand requests may wait here, and the garbage collector looks at all that each of them holds, again and
-again. So one that waits is a future and nothing else, awaited by the request itself.
+The queue may hold a hundred thousand requests, and the garbage collector repeatedly traverses all that they reference.
+A waiter is therefore only a future, which the request awaits directly.
 """
 
 from __future__ import annotations
@@ -15,56 +15,55 @@ from collections import deque
 from fastkv.errors import Timeout
 
 TICKS_PER_TIMEOUT = 10
-"""The timeout has this many parts, in which the line's standstill is counted. A pause of this process counts as one."""
+"""A stall of the queue is measured in this many ticks per timeout. A pause of this process counts as one tick."""
 
 Slot = float | asyncio.Future[float]
-"""The deadline of a request that has its turn, by the loop's clock; or what has it as its result once the turn comes,
-and raises Timeout where none does."""
+"""The deadline, in loop time, of a request that holds a slot; or a future that resolves to it or raises Timeout."""
 
 
 class ConcurrencyLimiter:
-    """At most `limit` requests at once; the others wait, first come, first served, for `timeout_s` without movement."""
+    """Allows `limit` concurrent requests. Others wait in FIFO order until the queue has stalled for `timeout_s`."""
 
     def __init__(self, limit: int, timeout_s: float) -> None:
         self._limit = limit
         self._free = limit
         self._tick_s = timeout_s / TICKS_PER_TIMEOUT
         self.response_count = 0
-        """How many answers there were: a line in which this stays the same stands still."""
-        self._now = 0                   # parts since the line began
-        self._last_response_tick = 0                 # and at the last answer
+        """The number of responses so far. The queue is stalled while it stays the same."""
+        self._now = 0                   # the current tick
+        self._last_response_tick = 0
         self._waiters: deque[asyncio.Future[float]] = deque()
         self._waiter_times: deque[int | float] = deque()
-        """For each request in the line: the part in which it came or, as a float, its own deadline."""
+        """For each waiter: the tick of its arrival (an int), or its own deadline (a float)."""
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def is_idle(self) -> bool:
-        """Whether no request is under way."""
+        """Whether no request is in flight."""
         return self._free == self._limit
 
     def try_acquire(self) -> bool:
-        """Take a turn at once. False if the request has to wait for one."""
+        """Take a slot if one is free, and return whether that succeeded."""
         if not self._free:
             return False
         self._free -= 1
         return True
 
     def acquire_extra(self, max_count: int) -> int:
-        """Take further turns for one that has begun: as many as are free, and at most so many. Returns how many."""
+        """Take up to `max_count` more free slots for a request that holds one, and return how many were taken."""
         taken = min(max_count, self._free)
         self._free -= taken
         return taken
 
     def release_extra(self, count: int) -> None:
-        """Give back turns that `acquire_extra` has taken."""
+        """Release slots taken by `acquire_extra`."""
         while count and self._waiters:
             self._release_one()
             count -= 1
         self._free += count
 
     def wait(self, own_deadline: float | None) -> asyncio.Future[float]:
-        """A place in the line, until `own_deadline` if there is one. The caller has to call `release` afterwards."""
+        """Queue for a slot, until `own_deadline` if given. The caller must call `release` afterwards."""
         loop = asyncio.get_running_loop()
         slot: asyncio.Future[float] = loop.create_future()
         self._waiters.append(slot)
@@ -77,12 +76,12 @@ class ConcurrencyLimiter:
         return slot
 
     def record_response(self) -> None:
-        """A request was answered."""
+        """Record that a request was answered."""
         self._last_response_tick = self._now
         self.response_count += 1
 
     def release(self, slot: Slot) -> None:
-        """A request has ended, or waits no more: if it had its turn, the next one in line begins."""
+        """End a request or its wait. If it held a slot, pass the slot to the next waiter."""
         if isinstance(slot, float) or (slot.done() and not slot.cancelled() and slot.exception() is None):
             self._release_one()
 
@@ -91,14 +90,14 @@ class ConcurrencyLimiter:
             slot, when = self._waiters.popleft(), self._waiter_times.popleft()
             if not slot.done():
                 if not isinstance(when, float):
-                    stalled = self._now - max(when, self._last_response_tick)      # for so long it has stood still, which counts
+                    stalled = self._now - max(when, self._last_response_tick)      # counts against the timeout
                     when = slot.get_loop().time() + self._tick_s * (TICKS_PER_TIMEOUT - stalled)
                 slot.set_result(when)
                 return
         self._free += 1
 
     def _tick(self) -> None:
-        """Another part has passed: end the waiting of those for whom the line has stood still for too long."""
+        """Advance one tick, and time out the waiters for which the queue has been stalled too long."""
         self._now += 1
         while self._waiters and not isinstance(self._waiter_times[0], float):
             if self._now - max(self._waiter_times[0], self._last_response_tick) < TICKS_PER_TIMEOUT:

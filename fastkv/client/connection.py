@@ -1,10 +1,10 @@
-"""One framed connection to one node: requests go out pipelined, answers come back in any order.
+"""One framed connection to one node. Requests are pipelined, and responses may arrive in any order.
 
-Requests of one turn of the event loop leave in one write, and every complete frame of a read is handled at once: that
-is what makes ten thousand awaited puts cost far less than ten thousand round trips.
+All requests of one event-loop iteration are sent in one write, and all complete frames of a read are handled together.
+Ten thousand concurrent puts therefore cost far less than ten thousand round trips.
 
-A request is *sent* from the moment its bytes were handed to the transport. This decides what a caller is told after a
-failure: a write that was never sent was certainly not done; one that was sent may have been.
+A request counts as *sent* once its bytes are passed to the transport. This determines the error after a failure: a
+write that was never sent was certainly not applied, but a write that was sent may have been.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ from fastkv.errors import FastKVError, ProtocolError, TooLarge, error_for
 from fastkv.wire.client import ANSWER_LIMIT_BYTES, CLIENT_ROLE, HelloReply, decode_hello_reply, encode_hello_body
 
 HELLO_LIMIT_BYTES = 64 * 1024
-"""The largest frame taken from a server before its HELLO has said what it may send."""
+"""The largest frame accepted from a server before the handshake is complete."""
 HTTP_RESPONSE_MARKER = f"a frame of {int.from_bytes(b'HTTP', 'little')} bytes"
-"""How the answer of an HTTP server looks to a client that expects a frame."""
+"""Appears in the FrameTooLarge message if an HTTP response is parsed as a frame header."""
 STALL_THRESHOLD_S = 0.1
-"""If a timer rings this late, or a request is sent this late, this process itself stood still."""
+"""If a timer fires or a request is sent this late, this process itself was stalled."""
 
 
 class Reply(NamedTuple):
@@ -44,15 +44,15 @@ class Reply(NamedTuple):
     flags: int
     body: bytes
     connection: Connection
-    """The connection that it came on, for a request that has to follow on the same node."""
+    """The connection that received it, for follow-up requests to the same node."""
 
 
 Subscriber = Callable[[Reply | Exception], None]
-"""Hears the answers to a request that has many."""
+"""Receives each response of a streaming request."""
 
 
 class Connection(asyncio.BufferedProtocol):
-    """A connection after its HELLO. Made by `open`; lives on one event loop."""
+    """A connection that has completed the HELLO handshake. Created by `open`, and bound to one event loop."""
 
     hello: HelloReply
 
@@ -81,10 +81,10 @@ class Connection(asyncio.BufferedProtocol):
         self._handshake_done = False
         self._flush_due = False
         self._next_deadline = math.inf
-        self._expiry = Timer(self._expire)  # one for all requests: one for each would cost as much as the request
+        self._expiry = Timer(self._expire)  # shared: a timer per request would cost as much as the request
         self._writing_paused = False
         self._retired = False
-        self._reason: Exception | None = None  # why no request can be made any more
+        self._reason: Exception | None = None  # why the connection no longer accepts requests
         self._keepalive = Keepalive(
             ping_after_s=settings.ping_after_s,
             silence_limit_s=settings.silence_limit_s,
@@ -106,13 +106,13 @@ class Connection(asyncio.BufferedProtocol):
         *,
         numeric: str = "",
     ) -> Connection:
-        """Connect and exchange HELLOs within the settings' connect timeout; `numeric` is where the host's name leads.
+        """Connect and complete the handshake within the connect timeout. `numeric` is the host's resolved address.
 
-        `on_silent` is called if no request is answered for the settings' answer limit. If it returns True, the requests
-        that may be sent again end here.
+        `on_silent` is called if no request is answered for `settings.answer_limit_s`. If it returns True, idempotent
+        requests fail with ConnectionLostError so that they can be resent.
 
-        OSError or TimeoutError if nothing answers, the server's own error if it refuses us (Unsupported, WrongCluster,
-        Unauthenticated, Overloaded), ProtocolError if it does not speak the protocol.
+        Raises OSError or TimeoutError if the node does not respond, ProtocolError if it is not a fastkv node, and
+        Unsupported, WrongCluster, Unauthenticated or Overloaded if it rejects the client.
         """
         connection: Connection | None = None
         loop = asyncio.get_running_loop()
@@ -137,12 +137,12 @@ class Connection(asyncio.BufferedProtocol):
         return connection
 
     def fileno(self) -> int | None:
-        """The socket's number; None once it is closed."""
+        """Return the socket's file descriptor, or None if it is closed."""
         return None if self._transport is None else self._transport.get_extra_info("socket").fileno()
 
     @property
     def peer_address(self) -> tuple[str, int]:
-        """The address and the port that the connection leads to. ConnectionError if it is closed."""
+        """The remote address and port. Raises ConnectionError if the connection is closed."""
         peer = None if self._transport is None else self._transport.get_extra_info("peername")
         if peer is None:
             raise ConnectionError("the node closed the connection")
@@ -171,17 +171,16 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def usable(self) -> bool:
-        """Whether new requests may be made."""
+        """Whether the connection accepts new requests."""
         return self._reason is None and not self._retired
 
     async def request(self, opcode: int, body: bytes, deadline: float, *, idempotent: bool = False) -> Reply:
-        """Send a request and wait for its answer until `deadline`, a time of the loop's clock.
+        """Send a request and wait for its response until `deadline`, in loop time.
 
-        A `idempotent` request does not wait in vain: if the node has gone silent and another one can be asked, it ends
-        with ConnectionLostError.
+        If the node stops responding and another node is known, an `idempotent` request fails early with
+        ConnectionLostError. That error and DeadlinePassedError report whether the request was sent.
 
-        ConnectionLostError and DeadlinePassedError say whether the request was sent. A cancelled request is forgotten:
-        if it was not sent yet, it never will be, and an answer that still comes is ignored.
+        A cancelled request that is still unsent is never sent, and a late response to it is ignored.
         """
         self._check(len(body))
         self._last_id += 1
@@ -197,10 +196,10 @@ class Connection(asyncio.BufferedProtocol):
         return outcome
 
     async def request_all(self, batch: Batch, deadline: float, *, idempotent: bool = False) -> Reply:
-        """Send many requests together, and wait until the batch has all answers. Errors as of `request`.
+        """Send a batch and wait until it has all responses. Raises the same errors as `request`.
 
-        The reply stands for all of them, and has their flags. After an error the batch has the answers that came
-        before it. TooLarge if one of the requests is: none is sent.
+        The reply represents the whole batch and has the combined flags. After an error, the batch holds the responses
+        received so far. If any request is too large, this raises TooLarge and sends nothing.
         """
         self._check(batch.max_body_bytes)
         request_id = self._last_id + 1
@@ -238,9 +237,9 @@ class Connection(asyncio.BufferedProtocol):
             self._close_if_retired()
 
     def subscribe(self, opcode: int, body: bytes, on_reply: Subscriber) -> int:
-        """Send a request that has any number of answers, and return its id. `record_activity` gets each, until `unsubscribe`.
+        """Send a streaming request and return its ID. `on_reply` receives each response until `unsubscribe`.
 
-        If the connection is lost or retired, `record_activity` gets ConnectionLostError last.
+        If the connection is lost or retired, the last call of `on_reply` passes a ConnectionLostError.
         """
         if self._reason is not None or self._transport is None:
             raise ConnectionLostError(self._reason or ClientClosed(), sent=False)
@@ -251,7 +250,7 @@ class Connection(asyncio.BufferedProtocol):
         return self._last_id
 
     def unsubscribe(self, request_id: int, opcode: int, body: bytes) -> None:
-        """Hear no more answers to a request, and send the one that ends it."""
+        """Stop delivering the responses of a streaming request, and send the request that cancels it."""
         if self._subscriptions.pop(request_id, None) is not None and self._transport is not None:
             self._last_id += 1
             self._transport.write(encode_frame(opcode, 0, 0, self._last_id, body))
@@ -261,11 +260,11 @@ class Connection(asyncio.BufferedProtocol):
         self._expiry.set(deadline)
 
     def _expire(self, late_s: float) -> None:
-        """End the requests whose deadline has come, and look again at the next one."""
+        """Fail the requests whose deadline has passed, and set the timer to the next deadline."""
         now = self._loop.time()
         if late_s > STALL_THRESHOLD_S:
             self._flush()
-            self._expire_at(now + STALL_THRESHOLD_S)    # what came meanwhile is yet to be read
+            self._expire_at(now + STALL_THRESHOLD_S)    # first read the responses that arrived during the stall
             return
         self._next_deadline = math.inf
         due = math.inf
@@ -283,12 +282,12 @@ class Connection(asyncio.BufferedProtocol):
             self._loop.call_soon(self._flush)
 
     def _flush(self) -> None:
-        """Everything asked during this turn, in one write."""
+        """Send all requests of this event-loop iteration in one write."""
         self._flush_due = False
         if self._transport is None or self._writing_paused:
             return
         unsent, self._unsent = self._unsent, []
-        # What this process took until now is not the node's time.
+        # A stall of this process must not count against the node.
         late_s = self._loop.time() - unsent[0].began if unsent else 0.0
         frames = []
         for pending in unsent:
@@ -304,22 +303,22 @@ class Connection(asyncio.BufferedProtocol):
             if self._handshake_done:
                 self._request_watchdog.wake()
 
-    # -- ends --------------------------------------------------------------------------------------------------------
+    # -- closing -------------------------------------------------------------------------------------------------------
 
     def retire(self) -> None:
-        """Take no new requests; close once the last answer is there."""
+        """Stop accepting requests, and close after the last response."""
         self._retired = True
         self._close_if_retired()
 
     def detach(self) -> socket.socket:
-        """Hand over the socket, in blocking mode, and end this connection. No request may be under way.
+        """Close this connection and return its socket in blocking mode. No request may be in flight.
 
-        ConnectionLostError if the connection has ended already.
+        Raises ConnectionLostError if the connection is already closed.
         """
         assert not self._pending, "requests are in flight on this connection"
         if self._transport is None or self._reason is not None:
             raise ConnectionLostError(self._reason or ClientClosed(), sent=False)
-        # A duplicate: the loop closes its own.
+        # Duplicate the socket, because the event loop closes the original.
         taken = socket.socket(fileno=socket.dup(self._transport.get_extra_info("socket").fileno()))
         self.lose(ClientClosed("the connection's socket was detached"))
         taken.setblocking(True)
@@ -330,7 +329,7 @@ class Connection(asyncio.BufferedProtocol):
             self.lose(ClientClosed("this connection is retired"))
 
     def lose(self, reason: Exception) -> None:
-        """Close at once: what is pending ends with ConnectionLostError. Only the first reason counts."""
+        """Close immediately and fail pending requests with ConnectionLostError. Only the first reason is kept."""
         if self._reason is not None:
             return
         self._reason = reason
@@ -354,7 +353,7 @@ class Connection(asyncio.BufferedProtocol):
         self.lose(ConnectionError(f"no response from {self.address} for {silent_s:.1f} s, not even to a PING"))
 
     def _oldest(self) -> float | None:
-        """When the request began that has waited longest; None if none waits."""
+        """Return the start time of the oldest pending request, or None."""
         return next((pending.began for pending in self._pending.values()), None)
 
     def _give_up(self) -> None:
@@ -366,10 +365,10 @@ class Connection(asyncio.BufferedProtocol):
             if pending.idempotent:
                 pending.set_result(ConnectionLostError(silent, sent=pending.sent))
 
-    # -- what asyncio calls ------------------------------------------------------------------------------------------
+    # -- asyncio protocol callbacks ------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast(asyncio.Transport, transport)  # uvloop's is none by inheritance
+        self._transport = cast(asyncio.Transport, transport)  # uvloop's transports do not subclass it
         self._transport.set_write_buffer_limits(high=1 << 20, low=1 << 18)
         close_after_fork(self)
 
@@ -387,7 +386,7 @@ class Connection(asyncio.BufferedProtocol):
         self._schedule_flush()
 
     def get_buffer(self, hint: int) -> memoryview:
-        return self._reader.get_buffer(hint)  # the reader's own memory: nothing is copied on the way in
+        return self._reader.get_buffer(hint)  # receive into the reader's buffer, without a copy
 
     def buffer_updated(self, nbytes: int) -> None:
         self._keepalive.record_activity()
@@ -402,7 +401,7 @@ class Connection(asyncio.BufferedProtocol):
             self.lose(error)
 
     def _dispatch_batch_responses(self) -> list[tuple[int, int, int, int, bytes]]:
-        """The frames that are no answers to batches, which have taken theirs."""
+        """Deliver responses to their batches, and return the remaining frames."""
         due = sum(batch.outstanding for batch, _ in self._batches)
         others = dispatch_responses(self._reader, [batch for batch, _ in self._batches])
         if sum(batch.outstanding for batch, _ in self._batches) < due:
@@ -413,7 +412,7 @@ class Connection(asyncio.BufferedProtocol):
         return others
 
     def _describe_bad_frame(self, error: FrameTooLarge) -> str:
-        """What the other side is, judging by bytes that make no frame."""
+        """Return an error message for bytes that are not a valid frame, recognising HTTP."""
         if HTTP_RESPONSE_MARKER in str(error):
             return f"{self.address} speaks HTTP: use the node's binary protocol port (default 9001), not its HTTP port"
         return f"{self.address}: {error}"
@@ -427,7 +426,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         if opcode == Opcode.GOODBYE:
             for open_request in self._pending.values():
-                open_request.sent = False       # it says so: what is not answered was not done
+                open_request.sent = False       # GOODBYE guarantees that unanswered requests were not done
             self.lose(ConnectionError(f"{self.address} is shutting down"))
             return
         on_reply = self._subscriptions.get(request_id)
@@ -440,7 +439,7 @@ class Connection(asyncio.BufferedProtocol):
         if pending is None:
             if not 0 < request_id <= self._last_id:
                 raise ProtocolError(f"{self.address} answered request {request_id}, which was never sent")
-            return  # cancelled or too late: ids are not used twice, so it can be nobody else's
+            return  # cancelled or timed out; IDs are never reused, so no other request can own it
         if pending.opcode != opcode:
             raise ProtocolError(f"{self.address} answered opcode {pending.opcode:#x} with {opcode:#x}")
         self._request_watchdog.answered()

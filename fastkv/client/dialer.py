@@ -1,7 +1,7 @@
-"""How a client reaches nodes: it tries all addresses side by side, and takes the first that answers a HELLO.
+"""Connects to a cluster by racing all addresses and keeping the first that completes the handshake.
 
-A name may have several addresses, of which some are silent, lead to somebody else, or to a process that hangs; a name
-server may not answer. None of that may cost a caller more than its own timeout.
+A host name may resolve to several addresses, some of which are unreachable or lead to another service or a hung
+process. DNS may not respond at all. None of this may delay a caller beyond its timeout.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from fastkv.net.resolver import Resolver
 
 
 class Dialer:
-    """Opens connections for one client, which is told of their ends as `Connection` says."""
+    """Opens the connections of one client. See `Connection.open` for the callbacks."""
 
     def __init__(
         self,
@@ -37,15 +37,15 @@ class Dialer:
 
     @property
     def pending_attempts(self) -> str:
-        """The nodes that have not answered yet, for people; empty while the client dials none."""
+        """A human-readable list of the attempts that await a response; empty if there are none."""
         return "; ".join(self._in_progress)
 
     async def first(self, addresses: Sequence[Address]) -> Connection:
-        """Connect to one of several nodes; early ones of the list come first. AllFailed says why none answered."""
+        """Connect to the first node that responds, preferring earlier addresses. Raises AllFailed if none does."""
         return await race([partial(self.open, address) for address in addresses], _close_loser)
 
     async def open(self, address: Address) -> Connection:
-        """A connection to the node at an address. Errors as of `Connection.open`."""
+        """Resolve an address and connect to it. Raises the same errors as `Connection.open`."""
         timeout_s = self._settings.connect_timeout_s
         with self._waiting_for(f"no DNS response for {address.host}"):
             found = await self._names.addresses(address.host, timeout_s)

@@ -1,7 +1,7 @@
-"""What a forked process does about its parent's connections: it lets go of their sockets.
+"""Closes the client sockets that a forked child inherits, so that a connection ends when the parent closes it.
 
-So a connection ends when the parent closes it. Another file takes the number of each socket in the child, because the
-event loop that was copied may still close that number.
+Each descriptor is replaced with /dev/null instead of being freed, because the inherited event loop may still close that
+descriptor number.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from typing import Protocol
 
 
 class SocketOwner(Protocol):
-    """Somebody who has a socket."""
+    """An object that owns a socket."""
 
     def fileno(self) -> int | None:
-        """The socket's number; None once it is closed."""
+        """Return the socket's file descriptor, or None if it is closed."""
 
 
 _socket_owners: weakref.WeakSet[SocketOwner] = weakref.WeakSet()
 
 
 def close_after_fork(holder: SocketOwner) -> None:
-    """Have every process that is forked from now on let go of this socket."""
+    """Close this socket in every child process that is forked from now on."""
     _socket_owners.add(holder)
 
 

@@ -1,7 +1,7 @@
-"""Finds out whether a silent node is slow or gone.
+"""Distinguishes a slow node from a dead one.
 
-A host that vanished, or a process that was stopped, closes nothing: only silence tells. So while answers are due, a
-silent node is sent a PING, which it answers at once however busy it is; more silence means that it is gone.
+A vanished host or a stopped process does not close its connections. While responses are outstanding, a silent node is
+therefore sent a PING, which it answers immediately however busy it is. Continued silence means that it is dead.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from fastkv.client.timer import Timer
 
 
 class Keepalive:
-    """Watches one connection while `is_waiting()`; sleeps otherwise.
+    """Monitors one connection while `is_waiting()` is true.
 
-    After `ping_after_s` of silence it calls `ping()`, after `silence_limit_s` it calls `gone(seconds)` and is done.
+    It calls `ping()` after `ping_after_s` of silence. After `silence_limit_s` it calls `gone(seconds)` and stops.
     """
 
     def __init__(
@@ -38,18 +38,18 @@ class Keepalive:
         self._timer = Timer(self._check)
 
     def wake(self) -> None:
-        """Begin to watch, because an answer is due."""
+        """Start monitoring, because a response is outstanding."""
         if not self._timer.is_set:
             self.record_activity()
             self._timer.set(self._last_activity + self._ping_after_s)
 
     def record_activity(self) -> None:
-        """Note that the node has sent something."""
+        """Record that data arrived from the node."""
         self._last_activity = self._loop.time()
         self._pinged = False
 
     def stop(self) -> None:
-        """Stop watching."""
+        """Stop monitoring."""
         self._timer.stop()
 
     def _check(self, late_s: float) -> None:
@@ -57,7 +57,7 @@ class Keepalive:
             return
         now = self._loop.time()
         if late_s > self._ping_after_s:
-            # It was this process that stood still, and what came meanwhile is yet to be read: begin with a new PING.
+            # This process was stalled and may have unread responses, so start again with a new PING.
             self._last_activity = now - self._ping_after_s
             self._pinged = False
         silent_s = now - self._last_activity

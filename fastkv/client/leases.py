@@ -1,4 +1,4 @@
-"""Leases: a time to live that many keys share, and that somebody keeps alive."""
+"""Leases: a renewable TTL that many keys can share."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ from fastkv.wire.watches import Leases, decode_leases
 
 
 class Lease:
-    """A lease that is kept alive in an `async with` block, and ends with it. Made by `AsyncClient.lease`.
+    """A lease that is granted, renewed and revoked by an `async with` block. Created by `AsyncClient.lease`.
 
-    Writes take it as `lease=`. It is lost if the cluster cannot be reached for most of its time, if the process is
-    paused for so long, or if somebody revokes it. Then its keys end, and the block ends with LeaseNotFound.
+    Pass it to writes as `lease=`. The lease is lost if the cluster is unreachable or the process is paused for most of
+    its TTL, or if it is revoked. Its keys are then deleted, and leaving the block raises LeaseNotFound.
     """
 
     def __init__(self, store: RecipeClient, ttl: float) -> None:
@@ -39,7 +39,7 @@ class Lease:
 
     @property
     def id(self) -> int:
-        """The lease's number, by which others can find it."""
+        """The lease ID. Raises RuntimeError before the block is entered."""
         if self._keeper is None:
             raise RuntimeError("the lease has no ID yet: it is granted when its `with` block is entered")
         return self._keeper.id
@@ -49,16 +49,29 @@ class Lease:
 
     @property
     def left(self) -> float:
-        """For how many seconds its keys are there unless it is revoked; 0 once it is lost, or has ended."""
+        """The seconds for which the keys cannot expire, though they can be revoked; 0 once lost or ended."""
         return 0.0 if self._keeper is None or self._ended else self._keeper.left_s
 
     def check(self) -> None:
-        """LeaseNotFound if it is lost, or has ended."""
+        """Check that the lease is still valid, without contacting the cluster.
+
+        Raises:
+            LeaseNotFound: The lease is lost, or its block has ended.
+
+        Example:
+            lease.check()
+        """
         if not self.left:
             raise LeaseNotFound(f"lease {self.id} has expired or was revoked")
 
     async def lost(self) -> None:
-        """Wait until it is lost, or has ended."""
+        """Wait until the lease is lost or its block ends.
+
+        Example:
+            async with kv.lease(10) as lease:
+                await kv.put("workers/host-1", "up", lease=lease)
+                await lease.lost()
+        """
         while left_s := self.left:
             self._changed.clear()
             with contextlib.suppress(TimeoutError):
@@ -84,7 +97,7 @@ class Lease:
 
 
 class Writer(Protocol):
-    """What `AsyncClient` does requests with."""
+    """The internals of `AsyncClient` that the lease methods use."""
 
     _cluster: Cluster
 
@@ -101,34 +114,106 @@ class Writer(Protocol):
 
 
 class LeaseMixin:
-    """The part of `AsyncClient` that is about leases."""
+    """The lease methods of `AsyncClient`."""
 
     def lease(self: RecipeClient, ttl: float) -> Lease:
-        """A lease of `ttl` seconds, kept alive in the background: `async with kv.lease(10) as lease:`."""
+        """Create a lease that is renewed in the background for the duration of an `async with` block.
+
+        Args:
+            ttl: The TTL in seconds: how long the keys survive if this process dies.
+
+        Returns:
+            A context manager that grants the lease on entry and revokes it on exit.
+
+        Raises:
+            ValueError: `ttl` is out of range.
+            LeaseNotFound: On leaving the block, if the lease was lost.
+
+        Example:
+            async with kv.lease(10) as lease:
+                await kv.put("workers/host-1", "up", lease=lease)
+        """
         return Lease(self, ttl)
 
     async def grant(self: Writer, ttl: float, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
-        """Grant a lease of `ttl` seconds, and return its id. It ends, with its keys, unless it is kept alive."""
+        """Grant a lease. It expires, with its keys, unless it is renewed with `keep_alive`.
+
+        Args:
+            ttl: The TTL in seconds.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            The lease ID.
+
+        Raises:
+            TooManyLeases: The cluster has reached its limit on leases.
+            ValueError: `ttl` is out of range.
+
+        Example:
+            lease_id = await kv.grant(1800)
+            await kv.put("session:7", "john", lease=lease_id)
+        """
         return int.from_bytes(await _write_lease_op(self, LeaseOp.GRANT, 0, ttl_to_ms(ttl), timeout), "little")
 
     async def keep_alive(
         self: Writer, lease: SupportsIndex, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> float:
-        """Let a lease begin anew, and return for how many seconds. LeaseNotFound if it has ended."""
-        # Twice is the same as once, so it needs no session. And it takes no turn: the lease could end while it waits.
+        """Renew a lease once, for its full TTL.
+
+        Args:
+            lease: A `Lease` or a lease ID.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            The TTL in seconds.
+
+        Raises:
+            LeaseNotFound: The lease does not exist or has expired.
+
+        Example:
+            await kv.keep_alive(lease_id)
+        """
+        # Idempotent, so it needs no session. It bypasses the concurrency limit: the lease could expire in the queue.
         command = encode_command(Kind.ENTRY_LEASE, b"", encode_lease_argument(LeaseOp.KEEP_ALIVE, lease_id(lease)))
         retry = RetryState(writes=True, idempotent=True)
         reply = await self._cluster.request_with_retries(self._cluster.deadline(timeout), Opcode.LEASE, command, retry)
         return int.from_bytes(_payload(reply), "little") / 1000
 
     async def revoke(self: Writer, lease: SupportsIndex, *, timeout: float | None = None) -> None:  # noqa: ASYNC109
-        """End a lease, and its keys. LeaseNotFound if it has ended already."""
+        """Revoke a lease and delete its keys.
+
+        Args:
+            lease: A `Lease` or a lease ID.
+            timeout: The time limit for this call, in seconds.
+
+        Raises:
+            LeaseNotFound: The lease does not exist or has expired.
+
+        Example:
+            await kv.revoke(lease_id)
+        """
         await _write_lease_op(self, LeaseOp.REVOKE, lease_id(lease), 0, timeout)
 
     async def leases(
         self: Writer, lease: SupportsIndex = 0, *, timeout: float | None = None  # noqa: ASYNC109
     ) -> Leases:
-        """All leases, or one with its keys, and how long each has left."""
+        """List all leases, or describe one lease and its keys.
+
+        Args:
+            lease: A `Lease` or a lease ID, or 0 for all leases.
+            timeout: The time limit for this call, in seconds.
+
+        Returns:
+            A named tuple of the cluster's `time_ms`, the `leases` and, for a single lease, its `keys`. Each lease has
+            `lease_id`, `ttl_ms`, `left_ms` and `key_count`.
+
+        Raises:
+            LeaseNotFound: The given lease does not exist or has expired.
+
+        Example:
+            for lease in (await kv.leases()).leases:
+                print(lease.lease_id, lease.left_ms)
+        """
         body = lease_id(lease).to_bytes(8, "little")
         reply = await self._cluster.request(Opcode.LEASES, body, writes=False, timeout_s=timeout)
         if reply.status != Status.OK:

@@ -1,8 +1,8 @@
-"""An event loop on a thread of its own, for callers that wait for its answers. Ctrl-C may interrupt them anywhere.
+"""An event loop on a background thread, for blocking callers that Ctrl-C may interrupt at any point.
 
-Python runs a signal's handler between any two steps of the main thread. If that is within a `Future` of
-`concurrent.futures`, its lock may be held for ever, and the loop stops at it. So callers wait for a plain lock, which
-is written in C and is not interrupted half way.
+Python can run a signal handler between any two bytecodes of the main thread. An interrupt inside a
+`concurrent.futures.Future` can leave its lock held forever, which would block the loop. Callers therefore wait on a
+plain lock, which is implemented in C and cannot be interrupted halfway.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _WAIT_S = 0.2 if sys.platform == "win32" else -1.0
 
 
 class _LoopCall(Generic[T]):
-    """A coroutine that the loop makes and runs, and whose outcome another thread waits for."""
+    """A coroutine that is created and run on the loop while another thread waits for its outcome."""
 
     def __init__(self, make: Callable[[], Coroutine[Any, Any, T]]) -> None:
         self._make = make
@@ -36,7 +36,7 @@ class _LoopCall(Generic[T]):
         self._task: asyncio.Task[None] | None = None
 
     def begin(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Let the loop run it."""
+        """Schedule the coroutine on the loop."""
         self._loop = loop
         loop.call_soon_threadsafe(self._start, loop)
 
@@ -47,16 +47,16 @@ class _LoopCall(Generic[T]):
         try:
             self._result.append(await self._make())
         except asyncio.CancelledError:
-            self._error = ClientClosed()        # or nobody waits
+            self._error = ClientClosed()        # the loop is stopping, or the caller has stopped waiting
             raise
-        except BaseException as error:          # whatever it is, the caller has to hear of it
+        except BaseException as error:          # every exception must reach the caller
             self._error = error
         finally:
-            self._task = None       # what is cleared away by the caller's thread can swallow a Ctrl-C
+            self._task = None       # finalising it on the caller's thread could swallow a Ctrl-C
             self._pending.release()
 
     def wait(self) -> T:
-        """Its result, or its error."""
+        """Wait for the coroutine, and return its result or raise its exception."""
         while not self._pending.acquire(True, _WAIT_S):
             pass
         if self._error is None:
@@ -64,12 +64,12 @@ class _LoopCall(Generic[T]):
         try:
             raise self._error
         finally:
-            self._error = None      # it knows this frame, which knows us
+            self._error = None      # break the reference cycle through the traceback
 
     def cancel(self) -> None:
-        """Nobody waits any more: end it, if it has begun and is not done."""
+        """Cancel the coroutine if it is still running."""
         if self._loop is not None:
-            with contextlib.suppress(RuntimeError):     # the loop has ended, and everything with it
+            with contextlib.suppress(RuntimeError):     # the loop is already closed
                 self._loop.call_soon_threadsafe(self._cancel)
 
     def _cancel(self) -> None:
@@ -78,7 +78,7 @@ class _LoopCall(Generic[T]):
 
 
 class LoopThread:
-    """An event loop on a daemon thread, from the first call on. `stop` ends every task, the loop and the thread."""
+    """An event loop on a daemon thread that starts with the first call."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -87,7 +87,7 @@ class LoopThread:
 
     @property
     def started(self) -> bool:
-        """Whether there has been a call."""
+        """Whether the thread has been started."""
         return self._thread is not None
 
     def _start(self) -> None:
@@ -108,11 +108,11 @@ class LoopThread:
             runner.run(until_stopped())
 
     def call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine on the loop and wait for its result. ClientClosed once the thread is stopped."""
+        """Run a coroutine on the loop and return its result. Raises ClientClosed after `stop`."""
         _reject_green_threads()
         call = _LoopCall(make)
         try:
-            with self._lock:  # so that no call slips in behind the stop and waits for ever
+            with self._lock:  # otherwise a call could be scheduled after the stop and wait forever
                 if self._stopped:
                     raise ClientClosed
                 if self._thread is None:
@@ -120,11 +120,11 @@ class LoopThread:
                 call.begin(self._loop)
             return call.wait()
         except BaseException:
-            call.cancel()  # KeyboardInterrupt while waiting; no effect if it is done
+            call.cancel()  # for KeyboardInterrupt; no effect on a finished call
             raise
 
     def stop(self, last: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run `last`, then end the loop and the thread. Does nothing the second time."""
+        """Run `last`, then stop all tasks, the loop and the thread. Idempotent."""
         call = _LoopCall(last)
         with self._lock:
             if self._stopped:
@@ -141,7 +141,7 @@ class LoopThread:
 
 
 def _reject_green_threads() -> None:
-    """RuntimeError if a package has replaced the system's threads with threads of its own."""
+    """Raise RuntimeError if a package such as gevent has replaced native threads with green threads."""
     package = type(threading.Lock()).__module__.partition(".")[0]
     if package != "_thread":
         raise RuntimeError(

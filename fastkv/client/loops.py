@@ -1,4 +1,4 @@
-"""The event loop for code that runs the client on a loop of its own: uvloop if it is installed."""
+"""Creates the event loop for code that runs the client on its own loop, using uvloop if it is installed."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from importlib.util import find_spec
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Create an event loop."""
     if find_spec("uvloop") is None:
-        # Not the default of Windows, the proactor loop: `Connection.detach` cannot take a socket from it.
+        # Avoid the proactor loop, the default on Windows: `Connection.detach` cannot take a socket from it.
         return asyncio.SelectorEventLoop()
     import uvloop
 

@@ -1,4 +1,4 @@
-"""Turns the arguments of callers into what the wire takes, and refusals into the errors that callers catch."""
+"""Validates and encodes arguments, decodes responses, and maps error statuses to exceptions."""
 
 from __future__ import annotations
 
@@ -36,11 +36,11 @@ _CONSISTENCY: dict[str, Consistency] = {
 }
 
 ITEMS = ItemFactory(Item)
-"""Makes the items of answers that have many, or that are waited for by many."""
+"""Builds items quickly from encoded records, for scans, batches and single reads."""
 
 
 def text_bytes(text: Text, what: str) -> bytes:
-    """Bytes as they are, text as UTF-8; TypeError for anything else, `what` naming the parameter."""
+    """Return bytes unchanged and encode text as UTF-8. Raises TypeError, naming `what`, for any other type."""
     if isinstance(text, str):
         return text.encode()
     if isinstance(text, bytes):
@@ -49,7 +49,7 @@ def text_bytes(text: Text, what: str) -> bytes:
 
 
 def key_bytes(key: Text, *, bound: bool = False) -> bytes:
-    """A key's bytes. InvalidKey if it is empty, unless it bounds a range; KeyTooLarge above MAX_KEY_BYTES."""
+    """Encode a key. Raises KeyTooLarge if it is too long, and InvalidKey if it is empty and not a range bound."""
     encoded = text_bytes(key, "a key")
     if not encoded and not bound:
         raise InvalidKey("invalid key: a key must not be empty")
@@ -59,21 +59,21 @@ def key_bytes(key: Text, *, bound: bool = False) -> bytes:
 
 
 def check_if_revision(if_revision: int | None) -> int | None:
-    """The revision that a conditional write asks for. ValueError if it cannot be a revision."""
+    """Return `if_revision`. Raises ValueError if it is out of range."""
     if if_revision is not None and not 0 <= if_revision < 1 << 64:
         raise ValueError(f"if_revision must be a revision, or 0 for a key that must not exist, got {if_revision}")
     return if_revision
 
 
 def past_revision(revision: int | None, name: str = "revision") -> int | None:
-    """The revision that a read or a watch looks back to. ValueError if it cannot be one."""
+    """Return the revision for a historical read or a watch. Raises ValueError if it is out of range."""
     if revision is not None and not 0 <= revision < 1 << 64:
         raise ValueError(f"{name} must be a revision from 0 to 2**64 - 1, got {revision}")
     return revision
 
 
 def consistency_code(name: ConsistencyName) -> Consistency:
-    """The wire's number for a consistency. ValueError for an unknown name."""
+    """Return the wire code of a consistency level. Raises ValueError for an unknown name."""
     try:
         return _CONSISTENCY[name]
     except KeyError:
@@ -81,7 +81,7 @@ def consistency_code(name: ConsistencyName) -> Consistency:
 
 
 def revision_of(reply: Reply) -> int:
-    """The revision that a write's answer carries. ProtocolError if it carries something else."""
+    """Return the revision in a write response. Raises ProtocolError if the response is malformed."""
     try:
         return decode_revision(reply.body)
     except ValueError as error:
@@ -89,7 +89,7 @@ def revision_of(reply: Reply) -> int:
 
 
 def number_of(reply: Reply) -> Number:
-    """What an INCR or APPEND_VALUE answers. ProtocolError if it carries something else."""
+    """Return the result of INCR or APPEND_VALUE. Raises ProtocolError if the response is malformed."""
     try:
         revision, answer = decode_write_result(reply.body)
         number = Number(decode_number(answer))
@@ -100,7 +100,7 @@ def number_of(reply: Reply) -> Number:
 
 
 def item_of(key: bytes, record: Record, *, with_value: bool = True) -> Item:
-    """A record of the wire as callers see it."""
+    """Convert a wire record to an `Item`."""
     return Item(
         key=key,
         value=record.value if with_value else None,
@@ -113,7 +113,7 @@ def item_of(key: bytes, record: Record, *, with_value: bool = True) -> Item:
 
 
 def previous_item(key: bytes, reply: Reply) -> Item:
-    """The former item, from the answer to a write that tells it. AnswerLost if the node has not kept it."""
+    """Return the previous item from a write response. Raises AnswerLost if the node did not keep it."""
     if reply.flags & FrameFlag.RESULT_DROPPED:
         raise AnswerLost(f"the write was applied at revision {revision_of(reply)}, but the previous value was lost")
     try:
@@ -125,7 +125,7 @@ def previous_item(key: bytes, reply: Reply) -> Item:
 
 
 def _decode_item(key: bytes, reply: Reply) -> Item:
-    """What a GET's answer, OK or KEY_NOT_FOUND, says of the key. ProtocolError if it cannot be read."""
+    """Decode a GET response with status OK or KEY_NOT_FOUND. Raises ProtocolError if it is malformed."""
     body = reply.body
     try:
         if not reply.flags & FrameFlag.STALE:
@@ -139,14 +139,14 @@ def _decode_item(key: bytes, reply: Reply) -> Item:
 
 
 def item_from_reply(key: bytes, reply: Reply) -> Item:
-    """The item that a GET's answer tells. Raises the error that the answer stands for, if it is one."""
+    """Return the item in a GET response, or raise the error for its status."""
     if reply.status not in (Status.OK, Status.KEY_NOT_FOUND):
         raise error_from_reply(reply)
     return _decode_item(key, reply)
 
 
 def error_from_reply(reply: Reply) -> FastKVError:
-    """The error that an answer other than OK and KEY_NOT_FOUND stands for."""
+    """Return the exception for a response whose status is neither OK nor KEY_NOT_FOUND."""
     if reply.status == Status.PRECONDITION_FAILED:
         revision = revision_of(reply)
         found = f"is at revision {revision}" if revision else "does not exist"

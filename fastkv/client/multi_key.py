@@ -1,4 +1,4 @@
-"""Many keys read or deleted in one command, at one revision. Too many for that are deleted in parts."""
+"""Atomic multi-key reads and range deletes. Ranges that are too large for one command are deleted in chunks."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
     from fastkv.client.aio import AsyncClient
 
 MAX_ATOMIC_READ_KEYS = 1024
-"""A transaction has so many steps at most."""
+"""The maximum number of keys that `get_many` reads in one transaction."""
 DELETE_CHUNK_KEYS = MAX_KEYS_PER_ENTRY // 2
-"""In each part of a range that has too many keys for one command: half as many as it takes, as others may add some."""
+"""Keys per chunk of a large range: half the limit of one command, because other clients may add keys meanwhile."""
 
 RemainingTimeout = Callable[[], float | None]
-"""How long the next request of a call may take."""
+"""Returns the seconds left for the call's next request, or None for the client's default timeout."""
 
 
 async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: float | None) -> list[Item] | None:
-    """The items of up to `MAX_ATOMIC_READ_KEYS` keys, all as of one moment. None if that cannot be.
+    """Read up to `MAX_ATOMIC_READ_KEYS` keys at one revision.
 
-    Either their values are too long for one answer, or the cluster does not speak of transactions yet.
+    Returns None if the values are too large for one response, or the cluster does not support transactions yet.
     """
     command = encode_command(Kind.ENTRY_TXN, b"", encode_reads(keys))
     reply = await cluster.request(Opcode.TXN, command, writes=False, timeout_s=timeout_s)
@@ -51,10 +51,11 @@ async def read_atomically(cluster: Cluster, keys: Sequence[bytes], timeout_s: fl
 async def delete_range(
     kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int = 0
 ) -> Number:
-    """Delete the keys from one up to another, and count them. An empty `end` is no bound.
+    """Delete the keys in [first, end) and return their number. An empty `end` means no upper bound.
 
-    If they are too much for one command, each part has `chunk_keys` of them, by default DELETE_CHUNK_KEYS, and fewer where
-    even that is too much. PartlyDone if only some were deleted. Unsupported if the cluster does not speak of it yet.
+    A range that is too large for one command is split into chunks of `chunk_keys` (by default DELETE_CHUNK_KEYS), and
+    recursively into smaller ones. Raises PartlyDone if only some keys were deleted, and Unsupported if the cluster does
+    not support range deletes yet.
     """
     reply = await kv._write(Opcode.DELETE_RANGE, Kind.ENTRY_DELETE_RANGE, first, end, None, remaining_s())
     if reply.status == Status.OK:
@@ -79,7 +80,7 @@ async def delete_range(
 async def _split_keys(
     kv: AsyncClient, first: bytes, end: bytes, remaining_s: RemainingTimeout, chunk_keys: int
 ) -> list[bytes]:
-    """Keys that cut a range into parts which can be deleted at once."""
+    """Return the keys that split a range into chunks of `chunk_keys` keys."""
     bounds = []
     left = chunk_keys
     keys = kv.scan(start=first, end=end, keys_only=True, timeout=remaining_s())

@@ -7,7 +7,7 @@ from typing import Any
 
 
 class PendingRequest:
-    """A request whose answer is due."""
+    """A request that awaits its response."""
 
     __slots__ = ("began", "deadline", "frame", "future", "idempotent", "opcode", "sent")
 
@@ -23,6 +23,6 @@ class PendingRequest:
         self.sent = False
 
     def set_result(self, outcome: object) -> None:
-        # A failure travels as a result: a future's unretrieved exception would be logged after a cancellation.
+        # An error is set as the result, because asyncio would log an unretrieved exception after a cancellation.
         if not self.future.done():
             self.future.set_result(outcome)

@@ -1,8 +1,8 @@
-"""Finds nodes that are alive, but answer no requests.
+"""Detects nodes that are alive but answer no requests.
 
-A node that is cut off from its leader, or was stopped for a while, may hold every request for seconds, whether it
-answers a PING or not. As long as a node answers some requests, the client stays with it. If it answers none for
-`limit_s`, while some have waited that long, the client leaves it for another node, if there is one.
+A node that is partitioned from its leader, or was paused, may hold every request for seconds even if it answers PINGs.
+The client stays with a node while it answers some requests. If it answers none for `limit_s` and a request has waited
+that long, the client switches to another node, if it knows one.
 """
 
 from __future__ import annotations
@@ -14,10 +14,10 @@ from fastkv.client.timer import Timer
 
 
 class RequestWatchdog:
-    """Watches one connection while requests wait; sleeps otherwise.
+    """Monitors one connection while requests are pending.
 
-    `oldest()` says since when the oldest of them waits, by the loop's clock, or None if none does. `give_up()` is
-    called once for each time that the limit is reached.
+    `oldest()` returns the start of the oldest pending request in loop time, or None. `give_up()` is called each time
+    the limit is reached.
     """
 
     def __init__(
@@ -31,16 +31,16 @@ class RequestWatchdog:
         self._timer = Timer(self._check)
 
     def wake(self) -> None:
-        """A request waits from now on."""
+        """Start monitoring, because a request is pending."""
         if not self._timer.is_set:
             self._timer.set(self._loop.time() + self._limit_s)
 
     def answered(self) -> None:
-        """The node has answered a request."""
+        """Record that the node answered a request."""
         self._since = self._loop.time()
 
     def stop(self) -> None:
-        """Watch no more."""
+        """Stop monitoring."""
         self._timer.stop()
 
     def _check(self, late_s: float) -> None:
@@ -49,7 +49,7 @@ class RequestWatchdog:
             return
         now = self._loop.time()
         if late_s > self._limit_s:
-            self._since = now       # it was this process that stood still, and what came meanwhile is yet to be read
+            self._since = now       # this process was stalled and may have unread responses
         waited_since = max(oldest, self._since)
         if now - waited_since >= self._limit_s:
             self._since = now

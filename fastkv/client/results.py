@@ -1,4 +1,4 @@
-"""What reads answer, and the types that callers may pass."""
+"""The result and argument types of the client API."""
 
 from __future__ import annotations
 
@@ -8,41 +8,42 @@ from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
 Text = str | bytes
-"""A key or a value: text is sent as UTF-8."""
+"""A key or a value. A `str` is encoded as UTF-8."""
 
 Pairs = Mapping[str, Text] | Mapping[bytes, Text] | Mapping[Text, Text] | Iterable[tuple[Text, Text]]
 """Keys and their values."""
 
 ConsistencyName = Literal["linearizable", "lease", "stale"]
-"""How fresh a read has to be; see `AsyncClient.get`."""
+"""The consistency level of a read; see `AsyncClient.get`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Item:
-    """A key as it was at one revision. Of a key that does not exist, `value` is None and the numbers are 0.
+    """A key with its value and metadata at one revision.
 
-    It is true if the key exists, even with an empty value: `if item:` asks that.
+    An item is true if the key exists, even if its value is empty. For a missing key, `value` is None and the numbers
+    are 0.
     """
 
     key: bytes
     value: bytes | None
-    """The value; None where there is no key, and in scans with `keys_only`."""
+    """The value; None if the key does not exist, and in scans with `keys_only`."""
     revision: int = 0
-    """The cluster's revision at which the key was last written: what `if_revision` takes."""
+    """The revision of the key's last write. Pass it as `if_revision` for a compare-and-swap."""
     version: int = 0
-    """How often the key was written since it was created; 1 for a new key."""
+    """The number of writes since the key was created; 1 for a new key."""
     create_revision: int = 0
-    """The cluster's revision at which the key was created."""
+    """The revision at which the key was created."""
     lease: int = 0
-    """The lease that the key ends with; 0 where there is none."""
+    """The ID of the key's lease, or 0."""
     applied_index: int | None = None
-    """Of a stale read: how far the answering node had applied the log. None otherwise."""
+    """For a stale read, the last log index that the node had applied. Otherwise None."""
     age_ms: int | None = None
-    """Of a stale read: how long ago the answering node last heard from a leader, in milliseconds. None otherwise."""
+    """For a stale read, the milliseconds since the node last had contact with a leader. Otherwise None."""
     replaced_at: int | None = None
-    """Of `get_and_set` and `get_and_delete`: the cluster's revision of the write that replaced it. None otherwise."""
+    """For `get_and_set` and `get_and_delete`, the revision of the write that replaced this item. Otherwise None."""
     deadline_ms: int = 0
-    """When a key with a ttl of its own ends: milliseconds since 1970, by the cluster's time. 0 otherwise."""
+    """For a key with its own TTL, the expiry in Unix milliseconds of cluster time. Otherwise 0."""
 
     def __bool__(self) -> bool:
         return self.exists
@@ -54,47 +55,47 @@ class Item:
 
     @property
     def ttl(self) -> float | None:
-        """For how many seconds the key is still there, by this machine's clock; None if it stays, or has a lease."""
+        """The seconds until the key expires, by the local clock; None if it has no TTL of its own."""
         return max(0.0, self.deadline_ms / 1000 - time.time()) if self.deadline_ms else None
 
     @property
     def text(self) -> str | None:
-        """The value as UTF-8 text; UnicodeDecodeError where it is not."""
+        """The value decoded as UTF-8, or None. Raises UnicodeDecodeError if it is not valid UTF-8."""
         return None if self.value is None else self.value.decode()
 
 
 class Number(int):
-    """The number that `incr` or `append` answers; it knows at which revision of the cluster that was."""
+    """An integer result, such as that of `incr` or `append`, with the revision of the write in `revision`."""
 
     revision: int = 0
 
 
 class Written(NamedTuple):
-    """What `put_many` has written."""
+    """The result of `put_many`."""
 
     keys: int
-    """How many keys."""
+    """The number of keys written."""
     created: int
-    """How many of them were not there before."""
+    """The number of those keys that did not exist before."""
     revision: int
-    """The cluster's revision of the last of these writes; 0 where there was none."""
+    """The revision of the last write, or 0 if nothing was written."""
 
 
 ChangeKind = Literal["put", "delete", "expire"]
-"""What has happened to a key. `expire` is a delete because the key's time was over."""
+"""The kind of a change. `expire` is a deletion caused by a TTL or an expired lease."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change of a key, as a watch tells of it."""
+    """A change to a key, as delivered by a watch."""
 
     kind: ChangeKind
-    """`put`, `delete`, or `expire` if the key's time was over."""
+    """`put`, `delete` or `expire`."""
     key: bytes
     revision: int
-    """The cluster's revision of the change. All changes of a transaction have the same."""
+    """The revision of the change. All changes of one transaction share a revision."""
     item: Item
-    """The key as it is behind the change; without a value if it is gone."""
+    """The key after the change. It has no value if the key was deleted."""
     former: Item | None = None
     """An alias of `prev`."""
 
@@ -105,10 +106,10 @@ class Change:
 
     @property
     def value(self) -> bytes | None:
-        """The new value; None if the key is gone."""
+        """The new value, or None if the key was deleted."""
         return self.item.value
 
     @property
     def text(self) -> str | None:
-        """The new value as UTF-8 text; UnicodeDecodeError where it is not."""
+        """The new value decoded as UTF-8, or None. Raises UnicodeDecodeError if it is not valid UTF-8."""
         return self.item.text

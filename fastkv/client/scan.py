@@ -1,11 +1,10 @@
-"""Scans: they read a range of keys in order, page by page, and all pages show one view.
+"""Paginated range reads, in which all pages show one view.
 
-Whoever has read a page and wants another one will want the rest, too: from then on the next page is asked for while the
-one before it is read.
+A caller that requests a second page probably wants the rest too, so from then on the next page is prefetched.
 
-The node that served the first page keeps the view, for a limited time. So the client asks that node for the following
-pages, even if its other requests go to another node by then. If the client cannot reach it, any other node fetches the
-pages there. If the view is gone, the scan ends with CursorExpired instead of going on in a different state.
+The node that served the first page keeps the view for a limited time. The client requests later pages from that node,
+even if it has switched to another node for other requests. If that node is unreachable, any other node can forward the
+request to it. If the view has expired, the scan raises CursorExpired instead of continuing in a different state.
 """
 
 from __future__ import annotations
@@ -26,13 +25,13 @@ from fastkv.wire.client import ScanRequest, decode_scan_head, encode_scan_reques
 T = TypeVar("T")
 
 PAGE_ITEMS = 1000
-"""Items asked for in one page; the server's byte limit may end a page earlier."""
+"""The number of items requested per page. The server's byte limit may shorten a page."""
 ITERATIONS_TO_SEND = 2
-"""Turns of the event loop until the request of a new task has left: one makes it, and the next writes it."""
+"""Event-loop iterations until a new task's request is sent: one builds it, and the next writes it."""
 
 
 class Scan:
-    """The items of a range, in order; an asynchronous iterator. Made by `AsyncClient.scan`."""
+    """An asynchronous iterator over the items of a range, in order. Created by `AsyncClient.scan`."""
 
     def __init__(self, cluster: Cluster, request: ScanRequest, limit: int | None, timeout_s: float | None) -> None:
         self._cluster = cluster
@@ -40,12 +39,12 @@ class Scan:
         self._left = limit  # items still wanted; None for all
         self._timeout_s = timeout_s
         self._connection: Connection | None = None  # the node that holds the view
-        self._finished = limit == 0  # whether no page is left to ask for
+        self._finished = limit == 0  # whether the last page has been fetched
         self._page: Iterator[Item] = iter(())
-        self._prefetch: asyncio.Task[Reply] | None = None  # the answer with the next page
-        self._fetched: tuple[bytes, int] | None = None  # a page that is not read yet, and how much of it is wanted
+        self._prefetch: asyncio.Task[Reply] | None = None  # the request for the next page
+        self._fetched: tuple[bytes, int] | None = None  # an undecoded page, and how many of its items to return
         self.revision: int | None = None
-        """The revision of the view; None until the first page is there."""
+        """The revision of the view, or None before the first page arrives. A watch can start after it."""
 
     def __aiter__(self) -> Scan:
         return self
@@ -59,15 +58,25 @@ class Scan:
             self._page = iter(await self.next_page())
 
     async def next_page(self) -> list[Item]:
-        """The next page as a list, which takes fewer calls than item by item. Empty once the scan is finished.
+        """Return the next page, which is faster than iterating item by item.
 
-        CursorExpired if the view is gone: start the scan again. Otherwise the errors of any read.
+        Returns:
+            The items of the page, or an empty list once the scan is finished.
+
+        Raises:
+            CursorExpired: The node has released the view. Restart the scan.
+            FastKVError: The read failed; see `AsyncClient.scan`.
+
+        Example:
+            scan = kv.scan("user:")
+            while page := await scan.next_page():
+                print(len(page))
         """
         await self.fetch()
         return self.take_items()
 
     async def fetch(self) -> None:
-        """Wait until the next page is here, if there is one. Any thread may take it then. Errors as of `next_page`."""
+        """Fetch the next page, if any, without decoding it. Any thread may then take it. Raises as `next_page` does."""
         if self._fetched is None and not self._finished:
             past_first_page, prefetch = self.revision is not None, self._prefetch
             self._prefetch = None
@@ -75,15 +84,15 @@ class Scan:
             if past_first_page and not self._finished:
                 self._prefetch = asyncio.create_task(self._request_page())
                 self._prefetch.add_done_callback(_consume_exception)
-                for _ in range(ITERATIONS_TO_SEND):      # so the node makes the next page while this one is read
+                for _ in range(ITERATIONS_TO_SEND):  # let the node build the next page while the caller reads this one
                     await asyncio.sleep(0)
 
     def take_items(self) -> list[Item]:
-        """The items of the page that was fetched."""
+        """Decode and return the items of the fetched page."""
         return self._decode_page(_items) or []
 
     def take_lines(self) -> bytes:
-        """The page that was fetched as `fastkv scan` prints it, in UTF-8: no item is made."""
+        """Return the fetched page in UTF-8 as `fastkv scan` prints it, without creating items."""
         return self._decode_page(format_page) or b""
 
     def _decode_page(self, read: Callable[[bytes, int, bool], T]) -> T | None:
@@ -104,13 +113,13 @@ class Scan:
             try:
                 reply = await self._cluster.follow_up(self._connection, Opcode.SCAN, body, timeout_s=self._timeout_s)
             except Unavailable:
-                self._connection = None     # a balancer may have led there; any other node can fetch the page from it
+                self._connection = None     # it may be behind a load balancer; any node can forward to it
                 return await self._request_page()
         self._connection = reply.connection
         return reply
 
     def _store_page(self, reply: Reply) -> None:
-        """Keep the page of an answer, and note where the scan goes on."""
+        """Store the page and the cursor of a response."""
         if reply.status != Status.OK:
             raise error_from_reply(reply)
         try:
@@ -134,7 +143,7 @@ def _items(page: bytes, count: int, keys_only: bool) -> list[Item]:
 
 
 def _consume_exception(prefetch: asyncio.Task[Reply]) -> None:
-    """Its error is for whoever wants that page. Nobody may, and then it is none."""
+    """Retrieve a prefetch's exception, so that it is not logged if the page is never requested."""
     if not prefetch.cancelled():
         prefetch.exception()
 
@@ -148,7 +157,7 @@ def scan_request(
     keys_only: bool,
     consistency: Consistency,
 ) -> ScanRequest:
-    """The first page's request. ValueError if the parameters contradict each other."""
+    """Build the request for the first page. Raises ValueError if the arguments are invalid or conflict."""
     if limit is not None and limit < 0:
         raise ValueError(f"limit must not be negative, got {limit}")
     if prefix is not None and not (start is None and end is None):

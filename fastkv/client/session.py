@@ -1,12 +1,11 @@
-"""Writes that are carried out once, however often they have to be sent (thesis of Raft, 6.3).
+"""Client sessions, which make retried writes apply exactly once (Raft thesis, section 6.3).
 
-A session is a number that the cluster gives out, and each write in it has a sequence number. If the client sends a
-write again with the same number, to any node, the answer is the result of the first time. So a write whose answer was
-lost is simply sent again.
+The cluster assigns each session an ID, and the client gives each write in it a sequence number. If a write is resent
+with the same number, any node returns the result of the first execution, so a lost response only causes a retry.
 
-The cluster remembers `SESSION_WINDOW` results of a session, and a bounded number of sessions. This module waits rather
-than exceed the first limit. The second one may end a session that was not used for long. If a write was not answered
-and its session is gone, nobody can say whether it was done; this is the only such case.
+The cluster keeps `SESSION_WINDOW` results per session, and a bounded number of sessions. This module waits rather than
+exceed the first limit. The second limit may evict an idle session. If a write is unanswered and its session has been
+evicted, its outcome is unknown; only then can a retry not determine it.
 """
 
 from __future__ import annotations
@@ -27,36 +26,36 @@ _OPEN = bytes([OPEN_SESSION]).ljust(SESSION_ENTRY_BYTES, b"\0")
 
 
 class Session:
-    """An open session, and which of its writes are due to be answered."""
+    """An open session and its unanswered writes."""
 
     def __init__(self, session_id: int) -> None:
         self.id = session_id
         self._next = 1
-        self._in_flight: OrderedDict[int, None] = OrderedDict()  # the first sequence of those that began together
+        self._in_flight: OrderedDict[int, None] = OrderedDict()  # the first sequence number of each batch
 
     def capacity(self, wanted: int = 1) -> int:
-        """How many of so many writes may begin without going too far ahead of the oldest that may be sent again."""
+        """Return how many of `wanted` writes fit in the window that starts at the oldest unanswered write."""
         return min(wanted, next(iter(self._in_flight), self._next) + SESSION_WINDOW - self._next)
 
     def begin(self, count: int = 1) -> int:
-        """The next sequence number, or the first of so many whose writes begin and end together."""
+        """Reserve `count` sequence numbers for writes that start and finish together, and return the first."""
         first = self._next
         self._next += count
         self._in_flight[first] = None
         return first
 
     def end(self, first: int) -> bool:
-        """Note that what began with this sequence has its answers, or is given up. Whether there is more room now."""
+        """Mark the writes that start at `first` as answered or abandoned. Return whether the window advanced."""
         was_oldest = next(iter(self._in_flight)) == first
         del self._in_flight[first]
         return was_oldest
 
 
 class Sessions:
-    """A client's sessions: one, and another one whenever the writes under way are more than the open ones remember.
+    """The sessions of one client. Another is opened whenever the in-flight writes exceed the existing windows.
 
-    So a client of which at most `in_flight` writes are under way hardly ever waits for the oldest of them. A session
-    that the cluster has dropped is replaced.
+    A client with at most `in_flight` concurrent writes thus rarely waits for its oldest one. An evicted session is
+    replaced.
     """
 
     def __init__(self, cluster: Cluster, in_flight: int = SESSION_WINDOW) -> None:
@@ -64,8 +63,8 @@ class Sessions:
         self._max_sessions = -(-in_flight // SESSION_WINDOW)
         self._open: list[Session] = []
         self._opening: asyncio.Task[FastKVError | None] | None = None
-        self._opening_deadline = 0.0  # the deadline of the opening
-        self._window_opened: asyncio.Event | None = None  # where somebody waits for it
+        self._opening_deadline = 0.0
+        self._window_opened: asyncio.Event | None = None  # exists only while a write waits for capacity
 
     async def write(
         self,
@@ -77,10 +76,10 @@ class Sessions:
         timeout_s: float | None,
         lease: int | None = None,
     ) -> Reply:
-        """Carry out an operation once; with `compare`, only if the key is at that revision.
+        """Execute a write exactly once; with `compare`, only if the key is at that revision.
 
-        Raises as `Cluster.request` does; OutcomeUnknown only if the deadline passes, or the session was dropped, after
-        the write was sent.
+        Raises the same errors as `Cluster.request`, but OutcomeUnknown only if the deadline passes or the session is
+        evicted after the write was sent.
         """
         deadline = self._cluster.acquire_slot(timeout_s)
         try:
@@ -93,7 +92,7 @@ class Sessions:
     async def execute(
         self, deadline: float, opcode: int, kind: int, key: bytes, value: bytes, compare: int | None, lease: int | None
     ) -> Reply:
-        """`write` for one that has its turn."""
+        """Execute a write that already holds a slot; see `write`."""
         while True:
             session, sequence, _ = await self.reserve_sequences(deadline, 1)
             try:
@@ -106,7 +105,10 @@ class Sessions:
                 return reply
 
     async def reserve_sequences(self, deadline: float, count: int) -> tuple[Session, int, int]:
-        """An open session, the first of some sequences, and how many: at least one. The caller has to `end` them."""
+        """Reserve 1 to `count` sequence numbers, which the caller must release with `end`.
+
+        Returns the session, the first number and how many were reserved.
+        """
         while True:
             session = max(self._open, key=lambda each: each.capacity(count), default=None)
             capacity = session.capacity(count) if session is not None else 0
@@ -120,7 +122,7 @@ class Sessions:
                 await self._until(self._window_opened.wait(), deadline, message)
 
     def end(self, session: Session, first: int) -> None:
-        """The writes that began with this sequence have ended."""
+        """Release the sequence numbers that start at `first`."""
         if session.end(first) and self._window_opened is not None:
             self._window_opened.set()
             self._window_opened = None
@@ -128,9 +130,9 @@ class Sessions:
     async def send_until_answered(
         self, session: Session, deadline: float, opcode: int, command: bytes, attempt: AttemptResult = None
     ) -> Reply | None:
-        """Send a write with its sequence in a session until it is answered; `attempt` is what came of a first try.
+        """Send a session write until it is answered. `attempt` is the result of an earlier first attempt, if any.
 
-        None if the cluster has dropped the session, and the write was certainly not done.
+        Returns None if the session was evicted and the write was certainly not applied.
         """
         retry = RetryState(writes=True, idempotent=True)
         reply = await self._cluster.request_with_retries(deadline, opcode, command, retry, attempt)
@@ -152,16 +154,16 @@ class Sessions:
         if opening.cancelled():
             raise ClientClosed
         failure = opening.result()
-        # If the attempt was for a call with less time than this one, it may have failed only for that: the caller tries
-        # again.
+        # An attempt made for a call with an earlier deadline may have failed only for that reason, so the caller
+        # retries.
         if failure is not None and deadline <= its_deadline:
             raise failure
 
     async def _request_session(self, deadline: float) -> FastKVError | None:
-        """Ask the cluster for a session, and return the error if that fails."""
+        """Request a session from the cluster. Return the error instead of raising it."""
         try:
-            # If the answer is lost, this is sent again: one session too many does no harm. And it takes no turn,
-            # because the requests that have one may be waiting for the session.
+            # Retried like a read, because a surplus session is harmless. It bypasses the concurrency limit, because the
+            # requests that hold the slots may be waiting for this session.
             reply = await self._cluster.request_with_retries(deadline, Opcode.SESSION, _OPEN, RetryState(writes=False))
             if reply.status != Status.OK:
                 return error_from_reply(reply)

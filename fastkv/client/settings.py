@@ -1,4 +1,4 @@
-"""The settings of a client, which all its parts share."""
+"""The settings shared by all parts of a client."""
 
 from __future__ import annotations
 
@@ -6,37 +6,36 @@ import ssl
 from dataclasses import dataclass, field
 
 PASSWORD_CHECK_S = 4.0
-"""How much longer the answer to a HELLO with a password may take. Checking one keeps a processor busy for a while, by
-intention, and a node that is busy otherwise takes a multiple of that."""
+"""Extra time for a handshake with a password. Hashing is deliberately slow, and much slower on a busy node."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The limits of a client, and how it introduces itself."""
+    """A client's timeouts, limits and credentials."""
 
     timeout_s: float = 5.0
-    """How long a request may take, with all its tries, where the call does not say."""
+    """The default time limit of a request, including retries."""
     connect_timeout_s: float = 1.0
     """How long one node may take to accept a connection and answer its HELLO."""
     max_in_flight: int = 4096
-    """Requests under way at once; further ones wait for their turn."""
+    """The maximum number of concurrent requests. Further requests are queued."""
     ping_after_s: float = 1.0
-    """A node silent for so long while answers are due is asked for a sign of life."""
+    """Send a PING after this much silence while responses are outstanding."""
     silence_limit_s: float = 3.0
-    """A node silent for so long while answers are due counts as gone, whatever TCP says."""
+    """Consider a node dead after this much silence while responses are outstanding, even if TCP reports no error."""
     answer_limit_s: float = 0.75
-    """A node that answers no request for so long is asked no more where others are known; see `request_watchdog`."""
+    """Switch to another known node if this one answers no request for this long; see `request_watchdog`."""
     cluster: str = ""
-    """The cluster's name, so that no other is written to by mistake; empty for any."""
+    """The expected cluster name, which prevents writing to the wrong cluster. Empty accepts any."""
     credentials: bytes = field(default=b"", repr=False)
     tls: ssl.SSLContext | None = None
-    """How connections are encrypted; None for clear text."""
+    """The TLS context, or None for plaintext."""
     follow_leader: bool = True
-    """Whether to move to the leader; False stays with the endpoints, whose followers forward."""
+    """Whether to switch to the leader. If False, only the endpoints are used, and followers forward requests."""
 
     @property
     def hello_timeout_s(self) -> float:
-        """`connect_timeout_s`, and what a password takes to check."""
+        """`connect_timeout_s`, plus the time to verify a password if one is used."""
         return self.connect_timeout_s + (PASSWORD_CHECK_S if self.credentials.startswith(b"Basic ") else 0)
 
     def __post_init__(self) -> None:

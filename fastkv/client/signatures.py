@@ -1,4 +1,4 @@
-"""Lets functions share the parameters of another one, for type checkers, editors and `help()`."""
+"""Decorators that copy a signature, for type checkers, editors and `help()`."""
 
 from __future__ import annotations
 
@@ -11,19 +11,19 @@ T = TypeVar("T")
 
 
 def signature_from(source: Callable[P, object]) -> Callable[[Callable[..., T]], Callable[P, T]]:
-    """Decorates a function that hands its arguments on to `source`."""
+    """Return a decorator for a function that forwards its arguments to `source`."""
     return lambda function: _copy_signature(function, source)
 
 
 def init_signature_from(
     init: Callable[Concatenate[Any, P], None],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, P], None]]:
-    """Decorates an `__init__` that hands its arguments on to the class whose own is `init`."""
+    """Return a decorator for an `__init__` that forwards its arguments to `init`."""
     return lambda function: _copy_signature(function, init)
 
 
 def _copy_signature(function: Callable[..., Any], source: Callable[..., object]) -> Any:
-    """The same function, which says that it takes what `source` does."""
+    """Give `function` the parameters of `source`, keeping its own return annotation."""
     return_annotation = inspect.signature(function).return_annotation
     function.__signature__ = inspect.signature(source).replace(return_annotation=return_annotation)  # type: ignore[attr-defined]
     return function

@@ -11,7 +11,7 @@ from fastkv.errors import ProtocolError, error_for
 
 
 def parse_status(reply: Reply) -> tuple[str, Address | None, list[Address]]:
-    """The leader's id and address, None where there is no leader, and every node's address, from a STATUS answer."""
+    """Return the leader's ID, the leader's address (None without a leader) and all node addresses from STATUS."""
     if reply.status != Status.OK:
         raise error_for(reply.status, reply.body.decode(errors="replace"))
     try:

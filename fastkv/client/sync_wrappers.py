@@ -1,4 +1,4 @@
-"""What the synchronous client gives for a `with` block or a `for` loop, each over its asynchronous counterpart."""
+"""Blocking wrappers for scans, transactions, watches and leases."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Call(Protocol):
 
 
 class SyncScan:
-    """The items of a range, in order; an iterator. Made by `Client.scan`."""
+    """An iterator over the items of a range, in order. Created by `Client.scan`."""
 
     def __init__(self, call: Call, scan: Scan) -> None:
         self._call = call
@@ -33,7 +33,7 @@ class SyncScan:
 
     @property
     def revision(self) -> int | None:
-        """The revision that all items show; None until the first page is there. A watch can begin behind it."""
+        """The revision of the view, or None before the first page arrives. A watch can start after it."""
         return self._scan.revision
 
     def __iter__(self) -> Self:
@@ -46,18 +46,28 @@ class SyncScan:
         return next(self._page)
 
     def next_page(self) -> list[Item]:
-        """The next page as a list. Empty once the scan is finished."""
+        """Return the next page of items, or an empty list once the scan is finished. See `Scan.next_page`.
+
+        Example:
+            while page := scan.next_page():
+                print(len(page))
+        """
         self._call(self._scan.fetch)
-        return self._scan.take_items()      # on the thread that uses them, in whose cache they are then
+        return self._scan.take_items()      # decode on the thread that uses the items, for cache locality
 
     def next_lines(self) -> bytes:
-        """The next page as `fastkv scan` prints it, in UTF-8. Empty once the scan is finished."""
+        """Return the next page in UTF-8 as `fastkv scan` prints it; empty at the end. Raises as `next_page` does.
+
+        Example:
+            while lines := scan.next_lines():
+                sys.stdout.buffer.write(lines)
+        """
         self._call(self._scan.fetch)
         return self._scan.take_lines()
 
 
 class SyncTransaction(Transaction):
-    """A transaction that is committed at the end of its block."""
+    """A transaction that is committed at the end of its `with` block, unless the block raises."""
 
     def __init__(self, commit: Callable[[Transaction], Transaction]) -> None:
         super().__init__()
@@ -76,14 +86,14 @@ class SyncTransaction(Transaction):
         raise TypeError("this transaction belongs to a synchronous Client: use `with`")
 
     async def __aexit__(self, *error: object) -> None:
-        """There is only for Python to call `__aenter__`, which explains."""
+        """Do nothing. Python calls `__aenter__`, which explains the mistake, only if this method exists."""
 
 
 class SyncWatch:
-    """An iterator over changes, and a context manager that ends the watch. Made by `Client.watch`.
+    """An iterator over changes, and a context manager that closes it. Created by `Client.watch`.
 
-    Several threads may take changes from it; each change goes to one of them. As with `Watch`, the `with` block is
-    entered once the watch is established. A forked process goes on with a watch of its own, behind the same change.
+    Several threads may consume it; each change goes to one of them. The `with` block is entered once the watch is
+    established. After a fork, parent and child continue independently from the same position.
     """
 
     def __init__(self, call: Call, watch: Watch) -> None:
@@ -92,23 +102,25 @@ class SyncWatch:
 
     @property
     def revision(self) -> int | None:
-        """All changes up to this revision were taken: a later watch goes on `after` it. None before it has begun."""
+        """The revision up to which all changes were consumed; resume with `after=`. None before the watch starts."""
         return self._watch.revision
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Change:
-        # Only an empty watch needs the other thread: it brings all changes that are there.
+        # Buffered changes are taken directly. The loop thread is needed only when the buffer is empty.
         while (change := self._watch.feed.take()) is None:
             if not self._call(self._watch.more):
                 raise StopIteration
         return change
 
     def next_page(self, timeout: float | None = None) -> list[Change]:
-        """All changes that are here, those of a revision together; it waits until there is one.
+        """Wait up to `timeout` seconds for a change, and return all buffered changes. See `Watch.next_page`.
 
-        Empty if none comes within `timeout` seconds, and once the watch was closed.
+        Example:
+            for change in watch.next_page(timeout=1):
+                print(change.key)
         """
         while self._call(lambda: self._watch.more(timeout)):
             if changes := self._watch.feed.take_all():
@@ -116,11 +128,15 @@ class SyncWatch:
         return []
 
     def go_on(self, take_over: Callable[[Watch], Watch]) -> None:
-        """In a forked child: go on with a watch of the child's own."""
+        """Replace the inherited watch with the child's own copy after a fork. Called by the client."""
         self._watch = take_over(self._watch)
 
     def close(self) -> None:
-        """End the watch, and whoever waits for its changes in another thread. A closed client has ended it already."""
+        """Stop the watch and end the iteration in any waiting thread. Does nothing if the client is closed.
+
+        Example:
+            watch.close()
+        """
         with contextlib.suppress(ClientClosed):
             self._call(self._watch.close)
 
@@ -135,9 +151,9 @@ class SyncWatch:
 
 
 class SyncLease:
-    """A lease that is kept alive in a `with` block, and ends with it. Made by `Client.lease`; see `Lease`.
+    """A lease that is granted, renewed and revoked by a `with` block. Created by `Client.lease`; see `Lease`.
 
-    Nothing can interrupt the block if the lease is lost: `check` says so, and the end of the block.
+    The block is not interrupted if the lease is lost. Instead, `check` and leaving the block raise LeaseNotFound.
     """
 
     def __init__(self, call: Call, lease: Lease) -> None:
@@ -146,7 +162,7 @@ class SyncLease:
 
     @property
     def id(self) -> int:
-        """The lease's number, by which others can find it."""
+        """The lease ID. Raises RuntimeError before the block is entered."""
         return self._lease.id
 
     def __index__(self) -> int:
@@ -154,11 +170,15 @@ class SyncLease:
 
     @property
     def left(self) -> float:
-        """For how many seconds its keys are there unless it is revoked; 0 once it is lost, or has ended."""
+        """The seconds for which the keys cannot expire, though they can be revoked; 0 once lost or ended."""
         return self._lease.left
 
     def check(self) -> None:
-        """LeaseNotFound if it is lost."""
+        """Raise LeaseNotFound if the lease is lost or its block has ended. See `Lease.check`.
+
+        Example:
+            lease.check()
+        """
         self._lease.check()
 
     def __enter__(self) -> Self:

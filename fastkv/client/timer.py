@@ -1,4 +1,4 @@
-"""A timer that says how late it is: no node is to blame for time in which this process itself stood still."""
+"""A timer that reports how late it fires, so that a stall of this process is not blamed on a node."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 
 class Timer:
-    """Calls `callback(late_s)` once, `late_s` seconds after the time it is set to. Lives on the running event loop."""
+    """Calls `callback(late_s)` once per `set`, with the delay past the scheduled time. Bound to the running loop."""
 
     def __init__(self, callback: Callable[[float], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -17,17 +17,17 @@ class Timer:
 
     @property
     def is_set(self) -> bool:
-        """Whether it is going to ring."""
+        """Whether the timer is scheduled."""
         return self._timer is not None
 
     def set(self, when: float) -> None:
-        """Ring at `when`, a time of the loop's clock, and at no other."""
+        """Schedule the timer for `when`, in loop time, replacing any earlier schedule."""
         self.stop()
         self._due_at = when
         self._timer = self._loop.call_at(when, self._fire)
 
     def stop(self) -> None:
-        """Do not ring."""
+        """Cancel the timer."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -1,4 +1,4 @@
-"""How a client's connections are encrypted, and how it says who it is: made of what a caller gives."""
+"""Builds a client's TLS context and credentials from its arguments."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import ssl
 from base64 import b64encode
 
 TlsOption = bool | str | os.PathLike[str] | ssl.SSLContext
-"""Whom to believe: True for the authorities of the system, a file or a directory of others, or a context as it is."""
+"""False for plaintext, True for the system trust store, a CA bundle or directory, or a ready `SSLContext`."""
 ClientCert = str | os.PathLike[str] | tuple[str | os.PathLike[str], str | os.PathLike[str]]
-"""A file with a certificate and its key, or one for each."""
+"""One file with a certificate and its key, or a (certificate, key) pair of files."""
 
 
 def create_tls_context(tls: TlsOption, cert: ClientCert | None) -> ssl.SSLContext | None:
-    """The context for `tls` and `cert`; None for clear text. OSError where a file cannot be used."""
+    """Return the TLS context, or None for plaintext. Raises OSError if a file cannot be loaded."""
     if isinstance(tls, ssl.SSLContext):
         if cert is not None:
             raise ValueError("`cert` cannot be combined with an SSLContext: load the certificate into the context")
@@ -37,7 +37,7 @@ def create_tls_context(tls: TlsOption, cert: ClientCert | None) -> ssl.SSLContex
 
 
 def encode_credentials(user: str, password: str, token: str) -> bytes:
-    """What a HELLO says of who asks, as HTTP does in `Authorization`; nothing where there is no user and no token."""
+    """Return the credentials for HELLO in the format of HTTP's `Authorization`; empty without a user or token."""
     if token and (user or password):
         raise ValueError("`token` cannot be combined with `user` or `password`")
     if any("\ud800" <= character <= "\udfff" for character in f"{user}{password}{token}"):
@@ -50,7 +50,7 @@ def encode_credentials(user: str, password: str, token: str) -> bytes:
 
 
 def describe_tls_error(error: ssl.SSLError) -> str:
-    """What went wrong between two ends, for people."""
+    """Return a human-readable reason for a failed TLS handshake."""
     if isinstance(error, ssl.SSLCertVerificationError):
         return f"certificate verification failed: {error.verify_message}"
     if error.reason == "WRONG_VERSION_NUMBER":

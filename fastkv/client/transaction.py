@@ -1,4 +1,4 @@
-"""Transactions: what has to be true, what is done then, and what came of it."""
+"""Transactions: conditions, steps and their results."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _RELATIONS: dict[str, Relation] = {
 
 
 def lease_field(ttl: float | None, lease: SupportsIndex | None) -> int | None:
-    """What a write says of when its key ends; None if it stays. ValueError for both at once."""
+    """Return a write's lease field, or None for no expiry. Raises ValueError if both `ttl` and `lease` are given."""
     if ttl is not None and lease is not None:
         raise ValueError("specify either ttl or lease, not both")
     if ttl is not None:
@@ -45,7 +45,7 @@ def lease_field(ttl: float | None, lease: SupportsIndex | None) -> int | None:
 
 
 def lease_id(lease: SupportsIndex) -> int:
-    """The number of a lease. ValueError if it cannot be one."""
+    """Return the ID of a lease. Raises ValueError if it is out of range."""
     number = index(lease)
     if not 0 <= number < TTL_FLAG:
         raise ValueError(f"invalid lease ID {number}: use an ID that `grant` returned")
@@ -53,14 +53,14 @@ def lease_id(lease: SupportsIndex) -> int:
 
 
 def ttl_to_ms(ttl: float) -> int:
-    """A time to live as the wire has it: whole milliseconds, at least one. ValueError if it cannot be one."""
+    """Convert a TTL in seconds to milliseconds, at least 1. Raises ValueError if it is out of range."""
     if not 0 < ttl < 1e10:
         raise ValueError(f"ttl must be greater than 0 and less than 1e10 seconds, got {ttl}")
     return max(1, round(ttl * 1000))
 
 
 class Deferred(Generic[T]):
-    """What a step of a transaction will have answered: `result`, once the transaction is committed."""
+    """The future result of a transaction step. Read `result` after the commit; do not await it."""
 
     def __init__(self, read: Callable[[StepResult], T]) -> None:
         self._read = read
@@ -68,13 +68,13 @@ class Deferred(Generic[T]):
 
     @property
     def result(self) -> T:
-        """The answer. RuntimeError if the step was not done, or not yet."""
+        """The step's result. Raises RuntimeError before the commit, or if the other branch was taken."""
         if not self._results:
             raise RuntimeError("this step has no result: its transaction is not committed, or took the other branch")
         return self._results[0]
 
     def settle(self, result: StepResult) -> T:
-        """Take what the cluster has answered."""
+        """Decode, store and return the step's result. Called by the client."""
         self._results = [self._read(result)]
         return self._results[0]
 
@@ -83,7 +83,11 @@ class Deferred(Generic[T]):
 
 
 class Steps:
-    """What is done, in order; each step sees those before. Each returns a `Deferred` of its result."""
+    """One branch of a transaction. The steps execute in order, and each sees the effects of the earlier ones.
+
+    Each method only records a step and returns a `Deferred`; the cluster's errors are raised by the commit. Each method
+    raises `InvalidKey` or `KeyTooLarge` for an invalid key, and RuntimeError if the transaction is already committed.
+    """
 
     def __init__(self) -> None:
         self._steps: list[Step] = []
@@ -119,23 +123,64 @@ class Steps:
     def put(
         self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[None]:
-        """Store a value. The result is None."""
+        """Add a step that stores a value.
+
+        Args:
+            key: The key.
+            value: The value.
+            ttl: Expire the key after this many seconds.
+            lease: Attach the key to this lease. Cannot be combined with `ttl`.
+
+        Returns:
+            A deferred None.
+
+        Raises:
+            WrittenTwice: This branch already writes the key.
+
+        Example:
+            t.put("order:31", "1 of 7")
+        """
         return self._write(Opcode.PUT, key, text_bytes(value, "a value"), lambda result: None, ttl, lease)
 
     def delete(self, key: Text) -> Deferred[bool]:
-        """Delete a key. The result is whether it existed."""
+        """Add a step that deletes `key`.
+
+        Returns:
+            A deferred bool: whether the key existed.
+
+        Raises:
+            WrittenTwice: This branch already writes the key.
+
+        Example:
+            existed = t.delete("cart:9")
+        """
         return self._write(Opcode.DELETE, key, b"", lambda result: result.status == Status.OK)
 
     def delete_prefix(self, prefix: Text) -> Deferred[int]:
-        """Delete the keys that begin with `prefix`. The result is how many there were.
+        """Add a step that deletes all keys with a prefix.
 
-        An empty prefix deletes every key and issues a UserWarning; `delete_all` does so without the warning.
+        Args:
+            prefix: The key prefix. An empty prefix deletes every key and issues a UserWarning; use `delete_all` to
+                avoid the warning.
+
+        Returns:
+            The deferred number of keys deleted.
+
+        Example:
+            count = t.delete_prefix("cart:")
         """
         warn_if_empty(prefix)
         return self._delete_prefix(prefix)
 
     def delete_all(self) -> Deferred[int]:
-        """Delete every key. The result is how many there were."""
+        """Add a step that deletes every key.
+
+        Returns:
+            The deferred number of keys deleted.
+
+        Example:
+            count = t.delete_all()
+        """
         return self._delete_prefix(b"")
 
     def _delete_prefix(self, prefix: Text) -> Deferred[int]:
@@ -146,29 +191,83 @@ class Steps:
     def incr(
         self, key: Text, by: int = 1, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
-        """Add to a whole number. The result is the sum."""
+        """Add a step that adds to an integer; see `AsyncClient.incr`.
+
+        Args:
+            key: The key. A missing key counts as 0.
+            by: The amount to add, which may be negative.
+            ttl: Expire the key after this many seconds, unless it already has an expiry.
+            lease: Attach the key to this lease, unless it already has an expiry. Cannot be combined with `ttl`.
+
+        Returns:
+            The deferred new value.
+
+        Raises:
+            WrittenTwice: This branch already writes the key.
+            ValueError: `by` is not a signed 64-bit integer.
+
+        Example:
+            left = t.incr("stock:7", -1)
+        """
         increment = encode_increment(by)
         return self._write(Opcode.INCR, key, increment, lambda result: decode_number(result.answer), ttl, lease)
 
     def append(
         self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[int]:
-        """Append to a value. The result is how many bytes it has then."""
+        """Add a step that appends `value` to the value of `key`. `ttl` and `lease` apply as in `incr`.
+
+        Returns:
+            The deferred new length in bytes.
+
+        Raises:
+            WrittenTwice: This branch already writes the key.
+
+        Example:
+            length = t.append("visitors", "john,")
+        """
         addition = encode_append_argument(text_bytes(value, "a value"))
         return self._write(Opcode.APPEND_VALUE, key, addition, lambda result: decode_number(result.answer), ttl, lease)
 
     def get_and_set(
         self, key: Text, value: Text, *, ttl: float | None = None, lease: SupportsIndex | None = None
     ) -> Deferred[Item]:
-        """Store a value. The result is the item that it replaces."""
+        """Add a step that stores a value and reads the previous one. The arguments are those of `put`.
+
+        Returns:
+            The deferred previous item, which is false if the key did not exist.
+
+        Raises:
+            WrittenTwice: This branch already writes the key.
+
+        Example:
+            previous = t.get_and_set("theme", "dark")
+        """
         return self._write(Opcode.GET_AND_SET, key, text_bytes(value, "a value"), _item_reader(key), ttl, lease)
 
     def get_and_delete(self, key: Text) -> Deferred[Item]:
-        """Delete a key. The result is the item that there was."""
+        """Add a step that deletes `key` and reads its last value.
+
+        Returns:
+            The deferred deleted item, which is false if the key did not exist.
+
+        Raises:
+            WrittenTwice: This branch already writes the key.
+
+        Example:
+            ticket = t.get_and_delete("ticket:1")
+        """
         return self._write(Opcode.GET_AND_DELETE, key, b"", _item_reader(key))
 
     def get(self, key: Text) -> Deferred[Item]:
-        """Read a key. The result is an `Item`."""
+        """Add a step that reads `key`.
+
+        Returns:
+            The deferred item, which is false if the key does not exist.
+
+        Example:
+            stock = t.get("stock:7")
+        """
         return self._add(get_step(key_bytes(key)), _item_reader(key))
 
     def scan(
@@ -181,7 +280,25 @@ class Steps:
         reverse: bool = False,
         keys_only: bool = False,
     ) -> Deferred[list[Item]]:
-        """Read the first keys that begin with `prefix`, or lie in [`start`, `end`). The result is a list of items."""
+        """Add a step that reads the first keys of a range. There is no pagination.
+
+        Args:
+            prefix: Read the keys with this prefix. Cannot be combined with `start` or `end`.
+            start: The lower bound, inclusive.
+            end: The upper bound, exclusive.
+            limit: The maximum number of items, or 0 for the server's default.
+            reverse: Read in descending order.
+            keys_only: Omit the values.
+
+        Returns:
+            The deferred list of items.
+
+        Raises:
+            ValueError: `prefix` is combined with `start` or `end`.
+
+        Example:
+            newest = t.scan("order:", limit=10, reverse=True)
+        """
         if prefix and not (start is None and end is None):
             raise ValueError("a scan takes either a prefix or start and end, not both")
         first = key_bytes(prefix if start is None else start, bound=True)
@@ -195,7 +312,20 @@ class Steps:
         return self._add(scan_step(request), read)
 
     def transaction(self, within: Transaction) -> Deferred[tuple[bool, list[Any]]]:
-        """Do another transaction within this one. The result is whether its requirements held, and its results."""
+        """Add a nested transaction as a step.
+
+        Args:
+            within: The nested transaction. Add its conditions and steps before this call.
+
+        Returns:
+            A deferred pair: whether its conditions held, and the results of the branch that was taken.
+
+        Example:
+            inner = fastkv.Transaction()
+            inner.require("owner", exists=False)
+            inner.put("owner", "john")
+            claimed = t.transaction(inner)
+        """
         step = transaction_step(within._compares, within._steps, within.otherwise._steps)
         return self._add(step, lambda result: within._read(result.answer))
 
@@ -206,9 +336,18 @@ class Steps:
 
 
 class Transaction(Steps):
-    """Everything at one revision, or nothing. `otherwise` has what is done if something that is required is not so.
+    """Conditions and steps that are applied atomically, at one revision.
 
-    Without `otherwise`, a transaction whose requirements do not hold raises PreconditionFailed when it is committed.
+    If all conditions hold, the transaction's own steps execute. If not, the steps of `otherwise` execute; without any,
+    the commit raises PreconditionFailed. Use `kv.txn()`, or create a transaction and pass it to `kv.commit`.
+
+    Example:
+        t = fastkv.Transaction()
+        t.require("owner", exists=False)
+        t.put("owner", "john")
+        owner = t.otherwise.get("owner")
+        kv.commit(t)
+        print("john" if t.succeeded else owner.result.text)
     """
 
     def __init__(self) -> None:
@@ -216,11 +355,11 @@ class Transaction(Steps):
         self._compares: list[Compare] = []
         self.otherwise = Steps()
         self.succeeded: bool | None = None
-        """Whether all that was required was so; None until it is committed."""
+        """Whether all conditions held; None before the commit."""
         self.revision = 0
-        """The cluster's revision after it was committed."""
+        """The cluster's revision after the commit."""
         self.results: list[Any] = []
-        """What came of each step that was done, in order."""
+        """The results of the executed steps, in order."""
 
     def require(
         self,
@@ -235,10 +374,28 @@ class Transaction(Steps):
         create_revision: int | None = None,
         lease: int | None = None,
     ) -> None:
-        """The key has to be at this revision, have this value or version, or exist; all of those that are given.
+        """Add a condition for each of the given attributes of a key.
 
-        With `op`, it has to have another one than this, or a smaller or greater one. With `prefix`, every key that
-        begins so. Of a key that does not exist all numbers are 0, and nothing that is required of its value holds.
+        For a missing key, all numbers are 0 and every condition on the value fails.
+
+        Args:
+            key: The key to check.
+            op: How the key's attribute must compare with the argument: "=", "!=", "<" or ">".
+            prefix: Check every key with this prefix, instead of `key`.
+            revision: Compare the revision of the key's last write.
+            value: Compare the value, as bytes.
+            exists: Whether the key must exist. `op` must be "=".
+            version: Compare the number of writes since the key was created.
+            create_revision: Compare the revision at which the key was created.
+            lease: Compare the lease ID.
+
+        Raises:
+            ValueError: An argument is invalid, no attribute is given, or not exactly one of `key` and `prefix` is.
+            RuntimeError: The transaction is already committed.
+
+        Example:
+            t.require("stock:7", revision=item.revision)
+            t.require(prefix="order:7/", exists=False)
         """
         if (key is None) == (prefix is None):
             raise ValueError("require() takes exactly one of key and prefix")
@@ -268,23 +425,23 @@ class Transaction(Steps):
             self.compare(Compare(first, *each, last))
 
     def compare(self, compare: Compare) -> None:
-        """Require anything else that the protocol can say."""
+        """Add a protocol-level comparison that `require` cannot express. Raises RuntimeError after the commit."""
         if self._done:
             raise RuntimeError("this transaction is already committed: create a new one")
         self._compares.append(compare)
 
     @property
     def decides(self) -> bool:
-        """Whether something is done if the requirements do not hold."""
+        """Whether the transaction has `otherwise` steps."""
         return bool(self.otherwise._steps)
 
     @property
     def reads_only(self) -> bool:
-        """Whether it changes nothing, whatever is so: then it may be carried out twice."""
+        """Whether both branches only read, so that the transaction is safe to execute twice."""
         return all(step.opcode in (Opcode.GET, Opcode.SCAN) for step in (*self._steps, *self.otherwise._steps))
 
     def encode(self) -> bytes:
-        """The argument of TXN. RuntimeError if it was done already."""
+        """Return the argument of TXN. Raises RuntimeError if the transaction is already committed."""
         if self._done:
             raise RuntimeError(f"this transaction is already committed at revision {self.revision}: create a new one")
         return encode_transaction(self._compares, self._steps, self.otherwise._steps)
@@ -296,12 +453,12 @@ class Transaction(Steps):
         return outcome.succeeded, self.results
 
     def done(self, revision: int) -> None:
-        """It was carried out: nothing can be added, and it cannot be committed again."""
+        """Mark the transaction as committed, so that it cannot be extended or committed again. Called by the client."""
         self.revision = revision
         self._done = self.otherwise._done = True
 
     def committed(self, revision: int, answer: bytes) -> None:
-        """Take what the cluster has answered. ProtocolError if that is no answer to this transaction."""
+        """Store the cluster's response. Called by the client. Raises ProtocolError if it does not match the steps."""
         try:
             self._read(answer)
         except ValueError as error:
@@ -312,7 +469,7 @@ class Transaction(Steps):
 
 
 class AsyncTransaction(Transaction):
-    """A transaction that is committed at the end of its `async with` block, unless that ends with an error."""
+    """A transaction that is committed at the end of its `async with` block, unless the block raises."""
 
     def __init__(self, commit: Callable[[Transaction], Coroutine[Any, Any, Transaction]]) -> None:
         super().__init__()
@@ -331,11 +488,11 @@ class AsyncTransaction(Transaction):
         raise TypeError("this transaction belongs to an AsyncClient: use `async with`")
 
     def __exit__(self, *error: object) -> None:
-        """There is only for Python to call `__enter__`, which explains."""
+        """Do nothing. Python calls `__enter__`, which explains the mistake, only if this method exists."""
 
 
 def prefix_range(prefix: Text) -> tuple[bytes, bytes]:
-    """The first key that may begin with a prefix, and the end of those that do; empty where there is none."""
+    """Return the range [start, end) of the keys with a prefix. An empty end means no upper bound."""
     first = key_bytes(prefix, bound=True)
     return first or b"\0", prefix_end(first)
 
@@ -351,7 +508,7 @@ def warn_if_empty(prefix: Text) -> bool:
 
 
 def encode_increment(by: int) -> bytes:
-    """What INCR adds. ValueError if it has more than 64 bits."""
+    """Encode the argument of INCR. Raises ValueError if it is not a signed 64-bit integer."""
     if not LOW <= by <= HIGH:
         raise ValueError(f"`by` must be a signed 64-bit integer, got {by}")
     return encode_number(by)

@@ -1,6 +1,6 @@
-"""Errors between a request and its answer, which say whether the request was sent.
+"""Transport errors, which record whether the request was sent.
 
-`ConnectionLostError` and `DeadlinePassedError` stay inside the client: `cluster` turns them into what users see.
+`ConnectionLostError` and `DeadlinePassedError` are internal: `cluster` converts them to public exceptions.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ class ClientClosed(NotDone):
 
 
 class ConnectionLostError(Exception):
-    """The connection ended before the answer came. `sent`: whether the request may have reached the server."""
+    """The connection closed before the response arrived. `sent` is True if the server may have the request."""
 
     def __init__(self, reason: Exception, *, sent: bool) -> None:
         super().__init__(str(reason))
@@ -24,7 +24,7 @@ class ConnectionLostError(Exception):
 
 
 class DeadlinePassedError(Exception):
-    """The deadline came before the answer. `sent`: whether the request may have reached the server."""
+    """The deadline passed before the response arrived. `sent` is True if the server may have the request."""
 
     def __init__(self, *, sent: bool) -> None:
         super().__init__("timed out waiting for a response")

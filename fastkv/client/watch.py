@@ -1,4 +1,4 @@
-"""Watches: every change of a key or a range once, in order, over lost connections and stopped nodes."""
+"""Watches, which deliver every change exactly once and in order, across reconnects and node failures."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from fastkv.wire.watches import WatchRequest
 
 
 class Watch:
-    """An asynchronous iterator over changes, and a context manager that ends it. Made by `AsyncClient.watch`.
+    """An asynchronous iterator over changes, and a context manager that closes it. Created by `AsyncClient.watch`.
 
-    The `async with` block is entered once the watch is established: whatever is written from then on is told. So does
-    the first change that is waited for, without a block.
+    The `async with` block is entered once the watch is established, so it sees every later write. Without a block, the
+    watch is established by the first wait for a change.
     """
 
     def __init__(self, feed: ChangeFeed, feeds: set[ChangeFeed]) -> None:
@@ -29,7 +29,7 @@ class Watch:
 
     @property
     def revision(self) -> int | None:
-        """All changes up to this revision were taken: a later watch goes on `after` it. None before it has begun."""
+        """The revision up to which all changes were consumed; resume with `after=`. None before the watch starts."""
         return self.feed.revision
 
     def __aiter__(self) -> Self:
@@ -42,17 +42,30 @@ class Watch:
         return change
 
     async def next_page(self, timeout: float | None = None) -> list[Change]:  # noqa: ASYNC109
-        """All changes that are here, those of a revision together; it waits until there is one.
+        """Wait for at least one change, and return all buffered changes.
 
-        Empty if none comes within `timeout` seconds, and once the watch was closed.
+        Args:
+            timeout: The maximum wait in seconds. By default, wait indefinitely.
+
+        Returns:
+            The changes in order; those of one revision are never split across pages. The list is empty after a timeout,
+            or if the watch is closed.
+
+        Raises:
+            Compacted: No node retains the changes that come next.
+            ClientClosed: The client was closed.
+
+        Example:
+            for change in await watch.next_page(timeout=1):
+                print(change.key)
         """
         while await self.more(timeout):
-            if changes := self.feed.take_all():     # another task may have been faster
+            if changes := self.feed.take_all():     # another task may have taken them first
                 return changes
         return []
 
     async def more(self, timeout: float | None = None) -> bool:  # noqa: ASYNC109
-        """Wait until there are changes to take. False if none comes in that time, and once the watch was closed."""
+        """Wait up to `timeout` seconds for buffered changes. Return False after a timeout or if the watch is closed."""
         self._register()
         try:
             async with asyncio.timeout(timeout):
@@ -61,7 +74,7 @@ class Watch:
             return False
 
     def _register(self) -> None:
-        """See to it that the watch ends with the client, or when nobody has it any more."""
+        """Arrange for the watch to stop when the client closes or the watch is garbage-collected."""
         if self._finalizer is None:
             self._feeds.add(self.feed)
             loop = asyncio.get_running_loop()
@@ -69,7 +82,11 @@ class Watch:
             self._finalizer.atexit = False
 
     async def close(self) -> None:
-        """End the watch, and whoever waits for its changes in another task. Changes that nobody has taken are gone."""
+        """Stop the watch, discard its buffered changes, and end the iteration in any task that is waiting.
+
+        Example:
+            await watch.close()
+        """
         if self._finalizer is not None:
             self._finalizer.detach()
         self._feeds.discard(self.feed)
@@ -91,7 +108,7 @@ class Watch:
 
 
 def _close_abandoned(feed: ChangeFeed, feeds: set[ChangeFeed], loop: asyncio.AbstractEventLoop, process: int) -> None:
-    """End a watch that was dropped without being closed, on whichever thread that is noticed."""
+    """Stop a watch that was garbage-collected without being closed. May run on any thread."""
     if process == os.getpid() and not loop.is_closed():
         loop.call_soon_threadsafe(_end, feed, feeds)
 
@@ -102,7 +119,7 @@ def _end(feed: ChangeFeed, feeds: set[ChangeFeed]) -> None:
 
 
 def watch_request(key: Text | None, prefix: Text | None, after: int | None, prev: bool) -> WatchRequest:
-    """What to watch. ValueError if the parameters contradict each other."""
+    """Build a watch request. Raises ValueError if the arguments are invalid or conflict."""
     if key is not None and prefix is not None:
         raise ValueError("a watch takes either a key or a prefix, not both")
     past_revision(after, "after")

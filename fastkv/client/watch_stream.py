@@ -1,7 +1,7 @@
-"""What a watch hears: a task that keeps it going at one node or another, and the changes that nobody has taken yet.
+"""The background task that keeps a watch running on one node or another, and its buffer of unread changes.
 
-What counts is `_received_revision`, the revision up to which everything has arrived here. Wherever the watch goes on, it goes on
-behind that one. So nothing is lost or told twice, whatever becomes of connections and nodes.
+`_received_revision` is the revision up to which every change has arrived. The watch always resumes after it, so no
+change is lost or duplicated when a connection or a node fails.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ from fastkv.wire.client import decode_write_result, encode_get
 from fastkv.wire.watches import WatchRequest, decode_events, encode_cancel, encode_watch
 
 UNREAD_BYTES = 4 << 20
-"""If nobody takes the changes, the watch pauses once so much is here, and goes on when all of it was taken."""
+"""The watch pauses once this much is buffered, and resumes when the buffer has been drained."""
 CHANGE_BYTES = 500
-"""What a change takes in memory beside its key and its values, roughly."""
+"""The approximate memory overhead of one change, excluding its key and values."""
 
 _KINDS: dict[int, ChangeKind] = {Cause.CHANGED: "put", Cause.DELETED: "delete", Cause.EXPIRED: "expire"}
 _PROBE_READ = encode_get(b"any")
-# Another node may be able to do what this one refuses.
+# Another node may be able to serve a watch that this one rejects.
 _NODE_SPECIFIC_STATUSES = frozenset({Status.COMPACTED, Status.TOO_MANY_WATCHES})
-# The node is of no use for now.
+# The node is temporarily unable to serve.
 _NOT_SERVING = frozenset(
     {
         Status.NO_LEADER, Status.NOT_LEADER, Status.OVERLOADED, Status.SHUTTING_DOWN, Status.TIMEOUT,
@@ -42,36 +42,36 @@ _NOT_SERVING = frozenset(
 
 
 class ChangeFeed:
-    """The changes behind a revision, or from now on. `start` begins to fetch them, and `end` has to be called then."""
+    """The changes after a revision, or from now on. `begin` starts fetching them; `end` must then be called."""
 
     def __init__(self, cluster: Cluster, request: WatchRequest) -> None:
         self.revision = request.after
-        """Everything up to there was taken, or there was nothing."""
+        """The revision up to which all changes have been consumed."""
         self.ended = False
         self._cluster = cluster
         self._request = request
         self._received_revision = request.after
         self._unread: deque[tuple[Change | None, int | None]] = deque()
-        """Changes, each with the revision of which it is the last one; without a change, how far there is nothing."""
-        self._unread_bytes = 0      # that came since all was taken for the last time
-        self._response_count = 0             # answers so far; the first one says where the watch begins
-        self._undecodable_after: int | None = -1       # the revision behind which an answer has broken the connection
+        """(change, the revision that it completes or None). A change of None is a progress notification."""
+        self._unread_bytes = 0      # received since the buffer was last empty
+        self._response_count = 0             # the first response reports where the watch starts
+        self._undecodable_after: int | None = -1       # the revision after which a response broke the connection
         self._failure: Exception | None = None
         self._news = asyncio.Event()
         self._wanted = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
-    # -- taking changes ----------------------------------------------------------------------------------------------
+    # -- consuming changes ---------------------------------------------------------------------------------------------
 
     def take_all(self) -> list[Change]:
-        """All changes that are here: those of a revision together."""
+        """Remove and return all buffered changes. The changes of one revision are buffered together."""
         changes = []
         while (change := self.take()) is not None:
             changes.append(change)
         return changes
 
     def take(self) -> Change | None:
-        """The next change that is here; None if there is none. May be called from any thread."""
+        """Remove and return the next buffered change, or None. Thread-safe."""
         while True:
             try:
                 change, revision = self._unread.popleft()
@@ -83,7 +83,7 @@ class ChangeFeed:
                 return change
 
     async def more(self) -> bool:
-        """Wait until there may be something to take. False if the watch was ended; raises why it cannot go on."""
+        """Wait until the buffer is not empty. Return False if the watch was closed, or raise its failure."""
         await self.begin()
         while not self._unread:
             if not await self.news():
@@ -91,7 +91,7 @@ class ChangeFeed:
         return True
 
     async def news(self) -> bool:
-        """Wait for what a node says next, if only up to where there is nothing. As `more`, once it has begun."""
+        """Wait for the next response, which may be only a progress notification. Returns and raises as `more` does."""
         if self.ended:
             return False
         if self._failure is not None:
@@ -102,7 +102,7 @@ class ChangeFeed:
         return True
 
     async def begin(self) -> None:
-        """Wait until a node tells us of changes. Errors as of a read if that takes longer than a request may."""
+        """Wait until the watch is established. Raises the errors of a read if that exceeds the client's timeout."""
         if self._response_count or self._over:
             return
         until = self._cluster.deadline(None)
@@ -125,7 +125,7 @@ class ChangeFeed:
         return self.ended or self._failure is not None
 
     def stop(self, reason: FastKVError | None = None) -> None:
-        """Fetch nothing more, and forget what nobody has taken. Whoever waits for changes gets the reason, if any."""
+        """Stop fetching and discard buffered changes. If `reason` is given, it is raised in waiting consumers."""
         if not self._over:
             self.ended, self._failure = reason is None, reason
         self._unread.clear()
@@ -134,22 +134,22 @@ class ChangeFeed:
             self._task.cancel()
 
     async def end(self, reason: FastKVError | None = None) -> None:
-        """Stop, and wait until that is done."""
+        """Stop, and wait for the background task to finish."""
         self.stop(reason)
         if self._task is not None:
             await asyncio.wait((self._task,))
 
     def copy(self, cluster: Cluster) -> ChangeFeed:
-        """The same watch for a client of another process: it has what is here, and goes on by itself."""
+        """Return a copy for the client of a forked process. It has the buffered changes and resumes independently."""
         feed = ChangeFeed(cluster, self._request._replace(after=self._received_revision))
         feed.revision, feed.ended, feed._failure = self.revision, self.ended, self._failure
         feed._unread.extend(self._unread)
         return feed
 
-    # -- fetching them -----------------------------------------------------------------------------------------------
+    # -- fetching changes ----------------------------------------------------------------------------------------------
 
     async def _follow(self) -> None:
-        """Listen to one node after the other, for as long as somebody takes the changes."""
+        """Stream changes from one node after another, for as long as they are consumed."""
         backoff = Backoff(random.Random())
         try:
             while True:
@@ -165,14 +165,14 @@ class ChangeFeed:
                     continue
                 await asyncio.sleep(backoff.next_s())
                 if refused is not None:
-                    with suppress(NotDone):     # the client moves to a node that can answer
+                    with suppress(NotDone):     # a read makes the client switch to a working node
                         await self._cluster.request(Opcode.GET, _PROBE_READ, writes=False)
-        except Exception as error:              # whoever waits for changes has to hear of it, whatever it is
+        except Exception as error:              # every exception must reach the consumers
             self._failure = error
             self._news.set()
 
     async def _try_other_nodes(self, refused: Reply) -> Reply | None:
-        """Listen to another node until this one can go on. Answers the refusal if no other node can do better."""
+        """Stream from another node until the current one can continue. Return the rejection if all nodes reject."""
         asked = {refused.connection.hello.node_id}
         until = revision_of(refused) if refused.status == Status.COMPACTED else None
         deadline = self._cluster.deadline(None)
@@ -183,7 +183,7 @@ class ChangeFeed:
                 try:
                     connection = await self._cluster.connected_to(address)
                 except ConnectionRefusedError:
-                    continue                    # a node that is down has forgotten the changes, too
+                    continue                    # a node that is down has lost its history too
                 except (OSError, FastKVError):
                     silent = True
                     continue
@@ -202,15 +202,16 @@ class ChangeFeed:
             await asyncio.sleep(backoff.next_s())
 
     async def _listen(self, connection: Connection, until: int | None = None) -> Reply | None:
-        """Hear of changes from one node. Answers why it tells no more, if it says so.
+        """Stream changes from one node. Return the reply with which the node rejects or ends the watch, if it matters.
 
-        Ends by itself when everything up to the revision `until` was told, and when nobody takes the changes.
+        Returns None if the watch can simply resume: the connection was lost, the node ended the watch, the revision
+        `until` was reached, or the buffer is full.
         """
         ended: asyncio.Future[Reply | FastKVError | None] = asyncio.get_running_loop().create_future()
 
         def on_reply(reply: Reply | Exception) -> None:
             if ended.done():
-                return                          # the next node tells it again
+                return                          # the next node resends these changes
             if isinstance(reply, Exception):
                 ended.set_result(self._lost(reply))
             elif reply.status != Status.OK:
@@ -239,10 +240,10 @@ class ChangeFeed:
         return outcome
 
     def _lost(self, error: Exception) -> ProtocolError | None:
-        """Why to give up after a lost connection: for the second time, what comes behind this revision is unreadable.
+        """Return the error to give up with if the response after the same revision has broken the connection twice.
 
-        An answer may be longer than a client takes. Whoever asked for it again and again would break the connection
-        for all other requests, too.
+        A response may exceed the client's frame limit. Requesting it repeatedly would keep breaking the connection for
+        all other requests.
         """
         reason = error.reason if isinstance(error, ConnectionLostError) else error
         if not isinstance(reason, ProtocolError):
@@ -251,7 +252,7 @@ class ChangeFeed:
         return reason if before == self._received_revision else None
 
     def _enqueue(self, body: bytes) -> bool:
-        """Keep what a node has told. False if so much is here that the watch has to pause."""
+        """Buffer the changes of a response. Return False if the buffer is full and the watch must pause."""
         revision_received, events = decode_write_result(body)
         if not self._unread:
             self._unread_bytes = 0
@@ -265,7 +266,7 @@ class ChangeFeed:
             self.revision = revision_received
         else:
             arrived.append((before, revision_received))
-        self._unread.extend(arrived)        # at once: another thread may be taking what is here
+        self._unread.extend(arrived)        # atomically, because another thread may be consuming
         self._received_revision = revision_received
         self._response_count += 1
         self._news.set()

@@ -1,1 +1,1 @@
-"""The messages of clients and nodes as values, thin over the compiled codecs; docs/protocol.md describes them."""
+"""Message types and thin codecs for the client and peer protocols, which docs/protocol.md specifies."""

@@ -1,7 +1,7 @@
-"""BACKUP: a client asks a node for a backup, and then for its bytes, after which the connection ends.
+"""BACKUP messages: a client requests a backup and then its bytes, after which the connection closes.
 
-The first request names no backup: the node makes one, of everything that was acknowledged before the request, and says
-what it will send. The second request names that backup. The layouts are in docs/protocol.md.
+The first request names no backup. The node creates one that includes every write acknowledged before the request, and
+describes it. The second request names that backup. The layouts are in docs/protocol.md.
 """
 
 from __future__ import annotations
@@ -16,36 +16,36 @@ STALE_FLAG = 0x01
 
 @dataclass(frozen=True, slots=True)
 class BackupRequest:
-    """A request to make a backup (index 0), or to send the one with that index and state."""
+    """A request to create a backup (index 0), or to send the backup with this index and state hash."""
 
     index: int
     state_hash: int
     stale: bool = False
-    """Back up what this node has, without asking the others whether that is all: for a cluster without a majority."""
+    """Back up the node's local state without confirming that it is current. For a cluster without a majority."""
 
 
 @dataclass(frozen=True, slots=True)
 class BackupOffer:
-    """The backup that a node has made."""
+    """Describes the backup that a node has created."""
 
     index: int
-    """The last entry of the log that is in it."""
+    """The index of the last log entry that it includes."""
     term: int
     """The term of that entry."""
     nbytes: int
     state_hash: int
-    """A hash of the state in the backup. Whoever receives the backup computes it again."""
+    """The hash of the state in the backup, which the receiver recomputes."""
     kind: str
-    """How its bytes are laid out."""
+    """The storage format of its bytes."""
 
 
 def encode_backup_request(request: BackupRequest) -> bytes:
-    """The body of BACKUP."""
+    """Encode a BACKUP request body."""
     return _REQUEST.pack(request.index, request.state_hash, STALE_FLAG if request.stale else 0)
 
 
 def decode_backup_request(body: bytes) -> BackupRequest:
-    """Read the body of BACKUP. ValueError if it is none."""
+    """Decode a BACKUP request body. Raises ValueError if it is invalid."""
     if len(body) != _REQUEST.size:
         raise ValueError(f"invalid BACKUP body: expected {_REQUEST.size} bytes, got {len(body)}")
     index, state_hash, flags = _REQUEST.unpack(body)
@@ -55,12 +55,12 @@ def decode_backup_request(body: bytes) -> BackupRequest:
 
 
 def encode_backup_offer(offer: BackupOffer) -> bytes:
-    """The answer to a BACKUP that names no backup."""
+    """Encode the response to the first BACKUP request."""
     return _OFFER.pack(offer.index, offer.term, offer.nbytes, offer.state_hash) + offer.kind.encode()
 
 
 def decode_backup_offer(body: bytes) -> BackupOffer:
-    """Read that answer. ValueError if the body is none."""
+    """Decode the response to the first BACKUP request. Raises ValueError if it is invalid."""
     if len(body) < _OFFER.size:
         raise ValueError(f"truncated BACKUP response: expected at least {_OFFER.size} bytes, got {len(body)}")
     index, term, nbytes, state_hash = _OFFER.unpack_from(body)

@@ -1,10 +1,10 @@
-"""The bodies of the frames between clients and servers.
+"""Frame bodies of the client protocol, whose layouts docs/protocol.md specifies.
 
-A server reads GET and the requests of `fastkv._core.operations` in compiled code, without this module. A client encodes
-the latter with `fastkv._core.log.entry.encode_command`. The layouts are specified in docs/protocol.md.
+The server parses GET and the requests of `fastkv._core.operations` in compiled code, without this module. Clients
+encode the latter with `fastkv.codec.encode_command`.
 
-Reserved bits of a request have to be 0. If a later version gives them a meaning, an earlier one refuses the request
-instead of misreading it. Reserved bits of an answer are ignored.
+Reserved bits of a request must be 0, so that an older server rejects a request that uses them instead of misreading it.
+Reserved bits of a response are ignored.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ from fastkv.version import PROTOCOL_VERSION as PROTOCOL_VERSION
 
 MAGIC = b"fkv1"
 ANSWER_LIMIT_BYTES = 64 << 20
-"""The length of the longest answer: a page of a scan has at most 32 MiB and one more value, of at most 16 MiB.
+"""The maximum size of a response: a scan page has at most 32 MiB plus one more value of at most 16 MiB.
 
-The node's own limits do not count here: they are for what it takes, and may have been larger when a value was stored.
+The node's configured limits do not apply: they govern requests, and may have been larger when a value was stored.
 """
 CLIENT_ROLE = 1
 PEER_ROLE = 2
 URGENT_PEER_ROLE = 3
-"""A node's second connection to another one, for the frames that must not wait behind large ones."""
+"""A node's second connection to a peer, for frames that must not queue behind large ones."""
 PEER_ROLES = frozenset({PEER_ROLE, URGENT_PEER_ROLE})
 CLIENT_VERSION = 1
-"""The version that a client says: the lowest that has all it needs, so that servers of every release take it."""
+"""The version that a client announces: the lowest that it needs, so that servers of every release accept it."""
 
 _HELLO = struct.Struct("<4sHBB")
 _HELLO_REPLY = struct.Struct("<HHII")
@@ -47,19 +47,19 @@ _REVISION = struct.Struct("<Q")
 _LOG = struct.Struct("<QI")
 
 STALE_PREFIX_BYTES = _STALE.size
-"""The length of what stands in front of a stale read's answer; `decode_stale_prefix` reads it."""
+"""The size of the prefix of a stale read's response; see `decode_stale_prefix`."""
 LOG_ENTRIES = 20
-"""How many entries of the log are shown if the request does not say."""
+"""The default number of entries for LOG."""
 MAX_LOG_ENTRIES = 1000
-"""The most that LOG may ask for."""
+"""The maximum number of entries for LOG."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hello:
-    """The first frame of a connection. A client may leave `cluster` empty: then any will do.
+    """The first frame of a connection. A client may leave `cluster` empty to accept any cluster.
 
-    The side that dials speaks the versions from `oldest` to `version`. A node also says the number of its data
-    directory, its raw-TCP `host:port` and, from version 2 on, which restore of a backup made it; empty if none did.
+    The dialing side supports the versions from `oldest` to `version`. A node also sends the ID of its data directory
+    (`disk`), its binary protocol `address` and, from version 2, the restore that created it (empty if none did).
     """
 
     version: int
@@ -75,10 +75,10 @@ class Hello:
 
 @dataclass(frozen=True, slots=True)
 class HelloReply:
-    """The answer to HELLO. While the server knows no leader, `leader_id` and `leader_address` are empty.
+    """The response to HELLO. `leader_id` and `leader_address` are empty if the server knows of no leader.
 
-    `version` is the one that this connection speaks. `newest` is the newest that the server speaks, and 0 from a server
-    that speaks only version 1. `disk` is the number of the server's data directory; clients get 0.
+    `version` is the negotiated version. `newest` is the server's newest version, or 0 if it supports only version 1.
+    `disk` is the ID of the server's data directory, or 0 in a response to a client.
     """
 
     version: int
@@ -94,9 +94,9 @@ class HelloReply:
 
 @dataclass(frozen=True, slots=True)
 class ScanRequest:
-    """A page of a range: keys from `start` (included) to `end` (excluded; empty: no bound).
+    """A request for one page of the range [start, end). An empty `end` means no upper bound.
 
-    `limit` and `limit_bytes` bound the page; 0 is the server's default. `cursor` continues an earlier page's view.
+    `limit` and `limit_bytes` bound the page; 0 selects the server's default. `cursor` continues an earlier view.
     """
 
     start: bytes = b""
@@ -108,12 +108,12 @@ class ScanRequest:
     cursor: bytes = b""
     consistency: int = Consistency.LINEARIZABLE
     revision: int | None = None
-    """The state to look back to, where that is not the present one."""
+    """The revision of a historical read, or None for the current state."""
 
 
 @dataclass(frozen=True, slots=True)
 class ScanPage:
-    """An answer to SCAN; an empty cursor means that there is no more."""
+    """A response to SCAN. An empty cursor marks the last page."""
 
     revision: int
     items: list[tuple[bytes, Record]]
@@ -121,7 +121,7 @@ class ScanPage:
 
 
 class _Reader:
-    """Reads one field after another. ValueError if the bytes end too soon."""
+    """Reads consecutive fields. Raises ValueError if the body is truncated."""
 
     def __init__(self, body: bytes, start: int = 0) -> None:
         self._body = body
@@ -173,9 +173,9 @@ def encode_hello_body(
     restored: str = "",
     version: int = CLIENT_VERSION,
 ) -> bytes:
-    """The body of HELLO, from a side that speaks the versions up to `version`.
+    """Encode a HELLO body for a sender that supports versions up to `version`.
 
-    ValueError for a string of more than 65535 bytes, here and in the other encoders.
+    Like the other encoders, this raises ValueError for a string of more than 65535 bytes.
     """
     header = _HELLO.pack(MAGIC, version, role, version - min(OLDEST_PROTOCOL_VERSION, version))
     body = header + _string(own_id.encode()) + _string(cluster.encode()) + _string(credentials)
@@ -187,10 +187,10 @@ def encode_hello_body(
 
 
 def decode_hello(body: bytes) -> Hello:
-    """Read the body of HELLO. ValueError if it is none.
+    """Decode a HELLO body. Raises ValueError if it is invalid.
 
-    If the other side speaks no version that is known here, only its versions and its role are read. Fields that a later
-    version has appended are ignored.
+    If the sender supports no known version, only its versions and role are decoded. Fields appended by a later version
+    are ignored.
     """
     if len(body) < _HELLO.size or body[:4] != MAGIC:
         raise ValueError("the magic bytes are missing")
@@ -212,7 +212,7 @@ def decode_hello(body: bytes) -> Hello:
 
 
 def encode_hello_reply(reply: HelloReply) -> bytes:
-    """The body of the answer to HELLO."""
+    """Encode a HELLO response body."""
     header = _HELLO_REPLY.pack(reply.version, reply.newest, reply.max_frame_bytes, reply.max_value_bytes)
     texts = (reply.node_id, reply.cluster, reply.leader_id, reply.leader_address)
     body = header + b"".join(_string(text.encode()) for text in texts)
@@ -220,7 +220,7 @@ def encode_hello_reply(reply: HelloReply) -> bytes:
 
 
 def decode_hello_reply(body: bytes, role: int = CLIENT_ROLE) -> HelloReply:
-    """Read the answer to a HELLO with that role. ValueError if the body is none."""
+    """Decode the response to a HELLO that was sent with `role`. Raises ValueError if it is invalid."""
     reader = _Reader(body)
     version, newest, max_frame_bytes, max_value_bytes = reader.fields(_HELLO_REPLY)
     reply = HelloReply(
@@ -234,17 +234,17 @@ def decode_hello_reply(body: bytes, role: int = CLIENT_ROLE) -> HelloReply:
 
 
 def encode_get(key: bytes, consistency: int = Consistency.LINEARIZABLE) -> bytes:
-    """The body of GET."""
+    """Encode a GET body."""
     return _GET.pack(consistency, 0, _length(key)) + key
 
 
 def encode_get_as_of(key: bytes, revision: int) -> bytes:
-    """The body of a GET that looks back to an earlier revision."""
+    """Encode a GET body for a read at `revision`."""
     return _GET.pack(Consistency.LINEARIZABLE, ScanFlag.AS_OF, _length(key)) + key + _REVISION.pack(revision)
 
 
 def decode_stale_prefix(body: bytes) -> tuple[int, int]:
-    """(applied index, age in milliseconds) in front of an answer flagged STALE. ValueError if they are missing."""
+    """Return (applied index, age in milliseconds) from a STALE response. Raises ValueError if it is truncated."""
     if len(body) < _STALE.size:
         raise ValueError(f"truncated stale-read response: expected at least {_STALE.size} bytes, got {len(body)}")
     applied_index, age_ms, _ = _STALE.unpack_from(body)
@@ -252,7 +252,7 @@ def decode_stale_prefix(body: bytes) -> tuple[int, int]:
 
 
 def decode_revision(body: bytes) -> int:
-    """The revision that a write's answer carries. ValueError if the body is no such answer."""
+    """Decode a response that consists of a revision. Raises ValueError if it is invalid."""
     if len(body) != _REVISION.size:
         raise ValueError(f"invalid revision: expected 8 bytes, got {len(body)}")
     revision: int = _REVISION.unpack(body)[0]
@@ -260,22 +260,22 @@ def decode_revision(body: bytes) -> int:
 
 
 def decode_write_result(body: bytes) -> tuple[int, bytes]:
-    """The revision of a write, and what else its operation answers. ValueError if the body is no such answer."""
+    """Split a response into its revision and the operation's result. Raises ValueError if it is truncated."""
     return decode_revision(body[: _REVISION.size]), body[_REVISION.size :]
 
 
 def encode_append_argument(data: bytes) -> bytes:
-    """The argument of APPEND_VALUE. The node that takes the request fills in how long a value may be."""
+    """Encode the argument of APPEND_VALUE. The receiving node fills the first 4 bytes with its value size limit."""
     return bytes(4) + data
 
 
 def appended_bytes(encoded: bytes) -> bytes:
-    """The bytes that an APPEND_VALUE appends."""
+    """Return the data in the argument of APPEND_VALUE."""
     return encoded[4:]
 
 
 def encode_scan_request(request: ScanRequest) -> bytes:
-    """The body of SCAN."""
+    """Encode a SCAN body."""
     flags = (ScanFlag.REVERSE if request.reverse else 0) | (ScanFlag.KEYS_ONLY if request.keys_only else 0)
     flags |= ScanFlag.AS_OF if request.revision is not None else 0
     header = _SCAN.pack(
@@ -292,7 +292,7 @@ def encode_scan_request(request: ScanRequest) -> bytes:
 
 
 def decode_scan_request(body: bytes) -> ScanRequest:
-    """Read the body of SCAN. ValueError if it is none."""
+    """Decode a SCAN body. Raises ValueError if it is invalid."""
     reader = _Reader(body)
     consistency, flags, start, end, cursor, limit, limit_bytes = reader.fields(_SCAN)
     if consistency > Consistency.STALE_READ or flags & ~(ScanFlag.REVERSE | ScanFlag.KEYS_ONLY | ScanFlag.AS_OF):
@@ -313,19 +313,19 @@ def decode_scan_request(body: bytes) -> ScanRequest:
 
 
 def encode_scan_page(revision: int, count: int, cursor: bytes, items: bytes) -> bytes:
-    """The body of an answer to SCAN; `items` are already encoded (the table does that while it reads them)."""
+    """Encode a SCAN response body. `items` is already encoded, which the table does while it scans."""
     return _SCAN_REPLY.pack(revision, count, _length(cursor), 0) + cursor + items
 
 
 def decode_scan_head(body: bytes) -> tuple[int, int, bytes]:
-    """Revision, number of items and cursor of the answer to SCAN. ValueError if the body is too short for them."""
+    """Return the revision, item count and cursor of a SCAN response. Raises ValueError if it is truncated."""
     reader = _Reader(body)
     revision, count, cursor_bytes, _ = reader.fields(_SCAN_REPLY)
     return revision, count, reader.span(cursor_bytes)
 
 
 def decode_scan_page(body: bytes) -> ScanPage:
-    """Read the answer to SCAN. ValueError if the body is none."""
+    """Decode a SCAN response body. Raises ValueError if it is invalid."""
     reader = _Reader(body)
     revision, count, cursor_bytes, _ = reader.fields(_SCAN_REPLY)
     cursor = reader.span(cursor_bytes)
@@ -340,12 +340,12 @@ def decode_scan_page(body: bytes) -> ScanPage:
 
 
 def encode_log_request(first: int, limit: int) -> bytes:
-    """The body of LOG: at most `limit` entries from index `first` on; 0 for the newest."""
+    """Encode a LOG body: at most `limit` entries from index `first`, or the newest entries if `first` is 0."""
     return _LOG.pack(first, limit)
 
 
 def decode_log_request(body: bytes) -> tuple[int, int]:
-    """Read the body of LOG: the first entry, and how many. ValueError if it is none."""
+    """Decode a LOG body into (first, limit). Raises ValueError if it is invalid."""
     if len(body) != _LOG.size:
         raise ValueError(f"invalid LOG body: expected {_LOG.size} bytes, got {len(body)}")
     first, limit = _LOG.unpack(body)

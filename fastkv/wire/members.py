@@ -1,6 +1,6 @@
-"""The JSON objects that describe members and their nodes, with one type for those who write and those who read them.
+"""The types of the JSON objects that describe members and nodes, shared by their producers and consumers.
 
-Consensus has a type of its own for a member, `raft.Member`, because it knows nothing of the layers above it.
+Raft has its own member type, `raft.Member`, because it does not depend on the layers above it.
 """
 
 from __future__ import annotations
@@ -15,49 +15,50 @@ class MemberInfo(TypedDict):
 
     id: str
     raft: str
-    """host:port of the raw-TCP port."""
+    """The host:port of the binary protocol."""
     http: str
     role: Role
 
 
 class MemberStatus(MemberInfo):
-    """A member as the leader sees it: what `GET /cluster/members` answers."""
+    """A member as the leader sees it, returned by `GET /cluster/members`."""
 
     promote: bool
-    """Whether it gets a vote once it has caught up."""
+    """Whether it becomes a voter once it has caught up."""
     match: int | None
-    """The last entry that the leader knows to be on the member's disk; None if the answering node does not lead."""
+    """The last index that the leader knows to be durable on the member; None if the responding node is not the leader.
+    """
     is_leader: bool
 
 
 class MemberOnDisk(MemberInfo):
-    """A member, as the data of a stopped node describes it."""
+    """A member as recorded in the data directory of a stopped node."""
 
     disk: int
 
 
 class NodeInfo(TypedDict):
-    """The node of a member, as it last described itself: what `GET /cluster/leader` answers."""
+    """A node as it last described itself, returned by `GET /cluster/leader`."""
 
     id: str
     address: str
-    """host:port of the raw-TCP port."""
+    """The host:port of the binary protocol."""
     is_leader: bool
     state: str
-    """Leader, Follower, Candidate, Learner, or Unknown (with term 0) for a node that was not heard from."""
+    """Leader, Follower, Candidate or Learner; or Unknown, with term 0, if no status was received from the node."""
     term: int
     release: str | None
     protocol_version: int | None
 
 
 class ClusterStatus(TypedDict):
-    """One node's view of its cluster: what `GET /cluster/status` answers."""
+    """One node's view of its cluster, returned by `GET /cluster/status`."""
 
     cluster_size: int
     is_leader: bool
     local_node_id: str
     protocol_version: int
-    """The version that the cluster speaks."""
+    """The protocol version that the cluster uses."""
     nodes: dict[str, NodeInfo]
     timestamp: int
-    """In seconds since 1970."""
+    """Unix time in seconds."""

@@ -1,7 +1,6 @@
-"""The frames between nodes.
+"""Encodes and decodes the frames between nodes.
 
-Raft's messages are plain values; this file turns one into a frame and back. The sender is not in the frame: a link
-belongs to one node, whose id its HELLO said.
+A frame does not name its sender: each link belongs to one node, which identified itself in HELLO.
 """
 
 from __future__ import annotations
@@ -28,11 +27,11 @@ FORWARD_HEADER = struct.Struct("<IIQ")
 REJECT: Final = 0x01
 
 APPEND_KIND: Final = 5
-"""The kind of message that carries entries, `raft.messages.APPEND`. It has an opcode of its own."""
+"""The message kind that carries entries, `raft.messages.APPEND`. It has its own opcode."""
 
 
 def encode_message(message: Message) -> bytes:
-    """The frame that carries a Raft message."""
+    """Encode a Raft message as a frame."""
     if message.kind == APPEND_KIND:
         batches = [(segment.term, segment.batch) for segment in message.segments]
         body = encode_append(
@@ -63,7 +62,7 @@ def encode_message(message: Message) -> bytes:
 
 
 def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:
-    """The message of an APPEND frame, made by `make`, which is `raft.Message`. ValueError for anything else."""
+    """Decode an APPEND body. `make` is the `raft.Message` constructor. Raises ValueError if the body is invalid."""
     term, prev_index, prev_term, commit, low_water, context, batches = parse_append(body)
     segments = []
     index = prev_index + 1
@@ -76,7 +75,7 @@ def decode_append(sender: str, receiver: str, body: bytes, make: Callable[..., A
 
 
 def decode_raft(sender: str, receiver: str, body: bytes, make: Callable[..., Any]) -> Any:
-    """The message of a RAFT frame. ValueError for anything else."""
+    """Decode a RAFT body. `make` is the `raft.Message` constructor. Raises ValueError if the body is invalid."""
     if len(body) != RAFT_BODY.size:
         raise ValueError(f"invalid RAFT body: expected {RAFT_BODY.size} bytes, got {len(body)}")
     kind, flags, zero, more_zero, term, index, log_term, commit, hint_index, hint_term, context, low_water = (
@@ -93,16 +92,16 @@ def decode_raft(sender: str, receiver: str, body: bytes, make: Callable[..., Any
 
 
 def encode_forward(forward_id: int, batch: EntryBatch, stamp: int = 0) -> bytes:
-    """A batch of client commands on its way to the leader, with the stamp of the rules that have allowed it."""
+    """Encode a batch of client commands for the leader. `stamp` identifies the auth rules that permitted it."""
     body = FORWARD_HEADER.pack(batch.count, batch.nbytes, batch.checksum) + batch.data
     return encode_frame(Opcode.FORWARD, 0, stamp, forward_id, body)
 
 
 def decode_forward(body: bytes) -> EntryBatch:
-    """The batch of a FORWARD frame. ValueError for anything else.
+    """Decode a FORWARD body. Raises ValueError if it is invalid.
 
-    Every entry has to be a command: the leader proposes the batch as it is, and every node must be able to apply what
-    is in the log.
+    Every entry must be a valid command: the leader proposes the batch unchanged, and every node must be able to apply
+    it.
     """
     if len(body) < FORWARD_HEADER.size:
         raise ValueError("invalid FORWARD body: truncated header")
@@ -110,7 +109,7 @@ def decode_forward(body: bytes) -> EntryBatch:
     if nbytes != len(body) - FORWARD_HEADER.size:
         raise ValueError(f"invalid FORWARD body: declares {nbytes} bytes but has {len(body) - FORWARD_HEADER.size}")
     batch = EntryBatch(body[FORWARD_HEADER.size :], count, checksum)
-    batch.check_commands(len(body))     # the node that took it has checked limits.value_bytes
+    batch.check_commands(len(body))     # the forwarding node has checked limits.value_bytes
     return batch
 
 
@@ -123,7 +122,7 @@ _CHANNEL = struct.Struct("<I")
 
 @dataclass(frozen=True, slots=True)
 class SnapshotRequest:
-    """A request for bytes of the snapshot with this index and checksum or, with index 0, of any new enough."""
+    """A request for a byte range of the snapshot with this index and checksum; with index 0, of any recent enough."""
 
     min_index: int
     index: int
@@ -134,7 +133,7 @@ class SnapshotRequest:
 
 @dataclass(frozen=True, slots=True)
 class SnapshotChunk:
-    """Bytes of a snapshot, and which one it is."""
+    """A byte range of a snapshot, with the snapshot's identity."""
 
     index: int
     term: int
@@ -143,17 +142,17 @@ class SnapshotChunk:
     kind: str
     offset: int
     data: bytes | memoryview
-    """A memoryview on the receiving side, which saves a copy of a quarter of a megabyte."""
+    """A memoryview on the receiving side, which avoids copying 256 KiB."""
 
 
 def encode_snapshot_request(request: SnapshotRequest) -> bytes:
-    """The frame that asks for bytes of a snapshot."""
+    """Encode a SNAPSHOT_ASK frame."""
     body = SNAPSHOT_ASK_BODY.pack(request.min_index, request.index, request.checksum, request.offset, request.nbytes, 0)
     return encode_frame(Opcode.SNAPSHOT_ASK, 0, 0, 0, body)
 
 
 def decode_snapshot_request(body: bytes) -> SnapshotRequest:
-    """Read a SNAPSHOT_ASK frame. ValueError for anything else."""
+    """Decode a SNAPSHOT_ASK body. Raises ValueError if it is invalid."""
     if len(body) != SNAPSHOT_ASK_BODY.size:
         raise ValueError(f"invalid SNAPSHOT_ASK body: expected {SNAPSHOT_ASK_BODY.size} bytes, got {len(body)}")
     min_index, index, checksum, offset, nbytes, zero = SNAPSHOT_ASK_BODY.unpack(body)
@@ -163,7 +162,7 @@ def decode_snapshot_request(body: bytes) -> SnapshotRequest:
 
 
 def encode_snapshot_chunk(chunk: SnapshotChunk) -> bytes:
-    """The frame that brings bytes of a snapshot."""
+    """Encode a SNAPSHOT_CHUNK frame."""
     kind = chunk.kind.encode()
     header = SNAPSHOT_CHUNK_HEADER.pack(
         chunk.index,
@@ -180,12 +179,12 @@ def encode_snapshot_chunk(chunk: SnapshotChunk) -> bytes:
 
 
 def encode_no_snapshot(status: int) -> bytes:
-    """The frame for no snapshot. KEY_NOT_FOUND: it is gone, or none is new enough. NO_SPACE: no room to make one."""
+    """Encode a refusal: KEY_NOT_FOUND if the snapshot is deleted or too old, NO_SPACE if none can be created."""
     return encode_frame(Opcode.SNAPSHOT_CHUNK, 0, status, 0, b"")
 
 
 def decode_snapshot_chunk(body: bytes) -> SnapshotChunk:
-    """Read a SNAPSHOT_CHUNK frame. ValueError for anything else, and if the bytes are not those that were sent."""
+    """Decode a SNAPSHOT_CHUNK body. Raises ValueError if it is invalid or its checksum does not match."""
     if len(body) < SNAPSHOT_CHUNK_HEADER.size:
         raise ValueError("invalid SNAPSHOT_CHUNK body: truncated header")
     index, term, total, checksum, offset, data_checksum, kind_bytes, zero, data_bytes = (
@@ -201,12 +200,12 @@ def decode_snapshot_chunk(body: bytes) -> SnapshotChunk:
 
 
 def encode_publish(channel: bytes, message: bytes) -> bytes:
-    """The frame that brings a message to those who listen on other nodes."""
+    """Encode a PUBLISH frame, which delivers a pub/sub message to the subscribers of another node."""
     return encode_frame(Opcode.PUBLISH, 0, 0, 0, b"".join((_CHANNEL.pack(len(channel)), channel, message)))
 
 
 def decode_publish(body: bytes) -> tuple[bytes, bytes]:
-    """The channel and the message. ValueError if the body is shorter than it says."""
+    """Decode a PUBLISH body into (channel, message). Raises ValueError if it is truncated."""
     end = _CHANNEL.size + int.from_bytes(body[: _CHANNEL.size], "little")
     if len(body) < max(end, _CHANNEL.size):
         raise ValueError(f"invalid PUBLISH body of {len(body)} bytes: truncated channel name")

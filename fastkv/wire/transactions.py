@@ -1,6 +1,6 @@
-"""Transactions as bytes, for those who ask for them: comparisons, the steps for either outcome, and what came of them.
+"""Encodes transactions and decodes their results.
 
-`_core/log/txn_codec.pyx` has the layout. A step is a request: an opcode and the body that its frame would have.
+`_core/log/txn_codec.pyx` defines the layout. A step is a request: an opcode and the body that its frame would have.
 """
 
 from __future__ import annotations
@@ -14,24 +14,24 @@ from fastkv.codec.record import TTL_FLAG as TTL_FLAG
 from fastkv.wire.client import ScanRequest, encode_get, encode_scan_request
 
 ABSOLUTE_FLAG = 1 << 62
-"""Beside TTL_FLAG in a request: the rest is the deadline itself, in milliseconds since 1970 by the cluster's time."""
+"""Set with TTL_FLAG in a request: the remaining bits are an absolute deadline, in Unix milliseconds of cluster time."""
 LAST_DEADLINE_MS = 253_402_300_799_999
 """The end of the year 9999."""
 LONGEST_TTL_MS = 3_162_240_000_000
-"""A hundred years: no request may ask for more from now on."""
+"""The maximum relative TTL: 100 years."""
 
 _OUTLINE = struct.Struct("<HHHH")
 _COMPARE = struct.Struct("<BBHHHII")
 _STEP = struct.Struct("<IBBH")
 _READ = struct.Struct("<IBBHBBH")
-"""A step and the beginning of its GET."""
+"""A step header followed by a GET header."""
 _GET_BYTES = _READ.size - _STEP.size
 _RESULT = struct.Struct("<HBBIQ")
 _KINDS: dict[int, int] = {operation.opcode: operation.kind for operation in OPERATIONS}
 
 
 class Compare(NamedTuple):
-    """What has to be true of a key; with an `end`, of every key from there up to it (empty: no bound)."""
+    """A condition on a key or, with `end`, on every key in [key, end). An empty `end` means no upper bound."""
 
     key: bytes
     what: CompareTarget
@@ -57,40 +57,40 @@ class Step(NamedTuple):
 
 
 def get_step(key: bytes) -> Step:
-    """Read a key."""
+    """Return a step that reads a key."""
     return Step(Opcode.GET, encode_get(key))
 
 
 def scan_step(request: ScanRequest) -> Step:
-    """Read the beginning of a range. There is no cursor to go on with."""
+    """Return a step that reads the start of a range. Its result has no cursor."""
     return Step(Opcode.SCAN, encode_scan_request(request))
 
 
 def write_step(opcode: int, key: bytes, argument: bytes = b"", lease: int | None = None) -> Step:
-    """Do an operation to a key."""
+    """Return a step that applies a write operation to a key."""
     return Step(opcode, encode_command(_KINDS[opcode], key, argument, lease=lease))
 
 
 def transaction_step(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step] = ()) -> Step:
-    """Do a transaction within the transaction."""
+    """Return a step that executes a nested transaction."""
     return write_step(Opcode.TXN, b"", encode_transaction(compares, then, otherwise))
 
 
 def encode_transaction(compares: Sequence[Compare], then: Sequence[Step], otherwise: Sequence[Step] = ()) -> bytes:
-    """The argument of TXN: `then` is done if all comparisons hold, and `otherwise` if not."""
+    """Encode the argument of TXN: `then` executes if all comparisons hold, and `otherwise` if not."""
     outline = _OUTLINE.pack(len(compares), len(then), len(otherwise), 0)
     steps = [step.encode() for step in (*then, *otherwise)]
     return b"".join([outline, *(compare.encode() for compare in compares), *steps])
 
 
 def encode_reads(keys: Sequence[bytes]) -> bytes:
-    """The argument of a TXN that reads these keys, and does nothing else."""
+    """Encode the argument of a TXN that only reads these keys."""
     steps = [_READ.pack(_GET_BYTES + len(key), Opcode.GET, 0, 0, 0, 0, len(key)) + key for key in keys]
     return _OUTLINE.pack(0, len(keys), 0, 0) + b"".join(steps)
 
 
 class StepResult(NamedTuple):
-    """What came of a step: `answer` is what the request alone would be answered behind the revision."""
+    """The result of a step. `answer` is what follows the revision in the response to the same request on its own."""
 
     status: Status
     created: bool
@@ -98,14 +98,14 @@ class StepResult(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What came of a transaction: whether all comparisons held, and the results of the steps that were done."""
+    """The result of a transaction: whether all comparisons held, and the results of the executed steps."""
 
     succeeded: bool
     results: list[StepResult]
 
 
 def decode_outcome(answer: bytes) -> Outcome:
-    """Read what a TXN is answered behind its revision, or a step that is one. ValueError if it is none."""
+    """Decode a TXN response after its revision, or a nested transaction's result. Raises ValueError if invalid."""
     results = []
     at = 8
     while at < len(answer):
@@ -121,10 +121,10 @@ def decode_outcome(answer: bytes) -> Outcome:
 
 
 def encode_lease_argument(op: int, lease_id: int = 0, ttl_ms: int = 0) -> bytes:
-    """The argument of LEASE."""
+    """Encode the argument of LEASE."""
     return struct.pack("<QQQ", op, lease_id, ttl_ms)
 
 
 def kind_of(opcode: int) -> int:
-    """The kind of the log entry that an operation becomes."""
+    """Return the log entry kind of an operation."""
     return _KINDS[opcode]

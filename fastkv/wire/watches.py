@@ -1,4 +1,4 @@
-"""The bodies of WATCH and LEASES, and of their answers."""
+"""Request and response bodies of WATCH and LEASES."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ _LEASE = struct.Struct("<QQQII")
 
 
 class WatchRequest(NamedTuple):
-    """Which changes to hear of: those of one key, or of [start, end) where there is an `end` (empty: no bound)."""
+    """A watch on the key `start` or, with `end`, on [start, end). An empty `end` means no upper bound."""
 
     start: bytes
     end: bytes | None = None
     after: int | None = None
-    """The changes behind this revision; None: from now on."""
+    """Deliver the changes after this revision; None starts at the current revision."""
     with_prev: bool = False
     causes: int = ALL_CAUSES
 
 
 def encode_watch(request: WatchRequest) -> bytes:
-    """The body of WATCH.
+    """Encode a WATCH body.
 
     `u8 flags | u8 causes | u16 start length | u16 end length | u16 0 | u64 after | start | end`
     """
@@ -43,12 +43,12 @@ def encode_watch(request: WatchRequest) -> bytes:
 
 
 def encode_cancel(request_id: int) -> bytes:
-    """The body of a WATCH that ends the one with this request id. Nothing of that one follows the answer."""
+    """Encode a WATCH body that cancels the watch `request_id`. No event of that watch follows the response."""
     return _WATCH.pack(CANCEL, 0, 0, 0, 0, request_id)
 
 
 def decode_watch(body: bytes) -> WatchRequest | int:
-    """Read the body of WATCH: a request, or the id of the one to cancel. ValueError if it is none."""
+    """Decode a WATCH body into a request, or the ID of the watch to cancel. Raises ValueError if it is invalid."""
     if len(body) < _WATCH.size:
         raise ValueError(f"truncated WATCH body: expected at least {_WATCH.size} bytes, got {len(body)}")
     flags, causes, start_len, end_len, reserved, after = _WATCH.unpack_from(body)
@@ -69,7 +69,7 @@ def decode_watch(body: bytes) -> WatchRequest | int:
 
 
 class Event(NamedTuple):
-    """A change of a key. `prev` is there only if it was asked for, and if there was a record."""
+    """A change to a key. `prev` is set only if it was requested and the key existed."""
 
     cause: Cause
     revision: int
@@ -79,7 +79,7 @@ class Event(NamedTuple):
 
 
 def decode_events(events: bytes) -> Iterator[Event]:
-    """Read what follows the revision in an answer to WATCH. ValueError if it is none."""
+    """Decode the events that follow the revision in a WATCH response. Raises ValueError if they are invalid."""
     at = 0
     while at < len(events):
         if at + _EVENT.size > len(events):
@@ -100,7 +100,7 @@ def decode_events(events: bytes) -> Iterator[Event]:
 
 
 class Lease(NamedTuple):
-    """A lease as it is now."""
+    """The current state of a lease."""
 
     lease_id: int
     ttl_ms: int
@@ -109,7 +109,7 @@ class Lease(NamedTuple):
 
 
 class Leases(NamedTuple):
-    """The answer to LEASES: the cluster's time, all leases or the one that was asked for, and the keys of that."""
+    """A LEASES response: the cluster time, and either all leases or one lease with its keys."""
 
     time_ms: int
     leases: list[Lease]
@@ -117,35 +117,36 @@ class Leases(NamedTuple):
 
 
 def encode_leases(time_ms: int, leases: list[Lease], keys: list[bytes]) -> bytes:
-    """`u64 time | u32 leases | u32 keys | leases | keys`, each key behind its length, a u16."""
+    """Encode a LEASES response: `u64 time | u32 leases | u32 keys | leases | keys`. Each key has a u16 length prefix.
+    """
     parts = [encode_leases_header(time_ms, len(leases), len(keys)), encode_lease_list(leases)]
     parts += [len(key).to_bytes(2, "little") + key for key in keys]
     return b"".join(parts)
 
 
 def encode_leases_header(time_ms: int, lease_count: int, key_count: int) -> bytes:
-    """What an answer to LEASES begins with."""
+    """Encode the header of a LEASES response."""
     return _LEASES.pack(time_ms, lease_count, key_count)
 
 
 def encode_lease_list(leases: list[Lease]) -> bytes:
-    """Leases as they stand in the answer, one after the other."""
+    """Encode consecutive leases of a LEASES response."""
     return b"".join([_LEASE.pack(*lease, 0) for lease in leases])
 
 
 def lease_count_of(body: bytes) -> int:
-    """How many leases are in an answer to LEASES."""
+    """Return the number of leases in a LEASES response."""
     count: int = _LEASES.unpack_from(body)[1]
     return count
 
 
 def decode_leases_at(body: bytes, numbers: Sequence[int]) -> list[Lease]:
-    """Some of the leases in an answer to LEASES: there may be a million."""
+    """Decode only the leases at the given positions of a LEASES response, which may contain a million."""
     return [Lease(*_LEASE.unpack_from(body, _LEASES.size + number * _LEASE.size)[:4]) for number in numbers]
 
 
 def decode_leases(body: bytes) -> Leases:
-    """Read the answer to LEASES. ValueError if it is none."""
+    """Decode a LEASES response. Raises ValueError if it is invalid."""
     if len(body) < _LEASES.size:
         raise ValueError(f"truncated LEASES response: expected at least {_LEASES.size} bytes, got {len(body)}")
     time_ms, lease_count, key_count = _LEASES.unpack_from(body)

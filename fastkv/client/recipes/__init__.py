@@ -1,8 +1,9 @@
-"""Recipes: what programs that work together need, built from leases, transactions and watches.
+"""Coordination recipes built from leases, transactions and watches: locks, elections, barriers, queues and caches.
 
-`lease` keeps a lease alive and says how long it can be relied on. `held` is what somebody has for so long: a place of a
-`lock`, or an item of a `queue`. `entries` has the calls of `AsyncClient` that make recipes, `blocking` those of
-`Client`.
+`lease` renews a lease and tracks how long it can be relied on. `lease_holder` is the base of everything held through
+such a lease: a `lock` or an item of a `queue`. `factory` has the `AsyncClient` methods that create recipes, and
+`blocking` has those of `Client`.
 
-Nothing here is known to the cluster: it sees keys below `fastkv/`, which anybody can read, watch and delete.
+The server knows nothing of recipes. They are ordinary keys under `fastkv/`, which any client with permission can read,
+watch and delete.
 """

@@ -1,7 +1,7 @@
-"""Barriers: nobody goes on before all are there.
+"""Barriers, at which a fixed number of parties wait for each other.
 
-Each party makes a key with a lease, and whoever makes the last one deletes them all, in one transaction. So all go on
-at the same revision, and a party that dies while it waits is not counted.
+Each party creates a key with a lease, and the last one to arrive deletes all keys in one transaction. All parties thus
+proceed at the same revision, and a party that dies while waiting is not counted.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from fastkv.client.transaction import Transaction
 from fastkv.errors import LeaseNotFound, PreconditionFailed, Timeout
 
 MAX_PARTIES = 1000
-"""A transaction has one comparison for each, and may have 1024."""
+"""The transaction that opens the barrier needs one comparison per party."""
 
 
 class Barrier:
-    """A place where a number of parties wait for each other, as often as they like. Made by `AsyncClient.barrier`."""
+    """A reusable barrier for a fixed number of parties. Created by `AsyncClient.barrier`."""
 
     def __init__(self, store: RecipeClient, home: bytes, parties: int, *, ttl: float, wait: float | None) -> None:
         if not 1 <= parties <= MAX_PARTIES:
@@ -33,9 +33,16 @@ class Barrier:
         self._wait_s = wait
 
     async def wait(self) -> int:
-        """Wait until all are there. Returns the revision at which they went on, which is the same for all of them.
+        """Wait until all parties have arrived.
 
-        Timeout if not all are there in time; then this one is not counted, either.
+        Returns:
+            The revision at which the barrier opened, which is the same for all parties.
+
+        Raises:
+            Timeout: Not all parties arrived within the barrier's `wait`. This party is then no longer counted.
+
+        Example:
+            await kv.barrier("ready", 3).wait()
         """
         until_s = None if self._wait_s is None else asyncio.get_running_loop().time() + self._wait_s
         while True:
@@ -45,12 +52,12 @@ class Barrier:
                 if revision := await self._wait_for_opening(key, arrived, until_s):
                     return revision
             except LeaseNotFound:
-                continue                    # paused for too long: arrive anew
+                continue                    # paused for too long: arrive again
             finally:
                 await lease.end()
 
     async def _arrive(self, lease: LeaseKeeper) -> tuple[bytes, int]:
-        """Make one of the keys, and return it with its revision. Who makes the last one lets all go on."""
+        """Create a party key and return it with its revision. The last party to arrive opens the barrier."""
         key = self._keys[0]
         while True:
             arrival = Transaction()
@@ -68,16 +75,16 @@ class Barrier:
             key = free[0] if free else key
 
     async def _open(self) -> None:
-        """Delete the keys of all parties, if they are still there."""
+        """Delete the keys of all parties, if all still exist."""
         opening = Transaction()
         for key in self._keys:
             opening.require(key, exists=True)
         opening.delete_prefix(self._home)
-        with contextlib.suppress(PreconditionFailed):       # one has gone, or all have gone on
+        with contextlib.suppress(PreconditionFailed):       # a party left, or the barrier already opened
             await self._store.commit(opening)
 
     async def _wait_for_opening(self, key: bytes, arrived: int, until_s: float | None) -> int:
-        """Wait until the key is deleted, and return the revision; 0 if it has expired."""
+        """Wait until the key is deleted and return that revision, or 0 if the key expired instead."""
         async with self._store.watch(key, after=arrived) as changes:
             try:
                 async with asyncio.timeout_at(until_s):
@@ -89,5 +96,5 @@ class Barrier:
                 with contextlib.suppress(PreconditionFailed):
                     await self._store.commit(withdrawal)
                     raise Timeout(f"timed out after {self._wait_s} s waiting for {len(self._keys)} parties") from None
-                change = await anext(changes)               # they were, just then
+                change = await anext(changes)               # the barrier opened just before the withdrawal
         return change.revision if change.kind == "delete" else 0

@@ -1,4 +1,4 @@
-"""Recipes for programs without an event loop, and the calls of `Client` that make them."""
+"""Blocking wrappers for the recipes, and the `Client` methods that create them."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ H = TypeVar("H", bound=Held)
 
 
 CLEANUP_TIMEOUT_S = 2.0
-"""How long a Ctrl-C waits at most until a place in line is given back. After that it ends with its lease."""
+"""How long Ctrl-C waits for the client to leave the wait queue. After that, its entry expires with its lease."""
 
 
 class Runner(Protocol):
     """A thread with an event loop."""
 
     def call(self, make: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a coroutine there, and wait for its result."""
+        """Run a coroutine on that thread and return its result."""
 
 
 class Host(Protocol):
-    """What `Client` has: an asynchronous client, and the thread on which that lives. A forked child has others."""
+    """The internals of `Client`: an async client and its loop thread. Both are replaced after a fork."""
 
     @property
     def _client(self) -> AsyncClient: ...
@@ -44,9 +44,9 @@ class Host(Protocol):
 
 
 class Blocking(Generic[H]):
-    """What is held in a `with` block, or between `acquire` and `release`: a lock, a term or an item of a queue.
+    """A lock, leadership term or queue item, held in a `with` block or between `acquire` and `release`.
 
-    Nothing can interrupt the block if it is lost: `check` says so, and the end of the block.
+    The block is not interrupted if ownership is lost. Instead, `check` and leaving the block raise LockLost.
     """
 
     def __init__(self, host: Host, held: H) -> None:
@@ -55,25 +55,35 @@ class Blocking(Generic[H]):
 
     @property
     def token(self) -> int:
-        """The fencing token: greater than that of every holder before."""
+        """The fencing token, which is greater than that of every previous holder."""
         return self._held.token
 
     @property
     def key(self) -> bytes:
-        """Its key, which is there while it is held; see `Lock.key`."""
+        """The key that exists while this is held; see `Lock.key`."""
         return self._held.key
 
     @property
     def left(self) -> float:
-        """For how many seconds it cannot expire, although it can be revoked; 0 if it is lost or not held."""
+        """The seconds for which ownership cannot expire, though it can be revoked; 0 if lost or not held."""
         return self._held.left
 
     def check(self) -> None:
-        """LockLost unless it is held. Call it right before what only the holder may do."""
+        """Raise LockLost unless this is still held. See `Lock.check`.
+
+        Example:
+            lock.check()
+        """
         self._held.check()
 
     def acquire(self) -> bool:
-        """Take it, and return True; False if there was none to have for `wait` seconds. See `Lock.acquire`."""
+        """Acquire ownership and return True, or return False after `wait` seconds. See `Lock.acquire`.
+
+        Example:
+            lock = kv.lock("jobs/nightly", wait=0)
+            if lock.acquire():
+                lock.release()
+        """
         settled = threading.Event()
 
         async def acquire() -> bool:
@@ -85,11 +95,15 @@ class Blocking(Generic[H]):
         try:
             return self._host._thread.call(acquire)
         except KeyboardInterrupt:
-            settled.wait(CLEANUP_TIMEOUT_S)       # who comes next in line is not to wait for us
+            settled.wait(CLEANUP_TIMEOUT_S)       # leave the queue, so that the next waiter is not delayed
             raise
 
     def release(self) -> None:
-        """Give it back. LockLost if it was lost before."""
+        """Release ownership. Raises LockLost if it was already lost or is not held. See `Lock.release`.
+
+        Example:
+            lock.release()
+        """
         self._host._thread.call(self._held.release)
 
     def __enter__(self) -> Self:
@@ -103,22 +117,36 @@ class Blocking(Generic[H]):
 
 
 class BlockingElection:
-    """Who leads. Made by `Client.election`."""
+    """A leader election. Created by `Client.election`."""
 
     def __init__(self, host: Host, election: Election) -> None:
         self._host = host
         self._election = election
 
     def campaign(self, candidate: Text, *, ttl: float = 10.0, wait: float | None = None) -> Blocking[Lock]:
-        """Lead, once those who came before do not: `with election.campaign("host-1") as term:`."""
+        """Create a candidacy, whose `with` block is entered on becoming the leader. See `Election.campaign`.
+
+        Example:
+            with election.campaign("host-1") as term:
+                lead(fence=term.token)
+        """
         return Blocking(self._host, self._election.campaign(candidate, ttl=ttl, wait=wait))
 
     def leader(self) -> Item:
-        """The leader: the item's value is the candidate, its revision the term's token. False while nobody leads."""
+        """Return the current leader as an item, which is false if there is no leader. See `Election.leader`.
+
+        Example:
+            print(election.leader().text)
+        """
         return self._host._thread.call(self._election.leader)
 
     def observe(self) -> Iterator[Item]:
-        """The leader, as from `leader`, and again after each change. Without an end."""
+        """Yield the current leader, and then the leader after each change, indefinitely. See `Election.observe`.
+
+        Example:
+            for leader in election.observe():
+                print(leader.text)
+        """
         leaders: AsyncGenerator[Item, None] = self._election.observe()
 
         async def following() -> Item | None:
@@ -133,48 +161,65 @@ class BlockingElection:
 
 
 class BlockingBarrier:
-    """A place where a number of parties wait for each other. Made by `Client.barrier`."""
+    """A reusable barrier for a fixed number of parties. Created by `Client.barrier`."""
 
     def __init__(self, host: Host, barrier: Barrier) -> None:
         self._host = host
         self._barrier = barrier
 
     def wait(self) -> int:
-        """Wait until all are there. See `Barrier.wait`."""
+        """Wait until all parties have arrived, and return the revision of that moment. See `Barrier.wait`.
+
+        Example:
+            kv.barrier("ready", 3).wait()
+        """
         return self._host._thread.call(self._barrier.wait)
 
 
 class BlockingJob(Blocking[Job]):
-    """An item of a queue that nobody else has."""
+    """An exclusive claim on a queue item. Created by `BlockingQueue.take`."""
 
     @property
     def value(self) -> bytes:
-        """The item."""
+        """The item's value."""
         return self._held.value
 
     def done(self) -> None:
-        """Delete the item, for good. See `Job.done`."""
+        """Remove the item from the queue permanently, and release the claim. See `Job.done`.
+
+        Example:
+            job.done()
+        """
         self._host._thread.call(self._held.done)
 
 
 class BlockingQueue:
-    """A queue. Made by `Client.queue`."""
+    """A FIFO work queue. Created by `Client.queue`."""
 
     def __init__(self, host: Host, queue: Queue) -> None:
         self._host = host
         self._queue = queue
 
     def put(self, value: Text) -> int:
-        """Put an item at the end, and return its number, which grows with each."""
+        """Append an item and return its sequence number. See `Queue.put`.
+
+        Example:
+            queue.put("to ann")
+        """
         return self._host._thread.call(lambda: self._queue.put(value))
 
     def take(self, *, ttl: float = 10.0, wait: float | None = None) -> BlockingJob:
-        """Take the first item that nobody has: `with queue.take() as job:`. See `Queue.take`."""
+        """Create a claim, whose `with` block takes the first unclaimed item. See `Queue.take`.
+
+        Example:
+            with queue.take() as job:
+                send(job.value)
+        """
         return BlockingJob(self._host, self._queue.take(ttl=ttl, wait=wait))
 
 
 class BlockingCache(View):
-    """The keys with a prefix, kept here. Any number of threads may read it. Made by `Client.cache`."""
+    """A local copy of the keys with a prefix, which any thread may read. Created by `Client.cache`."""
 
     def __init__(self, host: Host, cache: Cache) -> None:
         super().__init__(cache.state)
@@ -182,7 +227,11 @@ class BlockingCache(View):
         self._cache = cache
 
     def reach(self, revision: int, *, timeout: float | None = None) -> None:
-        """Wait until all changes up to a revision are here. See `Cache.reach`."""
+        """Wait until the cache includes all changes up to `revision`. See `Cache.reach`.
+
+        Example:
+            flags.reach(kv.put("flags/beta", "on"))
+        """
         self._host._thread.call(lambda: self._cache.reach(revision, timeout=timeout))
 
     def __enter__(self) -> Self:
@@ -196,35 +245,65 @@ class BlockingCache(View):
 
 
 class BlockingRecipesMixin:
-    """The part of `Client` for programs that work together."""
+    """The recipe methods of `Client`."""
 
     def lock(self: Host, name: Text, *, ttl: float = 10.0, wait: float | None = None) -> Blocking[Lock]:
-        """A lock, for one holder at a time: `with kv.lock("jobs/nightly") as lock:`. See `AsyncClient.lock`.
+        """Create a distributed lock. See `AsyncClient.lock`.
 
-        If it is lost, `lock.check()` raises LockLost, and so does the end of the block.
+        If the lock is lost, the block is not interrupted; `lock.check()` and leaving the block raise LockLost.
+
+        Example:
+            with kv.lock("jobs/nightly") as lock:
+                run(fence=lock.token)
         """
         return Blocking(self, self._client.lock(name, ttl=ttl, wait=wait))
 
     def semaphore(
         self: Host, name: Text, places: int, *, ttl: float = 10.0, wait: float | None = None
     ) -> Blocking[Lock]:
-        """A lock for as many holders at a time as there are `places`. See `AsyncClient.semaphore`."""
+        """Create a lock that up to `places` clients can hold concurrently. See `AsyncClient.semaphore`.
+
+        Example:
+            with kv.semaphore("downloads", 3):
+                download()
+        """
         return Blocking(self, self._client.semaphore(name, places, ttl=ttl, wait=wait))
 
     def election(self: Host, name: Text) -> BlockingElection:
-        """An election: `with kv.election("scheduler").campaign("host-1") as term:`. See `AsyncClient.election`."""
+        """Create a leader election. See `AsyncClient.election`.
+
+        Example:
+            with kv.election("scheduler").campaign("host-1") as term:
+                lead(fence=term.token)
+        """
         return BlockingElection(self, self._client.election(name))
 
     def barrier(
         self: Host, name: Text, parties: int, *, ttl: float = 10.0, wait: float | None = None
     ) -> BlockingBarrier:
-        """A barrier: `kv.barrier("ready", 3).wait()` returns once three are there. See `AsyncClient.barrier`."""
+        """Create a barrier for `parties` clients. See `AsyncClient.barrier`.
+
+        Example:
+            kv.barrier("ready", 3).wait()
+        """
         return BlockingBarrier(self, self._client.barrier(name, parties, ttl=ttl, wait=wait))
 
     def queue(self: Host, name: Text) -> BlockingQueue:
-        """A queue: `queue.put("x")`, and `with queue.take() as job:`, with the item in `job.value`."""
+        """Create a FIFO work queue. See `AsyncClient.queue`.
+
+        Example:
+            queue = kv.queue("mail")
+            queue.put("to ann")
+            with queue.take() as job:
+                send(job.value)
+        """
         return BlockingQueue(self, self._client.queue(name))
 
     def cache(self: Host, prefix: Text) -> BlockingCache:
-        """The keys with a prefix, kept here: `with kv.cache("flags/") as flags:`. See `AsyncClient.cache`."""
+        """Create a local cache of the keys with a prefix. See `AsyncClient.cache`.
+
+        Example:
+            with kv.cache("flags/") as flags:
+                print(flags["flags/beta"].text)
+        """
         return BlockingCache(self, self._client.cache(prefix))

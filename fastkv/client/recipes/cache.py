@@ -1,4 +1,4 @@
-"""Caches: the keys with a prefix, kept in this process and true up to a revision that they name."""
+"""Caches: an in-process copy of the keys with a prefix, kept current by a watch."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from fastkv.errors import FastKVError, NotDone, OutOfHistory, Timeout
 
 @dataclass(slots=True)
 class State:
-    """What a cache has. One thread writes it while others read, so each step of it is a single one for them."""
+    """The contents of a cache. One thread writes while others read, so every step of an update must be atomic."""
 
     items: dict[bytes, Item] = field(default_factory=dict)
-    """Those that are gone may be here for a moment, and are false."""
+    """A deleted key may appear briefly, as a false item."""
     revision: int = 0
     failure: Exception | None = None
 
     def change(self, items: dict[bytes, Item], revision: int) -> None:
-        """Take over changes, all at once. An item that is false is gone."""
+        """Apply changes atomically. A false item deletes its key."""
         self.items.update(items)
         self.revision = revision
         for key, item in items.items():
@@ -36,18 +36,29 @@ class State:
 
 
 class View(Mapping[Text, Item]):
-    """A mapping from keys, as text or bytes, to their items. Reading it asks nobody, and never waits."""
+    """A read-only mapping from keys (`str` or `bytes`) to items. Reads are local and never block."""
 
     def __init__(self, state: State) -> None:
         self.state = state
 
     @property
     def revision(self) -> int:
-        """All changes up to this revision are here. It grows at least every second while the cluster can be reached."""
+        """The revision up to which the cache is complete. It is refreshed at least once a second while connected."""
         return self.state.revision
 
     def copy(self) -> dict[bytes, Item]:
-        """All items as they are now: what one transaction has changed is here as a whole, or not at all."""
+        """Return a consistent copy of the cache, which includes each transaction completely or not at all.
+
+        Returns:
+            A dictionary from keys, as bytes, to items.
+
+        Raises:
+            FastKVError: The cache has stopped following changes because of this error.
+
+        Example:
+            for key, item in flags.copy().items():
+                print(key, item.text)
+        """
         if self.state.failure is not None:
             raise self.state.failure
         return {key: item for key, item in self.state.items.copy().items() if item}
@@ -67,19 +78,19 @@ class View(Mapping[Text, Item]):
         return len(self.copy())
 
     def items(self) -> ItemsView[Text, Item]:
-        """Keys, as bytes, with their items, as of one moment."""
+        """Return the (key, item) pairs of a consistent copy; see `copy`."""
         return ItemsView(self.copy())
 
     def values(self) -> ValuesView[Item]:
-        """The items, as of one moment."""
+        """Return the items of a consistent copy; see `copy`."""
         return ValuesView(self.copy())
 
 
 class Cache(View):
-    """The keys with a prefix, kept here for an `async with` block. Made by `AsyncClient.cache`.
+    """A local copy of the keys with a prefix, kept current in an `async with` block. Created by `AsyncClient.cache`.
 
-    If the cluster cannot be reached, it stays as it is, and so does its `revision`. If the changes since then are not
-    kept any more, it reads all keys anew.
+    While the cluster is unreachable, the contents and `revision` stay unchanged. If the missed changes have been
+    compacted, the cache reloads all keys.
     """
 
     def __init__(self, store: RecipeClient, prefix: Text) -> None:
@@ -90,7 +101,7 @@ class Cache(View):
         self._task: asyncio.Task[None] | None = None
 
     async def _read(self) -> None:
-        """Read all keys, and forget those that are gone."""
+        """Load all keys, and drop those that no longer exist."""
         scan = self._store.scan(self._prefix)
         present = {item.key: item async for item in scan}
         assert scan.revision is not None
@@ -126,14 +137,23 @@ class Cache(View):
     async def _keep(self) -> None:
         try:
             await self._follow()
-        except FastKVError as error:        # whoever reads has to know that nothing changes here any more
+        except FastKVError as error:        # readers must learn that the cache is no longer updated
             self.state.failure = error
             self._changed.set()
 
     async def reach(self, revision: int, *, timeout: float | None = None) -> None:  # noqa: ASYNC109
-        """Wait until all changes up to a revision are here: that of a write of one's own, or of somebody's message.
+        """Wait until the cache includes all changes up to a revision, for example to read your own write.
 
-        Timeout if that takes longer than so many seconds.
+        Args:
+            revision: The revision to wait for.
+            timeout: The maximum wait in seconds. By default, wait indefinitely.
+
+        Raises:
+            Timeout: The cache did not reach the revision in time.
+            FastKVError: The cache has stopped following changes because of this error.
+
+        Example:
+            await flags.reach(await kv.put("flags/beta", "on"))
         """
         try:
             async with asyncio.timeout(timeout):
@@ -145,7 +165,11 @@ class Cache(View):
             raise Timeout(f"timed out waiting for revision {revision}: the cache is at {self.revision}") from None
 
     async def close(self) -> None:
-        """Follow no more changes. What is here stays as it is."""
+        """Stop following changes; the contents remain readable. Leaving the `async with` block calls this method.
+
+        Example:
+            await flags.close()
+        """
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait((self._task,))

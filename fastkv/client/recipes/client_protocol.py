@@ -1,4 +1,4 @@
-"""What recipes need of a client, and where they keep their keys."""
+"""The client interface that recipes depend on, and the layout of their keys."""
 
 from __future__ import annotations
 
@@ -12,29 +12,29 @@ from fastkv.client.watch import Watch
 
 
 class RecipeClient(Protocol):
-    """The calls of `AsyncClient` that recipes are made of."""
+    """The methods of `AsyncClient` that recipes use."""
 
     async def commit(self, transaction: Transaction, *, timeout: float | None = None) -> Transaction:  # noqa: ASYNC109
-        """Carry out a transaction."""
+        """Commit a transaction."""
 
     def watch(self, key: Text | None = None, *, prefix: Text | None = None, after: int | None = None) -> Watch:
-        """The changes of a key or of keys with a prefix."""
+        """Watch a key or a prefix."""
 
     def scan(self, prefix: Text | None = None) -> Scan:
-        """The items whose keys begin with a prefix."""
+        """Scan the keys with a prefix."""
 
     async def grant(self, ttl: float, *, timeout: float | None = None) -> int:  # noqa: ASYNC109
         """Grant a lease."""
 
     async def keep_alive(self, lease: int, *, timeout: float | None = None) -> float:  # noqa: ASYNC109
-        """Let a lease begin anew."""
+        """Renew a lease."""
 
     async def revoke(self, lease: int, *, timeout: float | None = None) -> None:  # noqa: ASYNC109
-        """End a lease, and its keys."""
+        """Revoke a lease and delete its keys."""
 
 
 def recipe_prefix(recipe: str, name: Text) -> bytes:
-    """What the keys of a recipe begin with. No name's keys are among those of another: a `#` ends it."""
+    """Return the key prefix of a recipe. The name is escaped and ends with `#`, so that prefixes never overlap."""
     quoted = text_bytes(name, "a name").replace(b"%", b"%25").replace(b"#", b"%23")
     if not quoted:
         raise ValueError(f"the {recipe} name must not be empty")

@@ -1,8 +1,8 @@
-"""A lease that is kept alive, and how long its holder may rely on it.
+"""Renews a lease in the background, and tracks how long its holder may rely on it.
 
-The holder and the cluster count by different clocks, and a keep-alive takes effect some time after it was sent. So the
-holder counts from when it sent the last one that succeeded, and stops a little early. Whatever is delayed, the holder
-gives up before the cluster lets anybody else have what hangs on the lease.
+The holder and the cluster use different clocks, and a keep-alive takes effect some time after it is sent. The holder
+therefore counts from when it sent the last successful keep-alive, and stops slightly early. Whatever the delays, it
+gives up before the cluster lets another client acquire what the lease protects.
 """
 
 from __future__ import annotations
@@ -19,24 +19,24 @@ from fastkv.client.transport_errors import ClientClosed
 from fastkv.errors import FastKVError, LeaseNotFound, NotDone, OutcomeUnknown
 
 RELIABLE_FRACTION = 0.9
-"""The part of its ttl for which a lease is relied on. The rest is to stop in, as clocks differ."""
+"""The fraction of its TTL for which a lease is relied on. The rest allows for clock drift and for stopping work."""
 
 _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 """The clock that runs during suspend: CLOCK_BOOTTIME on Linux, CLOCK_MONOTONIC on macOS. Windows has neither."""
 
 
 def monotonic_s() -> float:
-    """Seconds by a clock that never jumps, and goes on while the process or the machine sleeps."""
+    """Return the seconds of a monotonic clock that keeps running while the process or the machine is suspended."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
 class LeaseKeeper:
-    """A lease with a task that keeps it alive until `end`."""
+    """A lease with a task that renews it until `end` is called."""
 
     def __init__(self, store: RecipeClient, lease_id: int, ttl_s: float, sent_s: float) -> None:
         self.id = lease_id
         self.on_change: Callable[[], None] = lambda: None
-        """Called when `left_s` has become another than time alone would have made it."""
+        """Called when `left_s` changes other than by the passage of time."""
         self._store = store
         self._reliable_s = ttl_s * RELIABLE_FRACTION
         self._until_s = sent_s + self._reliable_s
@@ -45,13 +45,13 @@ class LeaseKeeper:
 
     @classmethod
     async def grant(cls, store: RecipeClient, ttl_s: float) -> Self:
-        """Grant a lease, and begin to keep it alive."""
+        """Grant a lease and start renewing it."""
         sent_s = monotonic_s()
         return cls(store, await store.grant(ttl_s), ttl_s, sent_s)
 
     @property
     def left_s(self) -> float:
-        """For how long it can be relied on; 0 once it cannot, for good. A forked child has none of its parent's."""
+        """The seconds for which the lease can be relied on. Once 0, it stays 0. Always 0 in a forked child."""
         return max(0.0, self._until_s - monotonic_s()) if os.getpid() == self._process else 0.0
 
     async def _keep(self) -> None:
@@ -68,7 +68,7 @@ class LeaseKeeper:
             except ClientClosed:
                 return
             except FastKVError:
-                pause_s = self._reliable_s / 30     # the cluster has no leader, perhaps: soon again
+                pause_s = self._reliable_s / 30     # perhaps there is no leader: retry soon
                 continue
             else:
                 if self.left_s:
@@ -77,15 +77,15 @@ class LeaseKeeper:
             self.on_change()
 
     async def end(self) -> bool:
-        """End the lease and all that hangs on it. Returns whether it could be relied on up to this call."""
+        """Revoke the lease, which deletes its keys. Return whether it was reliable up to this call."""
         if os.getpid() != self._process:
-            return False                    # it is the parent's, who goes on with it
+            return False                    # the lease belongs to the parent, which still uses it
         lasted = self.left_s > 0
         self._task.cancel()
         await asyncio.wait((self._task,))
         try:
-            with contextlib.suppress(NotDone, OutcomeUnknown):      # then it ends by itself
+            with contextlib.suppress(NotDone, OutcomeUnknown):      # the lease then expires by itself
                 await self._store.revoke(self.id)
         except LeaseNotFound:
-            return lasted and not self.left_s       # before its time: somebody else has ended it
+            return lasted and not self.left_s       # if time is left, another client revoked the lease
         return lasted

@@ -1,4 +1,4 @@
-"""What somebody holds for as long as a lease lasts, in a block or between `acquire` and `release`."""
+"""The base class of locks and queue claims, which are held for as long as a lease lasts."""
 
 from __future__ import annotations
 
@@ -18,29 +18,31 @@ from fastkv.errors import AnswerLost, LeaseNotFound, LockLost, NotDone, OutcomeU
 
 
 class Acquired(NamedTuple):
-    """What was taken."""
+    """A successful acquisition."""
 
     key: bytes
     """The holder's key."""
     token: int
-    """The revision at which it was made."""
+    """The revision at which the key was created."""
 
 
 class Held(ABC):
-    """The holder's key, whose lease is kept alive.
+    """Ownership of a key whose lease is renewed in the background.
 
-    If it is lost, the task of the `async with` block is cancelled, and the block ends with LockLost. It is lost before
-    anybody else can have it: if the cluster could not be reached for most of `ttl` seconds, or if the process was
-    paused for so long. A revoked lease is the exception: the next keep-alive notices it, when another client may
-    already be the holder.
+    If ownership is lost, the task of the `async with` block is cancelled, and the block raises LockLost. That happens
+    if the cluster is unreachable or the process is paused for most of `ttl`, and before another client can become the
+    holder. A revoked lease is the exception: it is noticed only at the next keep-alive, when another client may already
+    be the holder.
     """
 
     def __init__(self, store: RecipeClient, *, ttl: float, wait: float | None) -> None:
         self.token = 0
-        """The fencing token: greater than that of every holder before."""
+        """The fencing token, which is greater than that of every previous holder."""
         self.key = b""
-        """Its key, which is there while it is held. `t.require(lock.key, revision=lock.token)` in a transaction sees to
-        it that nothing is done once it is lost."""
+        """The key that exists while this is held.
+
+        `t.require(lock.key, revision=lock.token)` makes a transaction fail once ownership is lost.
+        """
         self._store = store
         self._ttl_s = ttl
         self._wait_s = wait
@@ -49,22 +51,41 @@ class Held(ABC):
 
     @abstractmethod
     async def _acquire_key(self, lease: LeaseKeeper, *, waits: bool) -> Acquired | None:
-        """Make the holder's key, in turn. Unless it `waits`, None if that cannot be now."""
+        """Create the holder's key, waiting for earlier waiters. If `waits` is false, return None instead of waiting."""
 
     @property
     def left(self) -> float:
-        """For how many seconds it cannot expire, although it can be revoked; 0 if it is lost or not held."""
+        """The seconds for which ownership cannot expire, though it can be revoked; 0 if lost or not held."""
         return 0.0 if self._lease is None else self._lease.left_s
 
     def check(self) -> None:
-        """LockLost unless it is held. Call it right before what only the holder may do."""
+        """Check ownership without contacting the cluster. Call this right before an action that requires it.
+
+        Raises:
+            LockLost: Ownership was lost, released or never acquired.
+
+        Example:
+            for part in parts:
+                lock.check()
+                await run(part, fence=lock.token)
+        """
         if not self.left:
             raise LockLost
 
     async def acquire(self) -> bool:
-        """Take it, and return True; False if there was none to have for `wait` seconds.
+        """Acquire ownership without an `async with` block. Waiters for a lock are served in FIFO order.
 
-        Who has waited longest gets it first. The errors of any write; then it is not held.
+        Returns:
+            True on success, or False if `wait` seconds elapsed.
+
+        Raises:
+            RuntimeError: This object already holds ownership.
+            FastKVError: A request failed. Ownership was not acquired.
+
+        Example:
+            lock = kv.lock("jobs/nightly", wait=0)
+            if await lock.acquire():
+                await lock.release()
         """
         if self._lease is not None:
             raise RuntimeError("already acquired through this object: create one object per holder")
@@ -82,7 +103,7 @@ class Held(ABC):
                             self._update_timeout()
                             return True
                     except (LeaseNotFound, AnswerLost, OutcomeUnknown):
-                        continue        # paused for too long, or in doubt: what was done ends with the lease
+                        continue        # paused too long, or outcome unknown: revoking the lease undoes it
                     finally:
                         if self._lease is None:
                             await lease.end()
@@ -90,19 +111,26 @@ class Held(ABC):
             return False
 
     async def begin(self) -> None:
-        """Begin a block. Timeout if there was none to have for `wait` seconds."""
+        """Acquire ownership on entering a block. Raises Timeout if `wait` seconds elapse."""
         if not await self.acquire():
             raise Timeout(f"timed out after {self._wait_s} s waiting to acquire the lock or queue item")
 
     async def release(self) -> None:
-        """Give it back. LockLost if it was lost before."""
+        """Release ownership. A queue item that is released without `done` returns to the queue.
+
+        Raises:
+            LockLost: Ownership was already lost, or is not held.
+
+        Example:
+            await lock.release()
+        """
         lease, self._lease = self._lease, None
         self._update_timeout()
         if lease is None or not await lease.end():
             raise LockLost
 
     async def leave(self, error: BaseException | None) -> None:
-        """End a block: give it back, unless that was done within. LockLost if it was lost and there is no `error`."""
+        """Release ownership, if still held, on leaving a block. Raises LockLost if it was lost and `error` is None."""
         if self._lease is None:
             return
         try:
@@ -112,7 +140,7 @@ class Held(ABC):
                 raise
 
     def _update_timeout(self) -> None:
-        """Have the block end when the lease does."""
+        """Schedule the cancellation of the block for when the lease stops being reliable."""
         if self._limit is not None and not self._limit.expired():
             now = asyncio.get_running_loop().time()
             self._limit.reschedule(None if self._lease is None else now + self.left)
@@ -139,7 +167,7 @@ class Held(ABC):
 
 
 async def wait_for_change(wanted: Callable[[Change], bool], changes: Watch) -> None:
-    """Wait for a change that is wanted. It may return early, where a watch cannot go on: look again."""
+    """Wait for a change that matches `wanted`. Return early if the watch fails, so the caller must check again."""
     try:
         async with changes:
             async for change in changes:
@@ -150,10 +178,10 @@ async def wait_for_change(wanted: Callable[[Change], bool], changes: Watch) -> N
 
 
 def is_deletion(change: Change) -> bool:
-    """Whether the key was deleted, or has expired."""
+    """Return whether the key was deleted or has expired."""
     return change.kind != "put"
 
 
 def process_name() -> str:
-    """What a holder is called that has no other name."""
+    """Return the default name of a holder, `hostname:pid`."""
     return f"{socket.gethostname()}:{os.getpid()}"

@@ -1,13 +1,13 @@
-"""Locks: one holder at a time, or as many as there are places.
+"""Locks and semaphores.
 
-A place is a key that its holder has made, with a lease. Nobody can make it while it is there, so no two have the same
-place. The rest is about waiting: whoever finds no place makes a key in the line, and waits for the end of the one
-before it. Only the first in line waits for a place, so a place that is given back wakes one.
+A *place* is a key that its holder creates with a lease. It can be created only if it does not exist, which gives mutual
+exclusion. A client that finds no free place creates a waiter key and watches its predecessor's. Only the first waiter
+watches the places, so a release wakes just one client.
 
 The keys of a lock called NAME:
 
     fastkv/lock/NAME#held/0                     the holder; its revision is the fencing token
-    fastkv/lock/NAME#line/0000000000000a3f      one for each that waits, in the order of their leases
+    fastkv/lock/NAME#line/0000000000000a3f      one per waiter, ordered by lease ID
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from fastkv.wire.transactions import Compare
 
 
 class Lock(Held):
-    """One of the places of a lock, a semaphore or an election."""
+    """One place of a lock, a semaphore or an election. See `AsyncClient.lock`."""
 
     def __init__(
         self,

@@ -1,10 +1,10 @@
-"""Queues: first in, first out, and each item for one taker.
+"""FIFO work queues, in which each item is claimed by one consumer at a time.
 
-The items of a queue called NAME, and who has taken them:
+The keys of a queue called NAME:
 
-    fastkv/queue/NAME#last                      the number of the newest item
+    fastkv/queue/NAME#last                      the sequence number of the newest item
     fastkv/queue/NAME#item/0000000000000001     an item, until it is done
-    fastkv/queue/NAME#taken/0000000000000001    its taker; if the taker's lease ends, the item can be taken again
+    fastkv/queue/NAME#taken/0000000000000001    its consumer; if that lease ends, the item can be claimed again
 """
 
 from __future__ import annotations
@@ -17,18 +17,32 @@ from fastkv.client.transaction import Transaction
 from fastkv.errors import LockLost, PreconditionFailed
 
 SCAN_MARGIN = 16
-"""So many more items are looked at than there were takers: that many may have come meanwhile."""
+"""How many items to scan beyond the number of claims, to allow for claims made in the meantime."""
 
 
 class Queue:
-    """A queue. Made by `AsyncClient.queue`."""
+    """A FIFO work queue. Created by `AsyncClient.queue`."""
 
     def __init__(self, store: RecipeClient, home: bytes) -> None:
         self._store = store
         self._home = home
 
     async def put(self, value: Text) -> int:
-        """Put an item at the end, and return its number, which grows with each."""
+        """Append an item to the queue.
+
+        Args:
+            value: The item's value.
+
+        Returns:
+            The item's sequence number, which increases with each item.
+
+        Raises:
+            ValueTooLarge: The value exceeds the cluster's limit.
+            OutcomeUnknown: The item may or may not have been added.
+
+        Example:
+            await queue.put("to ann")
+        """
         step = Transaction()
         step.incr(self._home + b"last")
         number: int = (await self._store.commit(step)).results[0]
@@ -38,21 +52,36 @@ class Queue:
         return number
 
     def take(self, *, ttl: float = 10.0, wait: float | None = None) -> Job:
-        """Take the first item that nobody has: `async with queue.take() as job:`.
+        """Create a claim, whose `async with` block takes the first unclaimed item.
 
-        At the end of the block the item is done, and gone. If the block ends with an error, or its process dies, the
-        item is the first one again. `ttl` and `wait` as for a lock.
+        Leaving the block normally removes the item. If the block raises or the process dies, the item returns to the
+        front of the queue, so it may be processed more than once.
+
+        Args:
+            ttl: The lease's TTL in seconds: how long the item stays claimed if this process dies.
+            wait: The maximum wait for an item in seconds. By default, wait indefinitely; with 0, do not wait.
+
+        Returns:
+            A `Job`, which has the item in `value` once it is acquired.
+
+        Raises:
+            Timeout: On entering the block, if `wait` elapsed.
+            LockLost: From the block, if the claim was lost.
+
+        Example:
+            async with queue.take() as job:
+                await send(job.value)
         """
         return Job(self._store, self._home, ttl=ttl, wait=wait)
 
 
 class Job(Held):
-    """An item of a queue that nobody else has."""
+    """An exclusive claim on a queue item. Created by `Queue.take`."""
 
     def __init__(self, store: RecipeClient, home: bytes, *, ttl: float, wait: float | None) -> None:
         super().__init__(store, ttl=ttl, wait=wait)
         self.value = b""
-        """The item."""
+        """The item's value."""
         self._home, self._items, self._takers = home, home + b"item/", home + b"taken/"
         self._item = b""
 
@@ -81,7 +110,7 @@ class Job(Held):
         return change.key.startswith(self._items if change.kind == "put" else self._takers)
 
     async def _claim(self, number: bytes, lease: LeaseKeeper) -> int:
-        """Take an item, and return the revision of that; 0 if somebody was faster."""
+        """Claim an item and return the revision of the claim, or 0 if another consumer was faster."""
         claim = Transaction()
         claim.require(self._takers + number, exists=False)
         claim.require(self._items + number, exists=True)
@@ -96,7 +125,17 @@ class Job(Held):
         return claim.revision
 
     async def done(self) -> None:
-        """Delete the item, for good. LockLost if it was lost before: then it is somebody else's, or waits again."""
+        """Remove the item from the queue permanently, and release the claim. Leaving the block calls this method.
+
+        Raises:
+            LockLost: The claim was lost. The item is back in the queue, or another consumer has it.
+
+        Example:
+            job = queue.take(wait=0)
+            if await job.acquire():
+                await send(job.value)
+                await job.done()
+        """
         end = Transaction()
         end.require(self.key, revision=self.token)
         end.delete(self._item)
@@ -108,7 +147,7 @@ class Job(Held):
             await super().leave(LockLost())
 
     async def leave(self, error: BaseException | None) -> None:
-        """End a block: the item is done, or with an `error` the first one again."""
+        """Complete the item on leaving a block, or return it to the queue if there is an `error`."""
         if error is None and self._lease is not None:
             await self.done()
         else:
