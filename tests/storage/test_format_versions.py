@@ -178,7 +178,8 @@ def test_a_node_does_not_start_with_it(data: Path, tmp_path: Path) -> None:
 
 def test_what_this_release_wrote_is_not_newer(data: Path) -> None:
     check_format_versions(data)
-    assert lmdb_format.decode_meta(lmdb_verify.stored_meta(data / "store" / lmdb_format.DATA_FILE), data).applied_index
+    stored = lmdb_verify.read_raw_meta(data / "store" / lmdb_format.DATA_FILE)
+    assert lmdb_format.decode_meta(stored, data).applied_index
 
 
 # -- what is damaged is not newer --------------------------------------------------------------------------------------
