@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import random
 from collections.abc import Sequence
 
@@ -30,11 +31,11 @@ from fastkv.client.connection import Connection, Reply
 from fastkv.client.dialer import Dialer
 from fastkv.client.retry import RETRYABLE_STATUSES, AttemptResult, RetryState
 from fastkv.client.settings import Settings
-from fastkv.client.status import parse_status
 from fastkv.client.transport_errors import ClientClosed, ConnectionLostError, DeadlinePassedError
 from fastkv.codec import Batch, FrameFlag, Opcode, Status
 from fastkv.errors import (
     FastKVError,
+    ProtocolError,
     Timeout,
     TooLarge,
     Unauthenticated,
@@ -283,7 +284,7 @@ class Cluster:
         """Return the addresses of all nodes that this client may contact."""
         if not self._settings.follow_leader:
             return self._endpoints
-        _, _, nodes = parse_status(await self.request(Opcode.STATUS, b"", writes=False))
+        _, _, nodes = _parse_status(await self.request(Opcode.STATUS, b"", writes=False))
         return nodes
 
     async def _connected(self, deadline: float) -> Connection:
@@ -405,7 +406,7 @@ class Cluster:
     async def _move_to_leader(self, asked: Connection) -> None:
         deadline = asyncio.get_running_loop().time() + self._settings.connect_timeout_s
         reply = await asked.request(Opcode.STATUS, b"", deadline)
-        leader_id, leader, nodes = parse_status(reply)
+        leader_id, leader, nodes = _parse_status(reply)
         self._learned = nodes
         if leader is None or asked is not self._current:
             return
@@ -434,3 +435,18 @@ class Cluster:
             await asyncio.wait(tasks)
         if connections:
             await asyncio.wait([connection.closed for connection in connections])
+
+
+def _parse_status(reply: Reply) -> tuple[str, Address | None, list[Address]]:
+    """Return the leader's ID, the leader's address (None without a leader) and all node addresses from STATUS."""
+    if reply.status != Status.OK:
+        raise error_for(reply.status, reply.body.decode(errors="replace"))
+    try:
+        status = json.loads(reply.body)
+        nodes = [Address.parse(node["address"]) for node in status["nodes"].values()]
+        leader = status["leader"]
+        if leader is None:
+            return "", None, nodes
+        return leader["id"], Address.parse(leader["address"]), nodes
+    except (ValueError, LookupError, TypeError, AttributeError) as error:
+        raise ProtocolError(f"invalid status response from the server: {error!r}") from None

@@ -14,12 +14,11 @@ import math
 import socket
 import ssl
 from collections.abc import Callable
-from typing import NamedTuple, cast
+from typing import Any, NamedTuple, cast
 
 from fastkv.client.addresses import Address
 from fastkv.client.fork_safety import close_after_fork
 from fastkv.client.keepalive import Keepalive
-from fastkv.client.pending import PendingRequest
 from fastkv.client.request_watchdog import RequestWatchdog
 from fastkv.client.settings import Settings
 from fastkv.client.timer import Timer
@@ -49,6 +48,28 @@ class Reply(NamedTuple):
 
 Subscriber = Callable[[Reply | Exception], None]
 """Receives each response of a streaming request."""
+
+
+class PendingRequest:
+    """A request that awaits its response."""
+
+    __slots__ = ("began", "deadline", "frame", "future", "idempotent", "opcode", "sent")
+
+    def __init__(
+        self, opcode: int, frame: bytes, loop: asyncio.AbstractEventLoop, deadline: float, idempotent: bool
+    ) -> None:
+        self.opcode = opcode
+        self.frame = frame
+        self.future: asyncio.Future[Any] = loop.create_future()
+        self.deadline = deadline
+        self.idempotent = idempotent
+        self.began = loop.time()
+        self.sent = False
+
+    def set_result(self, outcome: object) -> None:
+        # An error is set as the result, because asyncio would log an unretrieved exception after a cancellation.
+        if not self.future.done():
+            self.future.set_result(outcome)
 
 
 class Connection(asyncio.BufferedProtocol):
