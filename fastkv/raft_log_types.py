@@ -1,6 +1,6 @@
-"""What consensus and storage both speak of: runs of log entries, and the state a node must not forget.
+"""Types shared by Raft and storage: runs of log entries, and the hard state.
 
-A leaf, so that neither package has to import the other.
+They are in a separate module so that neither package imports the other.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from fastkv._core.log.entry import EntryBatch
 
 
 class HardState(NamedTuple):
-    """What Raft calls persistent state (thesis figure 3.1), except the log itself.
+    """Raft's persistent state (thesis figure 3.1), except for the log.
 
-    `term` and `vote` must be durable before anything that depends on them is sent. `commit` is a hint that shortens
-    recovery: it may lag, and never runs ahead of the durable log.
+    `term` and `vote` must be durable before any message that depends on them is sent. `commit` is a hint that speeds up
+    recovery: it may lag, but never exceeds the durable log.
     """
 
     term: int = 0
@@ -23,7 +23,7 @@ class HardState(NamedTuple):
 
 
 class Segment:
-    """A run of consecutive log entries of one term: entries `first_index` to `last_index`, both included."""
+    """Consecutive log entries of one term, from `first_index` to `last_index` inclusive."""
 
     __slots__ = ("batch", "first_index", "last_index", "nbytes", "term")
 
@@ -35,7 +35,7 @@ class Segment:
         self.nbytes = batch.nbytes
 
     def slice(self, first: int, last: int) -> Segment:
-        """The entries `first` to `last`, both included; the segment itself when that is all of it."""
+        """Return the entries `first` to `last` inclusive; `self` if that is the whole segment."""
         if first == self.first_index and last == self.last_index:
             return self
         return Segment(first, self.term, self.batch.slice(first - self.first_index, last - self.first_index + 1))

@@ -1,11 +1,12 @@
-"""The one place that states versions: that of the release, and those of the protocol that it speaks.
+"""The release version, and the range of protocol versions that this release supports.
 
-docs/upgrades.md says what each version of the protocol brought, and what is promised between releases.
+`_core/codes.pxd` defines the protocol version that introduced each feature (`*_MIN_VERSION`). docs/upgrades.md
+describes the versions and the compatibility guarantees.
 """
 
 __version__ = "0.2.0"
 
 PROTOCOL_VERSION = 6
-"""The newest version of the protocol that this release speaks."""
+"""The newest supported protocol version."""
 OLDEST_PROTOCOL_VERSION = 1
-"""The oldest one: that of the release before."""
+"""The oldest supported protocol version, which is that of the previous release."""

@@ -1,51 +1,51 @@
-"""The Raft consensus algorithm as pure rules: no I/O, no clock, no threads, no randomness of its own.
+"""The Raft consensus algorithm as a deterministic state machine, without I/O, clocks, threads or its own randomness.
 
-**What it promises.** A cluster of members agrees on one log. An entry that is *committed* is on the disks of a majority
-and will be applied, at the same index, by every member, whatever crashes, partitions, delays, losses, duplicates and
-reorderings there are. While a majority can talk, the cluster makes progress.
+**Guarantees.** The members of a cluster agree on one log. A *committed* entry is on the disks of a majority, and every
+member will apply it at the same index, despite crashes, partitions, and delayed, lost, duplicated or reordered
+messages. The cluster makes progress while a majority can communicate.
 
-**What goes in.** `Raft` is told what happened: a `tick` of time passed, a `Message` came (`step`), clients want a batch
-of commands appended (`propose`) or a read confirmed (`read`), entries are durable (`persisted`) or applied (`applied`),
-a link broke (`unreachable`), somebody wants other members (`change`) or another leader (`transfer`), a snapshot is
-installed (`restored`).
+**Inputs.** The caller reports events to `Raft`: elapsed time (`tick`), an incoming `Message` (`step`), a batch of
+commands (`propose`), a linearizable read (`read`), entries that became durable (`persisted`) or were applied
+(`applied`), a broken link (`unreachable`), a membership change (`change`), a leadership transfer (`transfer`) and an
+installed snapshot (`restored`).
 
-**What comes out.** `take_ready` says what is to be done: what to persist, what to send before and what only after that
-is durable, what to apply, which reads to serve. `ready.py` is the contract, and the reason why each order is safe.
+**Output.** `take_ready` returns the pending work: what to persist, which messages to send before and after that write
+is durable, what to apply, and which reads to serve. `ready.py` defines the contract and explains why the order is safe.
 
-**How a write travels.** `propose` appends a `Segment` (a run of encoded entries) to the leader's log. The next Ready
-hands it to the disk and to every follower at once. Followers append, and acknowledge once durable. When a majority's
-disks have it, and it is of the leader's own term, the commit index moves, and the next Ready hands it out.
+**Writes.** `propose` appends a `Segment` (a run of encoded entries) to the leader's log. The next Ready passes it to
+the disk and to the followers in parallel. Followers append it, and acknowledge it once it is durable. When it is on a
+majority of disks and belongs to the leader's current term, the commit index advances and the next Ready returns it for
+applying.
 
-**How a read travels.** `read` joins the next round. The round begins with heartbeats; when a majority has answered
-them, the leader was still the leader after the read was asked for, and so the commit index noted at its beginning
-covers everything that was acknowledged before it. While its *leader lease* holds, a leader may answer without a round.
+**Reads.** `read` joins the next heartbeat round. Once a majority has acknowledged the round, the leader knows that it
+was still the leader after the read arrived. The commit index recorded at the start of the round therefore covers every
+write acknowledged before the read. While its *leader lease* is valid, a leader may serve reads without a round.
 
-**How the membership changes.** By entries of the log, in two steps, with learners that catch up before they vote; what
-is in force is what the newest such entry in the log says, committed or not.
+**Membership changes.** Changes are log entries, and use joint consensus. Learners catch up before they vote. The latest
+membership entry in the log is in effect, whether or not it is committed.
 
-**Where to read on**, in this order, with the chapter of Ongaro's thesis ("Consensus: Bridging Theory and Practice",
-2014) that each implements:
+**Reading order**, with the sections of Ongaro's thesis ("Consensus: Bridging Theory and Practice", 2014):
 
-| file | what | thesis |
+| module | contents | thesis |
 |---|---|---|
-| `types`, `messages` | names, configuration, the message | 3.1 |
-| `ready` | what to do, in which order | 3.8, 10.2.1 |
+| `types`, `messages` | roles, errors, parameters, messages | 3.1 |
+| `ready` | pending work and its order | 3.8, 10.2.1 |
 | `raft`, `handlers` | state, terms, dispatch | 3.3 |
 | `election` | campaigns, votes, pre-vote, stickiness | 3.4, 3.6.1, 9.6, 4.2.3 |
 | `follower` | appending, conflicts, the follower's commit index | 3.5 |
-| `leader_state` | the state that only a leader has | 3.3 |
+| `leader_state` | state that only the leader has | 3.3 |
 | `leader` | replication, the commit rule, check-quorum | 3.5, 3.6.2, 6.2, 10.2.1 |
-| `progress` | what a leader knows of one follower | 10.2.1 |
-| `reads` | ReadIndex | 6.4 |
+| `progress`, `thrifty` | per-follower replication state; deferred followers | 10.2.1 |
+| `read_index` | ReadIndex | 6.4 |
 | `leader_lease` | reads without a round | 6.4.1 |
-| `membership`, `reconfigure` | who belongs to the cluster; how that changes | 4 |
-| `transfer` | handing leadership over | 3.10 |
-| `snapshots` | followers that need what was cut | 5 |
-| `log`, `quorum` | the log in memory; majorities | 3.5; 4.3 |
+| `membership`, `conf_change` | the membership and its changes | 4 |
+| `leader_transfer` | leadership transfer | 3.10 |
+| `snapshots` | followers that need compacted entries | 5 |
+| `log`, `unstable`, `quorum` | the in-memory log; writes in flight; majorities | 3.5; 10.2.1; 4.3 |
 
-**Caveats.** Snapshots are neither made nor moved here: Raft says who needs one, and is told when it is there. Leader
-leases are as good as the bound on clocks that `RaftParameters.leader_lease_ns` was computed with. A member whose disk
-was lost must not come back under its old identity; the caller has to prevent that (`Member.disk`).
+**Caveats.** This package neither creates nor transfers snapshots: it reports that one is needed, and the caller reports
+when it is installed. Leader leases are only as safe as the clock-drift bound behind `RaftParameters.leader_lease_ns`. A
+member that lost its disk must not rejoin under its old identity; the caller must enforce this (`Member.disk`).
 """
 
 from fastkv.raft.log import LogReader, RaftLog

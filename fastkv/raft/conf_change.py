@@ -1,11 +1,12 @@
-"""How the membership changes: joint consensus (thesis 4.3), learners that catch up (4.2.1), leaders that leave (4.2.2).
+"""Membership changes: joint consensus (thesis 4.3), learner catch-up (4.2.1) and removal of the leader (4.2.2).
 
-`MembershipHistory` is what a log says of the membership: the newest entry counts, and where entries are truncated the one before
-counts again (4.1). The functions below are the leader's: when a change may be proposed, and how it goes on by itself.
+`MembershipHistory` tracks the membership entries in a log. The latest one is in effect; if it is truncated, the
+previous one takes effect again (4.1). The functions below run on the leader, and validate, propose and complete
+changes.
 
-A change of voters takes two entries. With the first, old and new voters decide together; once that is committed the
-leader appends the second, and only the new ones decide. Whichever member leads at that moment does this, so a change
-goes on if the leader that began it fails.
+Changing the voters takes two entries. After the first, decisions need a majority of both the old and the new voters.
+Once it is committed, the leader appends the second, after which only the new voters count. Any leader appends the
+second entry, so a change completes even if the leader that started it fails.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class MembershipHistory:
-    """The memberships that the log has, oldest first. The first one is behind every truncation: it is committed."""
+    """The memberships in the log, oldest first. The first one is committed, so it is never truncated."""
 
     __slots__ = ("_entries",)
 
@@ -33,32 +34,32 @@ class MembershipHistory:
 
     @property
     def index(self) -> int:
-        """The index of the newest membership: of its entry or of a snapshot, or 0 for a cluster's first one."""
+        """The index of the latest membership's entry or snapshot; 0 for the initial membership."""
         return self._entries[-1][0]
 
     @property
     def oldest(self) -> Membership:
-        """The last one that is known to be committed."""
+        """The latest membership that is known to be committed."""
         return self._entries[0][1]
 
     @property
     def newest(self) -> Membership:
-        """What is in force."""
+        """The membership in effect."""
         return self._entries[-1][1]
 
     def append(self, index: int, membership: Membership) -> None:
-        """Entry `index` is appended."""
+        """Record the membership in entry `index`."""
         self._entries.append((index, membership))
 
     def truncate(self, from_index: int) -> bool:
-        """Entries from `from_index` on are gone. Whether that changed the membership."""
+        """Drop the entries from `from_index` on. Return whether the membership changed."""
         kept = [entry for entry in self._entries if entry[0] < from_index]
         changed = len(kept) < len(self._entries)
         self._entries = kept
         return changed
 
     def committed(self, index: int) -> bool:
-        """Entries up to `index` cannot be truncated: forget all but the last. Returns whether there were any."""
+        """Discard all but the last of the committed entries up to `index`. Return whether any were discarded."""
         entries = self._entries
         discarded = False
         while len(entries) > 1 and entries[1][0] <= index:
@@ -67,28 +68,28 @@ class MembershipHistory:
         return discarded
 
     def may_campaign(self, node_id: str) -> bool:
-        """Whether that node has a vote, or had one until an entry that is not known to be committed.
+        """Return whether the node is a voter, or was one before an entry that is not known to be committed.
 
-        A node that is not in the newest configuration may be the only one whose log has it. Then it has to lead until
-        that is committed (thesis 4.2.2).
+        A node that is missing from the latest configuration may be the only one whose log has that configuration. It
+        must then lead until the entry is committed (thesis 4.2.2).
         """
         return any(membership.votes(node_id) for _, membership in self._entries)
 
     def restore(self, index: int, membership: Membership) -> None:
-        """A snapshot takes the place of all entries up to `index`."""
+        """Replace the entries up to `index` with a snapshot's membership."""
         self._entries = [(index, membership), *(entry for entry in self._entries if entry[0] > index)]
 
 
 def propose(raft: Raft, change: Change, since: int | None = None) -> int:
-    """Append the entry that begins a change; its index. NotLeader, or ChangeRefused with the reason.
+    """Append the first entry of a change and return its index. Raise NotLeader or ChangeRefused.
 
-    Members that were not heard from since tick `since`, by default an election timeout ago, count as gone.
+    Members that have been inactive since tick `since` (default: one election timeout ago) count as unreachable.
     """
     state = raft.leader_state
     if state is None:
         raise NotLeader(raft.leader)
     if not state.knows_commit(raft.commit_index):
-        # Else two leaders' changes could meet that know nothing of each other (Ongaro's note on thesis 4.1, 2015).
+        # Otherwise changes by two leaders could overlap unnoticed (Ongaro's 2015 note on thesis 4.1).
         raise ChangeRefused("the new leader has not committed an entry in its term yet; retry shortly")
     if raft.history.index > raft.commit_index:
         raise ChangeRefused("another membership change is in progress")
@@ -102,7 +103,7 @@ def propose(raft: Raft, change: Change, since: int | None = None) -> int:
 
 
 def _check_quorum(raft: Raft, state: LeaderState, planned: Membership, since: int) -> None:
-    """Refuse a change after which decisions would wait for members that do not answer."""
+    """Raise ChangeRefused if a quorum of the planned membership would depend on unreachable members."""
     for voters in (planned.voters, planned.outgoing):
         reachable = [voter for voter in voters if leader.active_since(raft, state, voter, since)]
         if voters and len(reachable) < quorum.size(voters):
@@ -119,7 +120,7 @@ def _append(raft: Raft, state: LeaderState, membership: Membership) -> int:
 
 
 def maybe_finish_change(raft: Raft, state: LeaderState) -> None:
-    """The commit index moved: finish a change whose first half is committed, or leave if this leader was removed."""
+    """Leave a committed joint configuration, or resign if this leader was removed. Called after each commit."""
     if raft.history.index > raft.commit_index:
         return
     membership = raft.membership
@@ -130,10 +131,10 @@ def maybe_finish_change(raft: Raft, state: LeaderState) -> None:
 
 
 def promote_learners(raft: Raft, state: LeaderState) -> None:
-    """Make learners that are to vote voters, once they have caught up. Called every election timeout."""
+    """Promote the learners that are marked for promotion and have caught up. Called every election timeout."""
     for member in raft.membership.members:
         if member.promote and leader.caught_up(state, member.node_id):
             try:
                 propose(raft, Promote(member.node_id))
             except ChangeRefused:
-                return              # it is tried again
+                return              # retried on the next call

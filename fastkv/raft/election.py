@@ -1,4 +1,4 @@
-"""Candidates and voters: thesis 3.4 (elections), 3.6.1 (who may win), 9.6 (pre-vote), 4.2.3 (stickiness)."""
+"""Elections: thesis 3.4 (voting), 3.6.1 (election restriction), 9.6 (pre-vote) and 4.2.3 (leader stickiness)."""
 
 from __future__ import annotations
 
@@ -27,11 +27,10 @@ FROM_LEADER = (APPEND, HEARTBEAT, SNAPSHOT, TIMEOUT_NOW)
 
 
 def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
-    """Ask the others for their votes, or first whether they would give them (thesis 9.6).
+    """Request votes, or pre-votes (thesis 9.6), from the other voters.
 
-    A pre-candidate changes neither its term nor anybody else's, so a member that was cut off does not disturb the
-    others when it comes back with a log that cannot win. A member that the leader has asked to campaign needs no
-    pre-vote.
+    A pre-vote changes no node's term, so a member that rejoins after a partition with a stale log does not disrupt the
+    cluster. The target of a leadership transfer skips the pre-vote.
     """
     raft.become_follower(raft.term, "")
     raft.transfer_reason = None
@@ -42,8 +41,7 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
         raft.term = term = raft.term + 1
         raft.vote = raft.node_id
     raft.votes = {raft.node_id: True}
-    # This member's own vote must not be forgotten once it has asked others (thesis 3.8), so the disk has to have it
-    # first.
+    # The candidate's own vote must be durable before it requests others (thesis 3.8).
     send = raft.send if pre_vote else raft.send_once_durable
     context = TRANSFERRED if transferred else 0
     index, log_term = raft.log.last_index, raft.log.last_term
@@ -54,20 +52,20 @@ def campaign(raft: Raft, *, pre_vote: bool, transferred: bool = False) -> None:
 
 
 def handle_newer_term(raft: Raft, message: Message) -> bool:
-    """The sender is in a later term: enter it if the rules allow that. Returns whether to handle the message."""
+    """Adopt a message's newer term if the rules allow it. Return whether to handle the message."""
     kind = message.kind
     transferred = kind == VOTE and message.context == TRANSFERRED
     if kind in (PRE_VOTE, VOTE) and _has_leader(raft) and not transferred:
-        # Leader stickiness (thesis 4.2.3): a member that hears a leader neither votes nor moves to a later term.
+        # Leader stickiness (thesis 4.2.3): a member with an active leader neither votes nor adopts the term.
         return False
     if kind == PRE_VOTE or (kind == PRE_VOTE_REPLY and not message.reject):
-        return True         # a pre-vote speaks of a term that nobody has entered yet
+        return True         # a pre-vote refers to a term that no node has entered yet
     raft.become_follower(message.term, message.frm if kind in FROM_LEADER else "")
     return True
 
 
 def handle_older_term(raft: Raft, message: Message) -> None:
-    """The sender is in an earlier term: tell it ours, so that it gives up what it leads or campaigns for."""
+    """Reply to a message from an older term with the current term, so that the sender steps down."""
     if message.kind == PRE_VOTE:
         raft.send(Message(PRE_VOTE_REPLY, raft.node_id, message.frm, raft.term, reject=True))
     elif message.kind == VOTE:
@@ -77,42 +75,42 @@ def handle_older_term(raft: Raft, message: Message) -> None:
 
 
 def _has_leader(raft: Raft) -> bool:
-    """Whether this node leads, or heard from a leader within the smallest election timeout."""
+    """Return whether this node is the leader, or had contact with one within the minimum election timeout."""
     if not raft.parameters.check_quorum:
         return False
     return raft.leader_state is not None or raft.since_leader < raft.parameters.election_ticks
 
 
 def handle_vote_request(raft: Raft, message: Message) -> None:
-    """Vote, at most once a term, for a candidate whose log has everything that may be committed (thesis 3.6.1).
+    """Grant at most one vote per term, to a candidate whose log is up to date (thesis 3.6.1).
 
-    A node that does not know its cluster yet does not vote: no member can rightly count on its vote, but one that has
-    lost its disk might. A node that has only lost the state that its log goes on from does vote.
+    A node without a membership does not vote: no legitimate member needs its vote, but one that lost its disk might use
+    it. A node that still has its log, and lost only its state machine, does vote.
     """
     if not raft.membership.members and not raft.restoring:
         return
     up_to_date = raft.log.is_up_to_date(message.index, message.log_term)
     if message.kind == PRE_VOTE:
-        # Would this member vote, if the sender campaigned in that term? The answer promises nothing, so it need not
-        # wait for the disk. Stickiness towards a leader of our own term is checked here; `Raft.step` has checked it for
-        # requests of later terms.
+        # A pre-vote promises nothing, so the reply need not wait for the disk. `handle_newer_term` has already checked
+        # stickiness for requests from later terms.
         grant = up_to_date and message.term > raft.term
         term = message.term if grant else raft.term
         raft.send(Message(PRE_VOTE_REPLY, raft.node_id, message.frm, term, reject=not grant))
         if not up_to_date and raft.leader and raft.parameters.election_ticks <= raft.since_leader:
-            # Both miss their leader, and the sender lacks entries, as a spare does: do not wait for a second timeout.
+            # Both have lost the leader and the sender lacks entries, as a deferred follower does: campaign now instead
+            # of waiting for a second timeout.
             raft.campaign()
         return
     free = raft.vote == message.frm or (raft.vote == "" and raft.leader == "")
     grant = free and up_to_date and raft.leader_state is None
     if grant:
         raft.vote = message.frm
-        raft.elapsed = 0        # give the one we voted for time to win
+        raft.elapsed = 0        # give the candidate time to win
     raft.send_once_durable(Message(VOTE_REPLY, raft.node_id, message.frm, raft.term, reject=not grant))
 
 
 def handle_vote_reply(raft: Raft, message: Message) -> None:
-    """Count a vote for the campaign under way; each voter counts once, and only for that campaign's kind."""
+    """Count a vote or pre-vote for the current campaign, once per voter."""
     expected = {PRE_CANDIDATE: PRE_VOTE_REPLY, CANDIDATE: VOTE_REPLY}.get(raft.role)
     if message.kind != expected:
         return

@@ -1,4 +1,4 @@
-"""Followers: what a leader's messages do to the log (thesis 3.5, paper 5.3)."""
+"""The follower's handling of messages from the leader (thesis 3.5, paper 5.3)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def follow(raft: Raft, message: Message) -> None:
-    """Follow the sender, which leads this term."""
+    """Accept the sender as the leader of the current term."""
     if raft.leader_state is not None:
         raise InvariantViolation(f"{message.frm} and {raft.node_id} are both leaders in term {raft.term}")
     if raft.role not in (FOLLOWER, LEARNER) or raft.leader != message.frm:
@@ -26,11 +26,11 @@ def follow(raft: Raft, message: Message) -> None:
 
 
 def handle_append(raft: Raft, message: Message) -> None:
-    """AppendEntries: append what is new, replace what conflicts, and acknowledge once it is durable."""
+    """Handle AppendEntries: append new entries, replace conflicting ones, and acknowledge once they are durable."""
     follow(raft, message)
     log = raft.log
     if message.index < log.base_index:
-        # A late message about entries that were committed and cut here; they match (leader completeness).
+        # A late message about committed entries that are already compacted. They match (leader completeness).
         acknowledge(raft, message.frm, raft.commit_index)
         return
     if not log.matches(message.index, message.log_term):
@@ -52,19 +52,19 @@ def handle_append(raft: Raft, message: Message) -> None:
         _merge_segment(raft, segment)
     verified = message.segments[-1].last_index if message.segments else message.index
     raft.verified_index = max(raft.verified_index, verified)
-    # min(leader's commit, last verified entry): what lies behind may be another leader's (paper figure 2).
+    # Entries after the last verified one may be from another leader, so they are not committed (paper figure 2).
     raft.commit_to(min(message.commit, raft.verified_index))
     acknowledge(raft, message.frm, verified)
 
 
 def _merge_segment(raft: Raft, segment: Segment) -> None:
-    """Append what the log does not have; a shorter or older message never shortens it."""
+    """Append the entries that the log lacks. A shorter or older message never truncates matching entries."""
     log = raft.log
-    index = max(segment.first_index, log.base_index + 1)       # what is cut here was committed, so it is equal
+    index = max(segment.first_index, log.base_index + 1)       # compacted entries are committed, so they match
     shared = min(segment.last_index, log.last_index)
     if index <= shared:
-        # The entry before is equal, and terms never fall. So the entries up to the last one of this term are equal too
-        # (Log Matching, thesis figure 3.2); if this log has none of this term, none is equal.
+        # The previous entry matches and terms never decrease, so all entries up to the last one of this term match too
+        # (Log Matching, thesis figure 3.2). If this log has no entry of this term, none matches.
         same, term = log.find_conflict_by_term(shared, segment.term)
         if term == segment.term:
             index = max(index, same + 1)
@@ -75,14 +75,14 @@ def _merge_segment(raft: Raft, segment: Segment) -> None:
 
 
 def acknowledge(raft: Raft, to: str, index: int) -> None:
-    """Tell the leader, once it is true, that everything up to `index` is durable here and equal to its own."""
+    """Acknowledge the entries up to `index` once they are durable."""
     raft.send_once_durable(Message(APPEND_REPLY, raft.node_id, to, raft.term, index=index))
 
 
 def handle_heartbeat(raft: Raft, message: Message) -> None:
-    """Follow the leader, and answer at once: the answer promises nothing about the disk."""
+    """Handle a heartbeat. Reply immediately, because the reply promises nothing about the disk."""
     follow(raft, message)
-    # What this member acknowledged in this term matches, even if it has restarted since and does not know that.
+    # Entries that this member acknowledged in this term match, even if it has since restarted and lost track.
     raft.verified_index = max(raft.verified_index, message.index)
     raft.commit_to(min(message.commit, raft.verified_index))
     raft.send(
@@ -98,7 +98,7 @@ def handle_heartbeat(raft: Raft, message: Message) -> None:
 
 
 def request_read_index(raft: Raft, context: int) -> None:
-    """Ask the leader for the index of a read of this node's own (thesis 6.4)."""
+    """Request a read index from the leader for a local read (thesis 6.4)."""
     raft.pending_reads.append(context)
     if len(raft.pending_reads) > MAX_PENDING_READS:
         raft.fail_reads([raft.pending_reads.popleft()])
@@ -106,9 +106,9 @@ def request_read_index(raft: Raft, context: int) -> None:
 
 
 def handle_read_index_reply(raft: Raft, message: Message) -> None:
-    """The leader confirms a read of this node, and with it those before. If the read was given up, that is ignored.
+    """Confirm a local read and all earlier ones. Ignore a reply for an abandoned read.
 
-    The answer also has the leader's commit index, so that the read need not wait for that.
+    The reply also carries the leader's commit index, so the read need not wait for another message.
     """
     if raft.leader != message.frm:
         return
@@ -121,7 +121,7 @@ def handle_read_index_reply(raft: Raft, message: Message) -> None:
 
 
 def handle_timeout_now(raft: Raft, message: Message) -> None:
-    """The leader hands over to this member: campaign at once, although the others hear a leader (thesis 3.10)."""
+    """Campaign immediately as the target of a leadership transfer, overriding stickiness (thesis 3.10)."""
     if raft.leader == message.frm:
         raft.campaign(transferred=True)
         raft.transfer_reason = message.context

@@ -1,4 +1,4 @@
-"""The function that handles each kind of message: the table behind `Raft.step`."""
+"""The dispatch table of `Raft.step`: one handler for each message kind."""
 
 from __future__ import annotations
 

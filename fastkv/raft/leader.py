@@ -20,9 +20,9 @@ UNLIMITED_TICKS = 1 << 30
 
 
 def become_leader(raft: Raft) -> None:
-    """Begin to lead after a won election: announce it, and append the term's first entry.
+    """Become the leader after winning an election, and append a no-op entry.
 
-    Only an entry of its own term tells a leader what is committed (thesis 3.6.2), so it appends a no-op at once.
+    A leader learns what is committed only by committing an entry of its own term (thesis 3.6.2).
     """
     state = LeaderState(
         raft.log.last_index + 1,
@@ -38,7 +38,7 @@ def become_leader(raft: Raft) -> None:
 
 
 def append(raft: Raft, state: LeaderState, batch: EntryBatch) -> int:
-    """Append a batch to the leader's log; returns its first index. The next Ready sends and persists it."""
+    """Append a batch to the leader's log and return its first index. The next Ready sends and persists it."""
     first = raft.log.last_index + 1
     segment = Segment(first, raft.term, batch)
     raft.store(segment)
@@ -48,7 +48,7 @@ def append(raft: Raft, state: LeaderState, batch: EntryBatch) -> int:
 
 
 def tick(raft: Raft, state: LeaderState) -> None:
-    """Send heartbeats; step down without a quorum."""
+    """Advance the leader's timers: send heartbeats, and step down without a quorum."""
     parameters = raft.parameters
     leader_transfer.tick(raft, state)
     if raft.leader_state is not state:
@@ -58,7 +58,7 @@ def tick(raft: Raft, state: LeaderState) -> None:
     if state.since_quorum_check >= parameters.election_ticks:
         state.since_quorum_check = 0
         if parameters.check_quorum and not _quorum_active(raft, state):
-            # A leader that is cut off must not keep its clients waiting (thesis 6.2).
+            # A partitioned leader must not keep its clients waiting (thesis 6.2).
             raft.become_follower(raft.term, "")
             return
         state.catch_up_index, state.next_catch_up_index = state.next_catch_up_index, raft.log.last_index
@@ -72,14 +72,14 @@ def tick(raft: Raft, state: LeaderState) -> None:
 
 
 def skippable_ticks(raft: Raft, state: LeaderState) -> int:
-    """How many ticks may pass at once: until the next heartbeat, if there is anybody to hear it."""
+    """Return how many ticks may be processed in one step: those until the next heartbeat, if there are peers."""
     if state.transfer is not None or state.deferred.entries or state.deferred.rounds:
         return 1
     return raft.parameters.heartbeat_ticks - state.since_heartbeat if raft.peers else UNLIMITED_TICKS
 
 
 def resume_deferred(raft: Raft, state: LeaderState) -> None:
-    """Send the spare followers what they have missed, and count on all followers again."""
+    """Send the deferred followers what they missed, and stop deferring them."""
     deferred = state.deferred
     if deferred.entries:
         deferred.entries.clear()
@@ -97,12 +97,12 @@ def _quorum_active(raft: Raft, state: LeaderState) -> bool:
 
 
 def is_active(raft: Raft, state: LeaderState, node_id: str) -> bool:
-    """Whether a member has been heard from within an election timeout."""
+    """Return whether a member has sent a message within the last election timeout."""
     return active_since(raft, state, node_id, raft.ticks - raft.parameters.election_ticks)
 
 
 def active_since(raft: Raft, state: LeaderState, node_id: str, since: int) -> bool:
-    """Whether a member has been heard from at tick `since` or later."""
+    """Return whether a member has sent a message at or after tick `since`."""
     if node_id == raft.node_id:
         return True
     progress = state.progress.get(node_id)
@@ -110,18 +110,18 @@ def active_since(raft: Raft, state: LeaderState, node_id: str, since: int) -> bo
 
 
 def caught_up(state: LeaderState, node_id: str) -> bool:
-    """Whether a member has all that the log had one to two election timeouts ago, and so will soon have all of it.
+    """Return whether a member has every entry that the log had one to two election timeouts ago.
 
-    These are the rounds of thesis 4.2.1, but measured in time: what is left to send takes less than an election
-    timeout.
+    This is the catch-up test of thesis 4.2.1, measured in time instead of rounds: sending the rest takes less than an
+    election timeout.
     """
     progress = state.progress.get(node_id)
     return progress is not None and progress.state == REPLICATE and progress.match >= state.catch_up_index
 
 
 def members_changed(raft: Raft, state: LeaderState) -> None:
-    """Send the log to new members and not to removed ones, and commit what the new majority has."""
-    # The first probe of a new member is the entry that adds it.
+    """Start replicating to new members, stop for removed ones, and commit what the new majority has."""
+    # A new member is first probed with the entry that adds it.
     state.progress = {
         peer: state.progress.get(peer) or Progress(raft.log.last_index, raft.ticks) for peer in raft.peers
     }
@@ -133,7 +133,7 @@ def members_changed(raft: Raft, state: LeaderState) -> None:
 
 
 def send_heartbeats(raft: Raft, state: LeaderState) -> None:
-    """Send heartbeats, as a new round: an answer confirms that round and all before it."""
+    """Start a new heartbeat round. A reply acknowledges that round and all earlier ones."""
     raft.newest_round = newest_round = raft.newest_round + 1
     state.leader_lease.round_sent(newest_round, raft.now_ns)
     state.reads.begin(newest_round, raft.commit_index)
@@ -160,7 +160,10 @@ def _send_heartbeat(raft: Raft, state: LeaderState, peer: str) -> None:
 
 
 def _raise_low_water(raft: Raft, state: LeaderState) -> None:
-    """Note the last entry that every member has on disk. It only grows: who falls behind it has lost its disk."""
+    """Advance the low-water mark to the last entry that is on every member's disk.
+
+    It never decreases: a member that falls below it has lost its disk.
+    """
     lowest = raft.log.durable_index
     for progress in state.progress.values():
         if progress.match < lowest:
@@ -169,7 +172,7 @@ def _raise_low_water(raft: Raft, state: LeaderState) -> None:
 
 
 def replicate(raft: Raft, state: LeaderState) -> None:
-    """Before each Ready: start the read round that is due, and send every follower what its window allows."""
+    """Start any pending read round, and send each follower what its window allows. Called before each Ready."""
     if state.reads.round_due:
         send_heartbeats(raft, state)
     if state.replicate_due:
@@ -179,9 +182,9 @@ def replicate(raft: Raft, state: LeaderState) -> None:
 
 
 def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool = False) -> None:
-    """Send what the follower does not have yet, as far as probing or the window allow.
+    """Send the entries that a follower lacks, as far as probing and the window allow.
 
-    Entries beyond the size of one APPEND go with the next Ready, because it can take long to fill a window.
+    Entries beyond the size of one APPEND are left for the next Ready, because filling a window can take a long time.
     """
     progress = state.progress[peer]
     parameters = raft.parameters
@@ -191,7 +194,7 @@ def send_entries(raft: Raft, state: LeaderState, peer: str, *, even_empty: bool 
     while progress.inflight_bytes < parameters.max_inflight_bytes:
         first = progress.next
         if first <= raft.log.base_index:
-            if progress.state != NEEDS_SNAPSHOT:       # else it was told, and is told again with every heartbeat that it answers
+            if progress.state != NEEDS_SNAPSHOT:       # otherwise each heartbeat reply repeats the notice
                 _needs_snapshot(raft, progress, peer)
             return
         segments = raft.log.slice(first, parameters.max_append_bytes, parameters.max_append_entries)
@@ -215,7 +218,7 @@ def _needs_snapshot(raft: Raft, progress: Progress, peer: str) -> None:
 
 
 def _send_append(raft: Raft, peer: str, prev_index: int, segments: list[Segment]) -> None:
-    """Send the entries behind `prev_index`, which is in the log or its base."""
+    """Send the entries after `prev_index`, which must be in the log or be its base."""
     prev_term = raft.log.term(prev_index)
     if prev_term is None:
         raise InvariantViolation(f"entry {prev_index} is neither in the log nor its base")
@@ -235,12 +238,12 @@ def _send_append(raft: Raft, peer: str, prev_index: int, segments: list[Segment]
 
 
 def handle_append_reply(raft: Raft, message: Message) -> None:
-    """A follower has entries durable, or refuses because its log does not match."""
+    """Handle a follower's acknowledgement of durable entries, or its rejection of a mismatched APPEND."""
     state = raft.leader_state
     if state is None or (progress := state.progress.get(message.frm)) is None:
         return
     if message.reject:
-        # Skip our own terms that the follower's log cannot have, too (paper 5.3, end).
+        # Also skip the leader's terms that the follower's log cannot contain (end of paper 5.3).
         next_index = raft.log.find_conflict_by_term(message.hint_index, message.hint_term)[0] + 1
         if progress.rejected(message.index, next_index):
             state.deferred.entries.discard(message.frm)
@@ -253,42 +256,42 @@ def handle_append_reply(raft: Raft, message: Message) -> None:
         if message.index > raft.commit_index:
             maybe_commit(raft, state)
             if raft.leader_state is not state:
-                return              # the commit has removed this leader
+                return              # the commit removed this leader
         leader_transfer.maybe_send_timeout_now(raft, state)
         if message.frm not in state.progress:
-            return                  # or the follower's
+            return                  # the commit removed the follower
     if not was_replicating or progress.next <= raft.log.last_index:
         send_entries(raft, state, message.frm)
 
 
 def handle_heartbeat_reply(raft: Raft, message: Message) -> None:
-    """A follower accepts this leader: that confirms read rounds, and is the occasion to look for lost messages."""
+    """Handle a heartbeat reply: acknowledge read rounds, and check for lost messages."""
     state = raft.leader_state
     if state is None or (progress := state.progress.get(message.frm)) is None:
         return
     _acknowledged(raft, state, message.frm, message.context)
-    # Once an interval is enough, however many read rounds there are: entries that wait for a disk are not lost.
+    # Check only once per heartbeat interval, not per read round: entries that are waiting for a disk are not lost.
     if not progress.check_due:
         return
     progress.check_due = False
     if progress.next <= raft.log.base_index:
         _needs_snapshot(raft, progress, message.frm)
     elif progress.state == PROBE or (progress.state == REPLICATE and progress.match < progress.next - 1):
-        # A probe, or what was sent ahead, is not answered. Perhaps it is under way, perhaps it or the answer is lost:
-        # an empty APPEND behind it finds out. It is acknowledged if everything before it is there, and else refused.
+        # A probe or pipelined entries are unacknowledged: they may be in flight, or they or the reply may be lost. An
+        # empty APPEND finds out. It is acknowledged if all earlier entries arrived, and rejected otherwise.
         _send_append(raft, message.frm, progress.next - 1, [])
 
 
 def handle_read_index(raft: Raft, message: Message) -> None:
-    """A follower asks for a read index on behalf of its clients.
+    """Handle a follower's request for a read index.
 
-    The question shows that the follower was in this term after its reads had arrived, which is all that its answer to
-    a heartbeat would. So if the two of them are a majority, as two of three are, no round is needed.
+    Like a heartbeat reply, the request proves that the follower was in this term after its reads arrived. So no round
+    is needed if the leader and this follower form a majority, as they do in a cluster of three.
     """
     state = raft.leader_state
     if state is None:
         return
-    if message.frm in state.deferred.entries:        # its reads wait for them
+    if message.frm in state.deferred.entries:        # its reads need the deferred entries
         state.deferred.entries.remove(message.frm)
         send_entries(raft, state, message.frm)
     witnesses = {raft.node_id: True, message.frm: not message.reject}
@@ -300,14 +303,14 @@ def handle_read_index(raft: Raft, message: Message) -> None:
 
 
 def request_read_index(raft: Raft, state: LeaderState, node_id: str, context: int) -> None:
-    """A member, or this leader itself, asks for a read index on behalf of its clients (thesis 6.4)."""
+    """Queue a read index request from a member, or from the leader itself, for the next round (thesis 6.4)."""
     knows_commit = state.knows_commit(raft.commit_index)
     if not state.reads.add(node_id, context, knows_commit=knows_commit) and node_id == raft.node_id:
         raft.fail_reads([context])
 
 
 def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: int) -> None:
-    """A member accepted this leader after that round began. If that makes a majority, the round is confirmed."""
+    """Record a member's acknowledgement of a round, and confirm the round once a majority has acknowledged it."""
     confirmed = state.reads.acknowledged(node_id, round_number, raft.membership)
     if confirmed:
         state.leader_lease.round_confirmed(confirmed)
@@ -318,7 +321,7 @@ def _acknowledged(raft: Raft, state: LeaderState, node_id: str, round_number: in
 
 
 def confirm_reads(raft: Raft, state: LeaderState, round_number: int) -> None:
-    """Answer the reads of that round and of those before: this member still led when it began."""
+    """Confirm the reads of this round and earlier ones: this member was still the leader when the round began."""
     for request in state.reads.pop_confirmed(round_number):
         if request.node_id == raft.node_id:
             raft.confirm_read(request.context, request.index)
@@ -332,7 +335,7 @@ def _send_read_index(raft: Raft, to: str, context: int, index: int) -> None:
 
 
 def maybe_commit(raft: Raft, state: LeaderState) -> None:
-    """Commit what a majority has on disk, if its last entry is of this term (thesis 3.6.2, figure 3.7)."""
+    """Commit the last entry that is on a majority of disks, if it is from this term (thesis 3.6.2, figure 3.7)."""
     index = quorum_match_index(raft, state, raft.log.durable_index)
     if index > raft.commit_index and index >= state.first_index:
         raft.commit_to(index)
@@ -345,9 +348,9 @@ def maybe_commit(raft: Raft, state: LeaderState) -> None:
 
 
 def quorum_match_index(raft: Raft, state: LeaderState, own_index: int) -> int:
-    """The last entry that a majority has on disk, if the leader itself has everything up to `own_index`."""
+    """Return the last index that is on a majority of disks, assuming that the leader has `own_index`."""
     membership, progress, own_id = raft.membership, state.progress, raft.node_id
-    if not membership.outgoing:     # nearly always, and asked with each answer of a follower
+    if not membership.outgoing:     # fast path: this runs for every follower reply
         indexes = [own_index if voter == own_id else progress[voter].match for voter in membership.voters]
         return quorum.majority_value(indexes)
     matches = {peer: known.match for peer, known in progress.items()}

@@ -1,13 +1,13 @@
-"""Leader leases: reads without a round of messages, at the price of an assumption about clocks (thesis 6.4.1).
+"""Leader leases: reads without a message round, at the cost of an assumption about clocks (thesis 6.4.1).
 
-A member that answers a leader's heartbeat votes for nobody else within an election timeout (stickiness, 4.2.3). A
-member that has just started cannot know what it answered before, and waits as long. So once a majority has answered a
-heartbeat, its sender is the only leader for that long, counted from when the heartbeat was *sent*. Clocks run at
-slightly different rates, so the lease is a little shorter: the caller, who knows the clock, chooses
-`RaftParameters.leader_lease_ns`.
+A member that acknowledges a heartbeat votes for no other candidate within an election timeout (stickiness, 4.2.3). A
+member that has just started cannot know what it acknowledged before, so it waits equally long. Once a majority has
+acknowledged a heartbeat, its sender is therefore the only leader for that period, counted from when the heartbeat was
+*sent*. The lease is slightly shorter to allow for clock drift; the caller sets `RaftParameters.leader_lease_ns`.
 
-The clock is the caller's (`Raft.now_ns`), monotonic, and goes on while the process is paused or the machine suspended.
-A lease is checked after the state that a read sees has been fixed, so that a pause between check and read is harmless.
+The caller supplies the clock (`Raft.now_ns`). It must be monotonic, and keep running while the process is paused or the
+machine is suspended. The lease is checked after the state for a read is fixed, so a pause between the check and the
+read is harmless.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections import deque
 
 
 class LeaderLease:
-    """How long a leader is known to be the only one, in one term."""
+    """The period during which a leader is known to be the only one, within one term."""
 
     __slots__ = ("_length_ns", "_revoked", "_sent", "_until_ns", "confirmed_ns")
 
@@ -25,25 +25,25 @@ class LeaderLease:
         self._sent: deque[tuple[int, int]] = deque()
         self._until_ns = 0
         self.confirmed_ns = -1
-        """When the newest round that a majority has answered was sent; -1 if no such round was counted."""
+        """When the latest confirmed round was sent; -1 if none was recorded."""
         self._revoked = length_ns <= 0
 
     def revoke(self) -> None:
-        """End the lease for the rest of this term, because another member is about to be asked to campaign."""
+        """Revoke the lease for the rest of the term, because another member is about to be asked to campaign."""
         self._revoked = True
 
     def round_sent(self, round_number: int, now_ns: int) -> None:
-        """A round of heartbeats leaves, at `now_ns` or a little later."""
+        """Record that a heartbeat round is sent at or shortly after `now_ns`."""
         if not self._revoked:
             self._sent.append((round_number, now_ns))
 
     def round_confirmed(self, round_number: int) -> None:
-        """A majority has answered that round."""
+        """Extend the lease after a majority has acknowledged a round."""
         sent = self._sent
         while sent and sent[0][0] <= round_number:
             self.confirmed_ns = sent.popleft()[1]
             self._until_ns = self.confirmed_ns + self._length_ns
 
     def is_valid(self, now_ns: int) -> bool:
-        """Whether nobody else can lead at `now_ns`."""
+        """Return whether no other node can be the leader at `now_ns`."""
         return not self._revoked and now_ns < self._until_ns

@@ -1,7 +1,7 @@
-"""The state that only a leader has, as one object: made when a member is elected, dropped when it steps down.
+"""Leader-only state, created when a member is elected and dropped when it steps down.
 
-So nothing of it can be left over in a later term: not what the leader knew of its followers, nor what it had promised
-or begun. The rules that change it stand in `leader`, `transfer` and `reconfigure`.
+Keeping it in one object ensures that none of it leaks into a later term. The logic that changes it is in `leader`,
+`leader_transfer` and `conf_change`.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from fastkv.raft.thrifty import DeferredFollowers
 
 
 class Uncommitted:
-    """How many bytes this leader has appended and not committed. A limit on them bounds its memory under overload."""
+    """The bytes that this leader has appended but not committed. Limiting them bounds memory use under overload."""
 
     __slots__ = ("_batches", "nbytes")
 
@@ -26,7 +26,7 @@ class Uncommitted:
         self._batches: deque[tuple[int, int]] = deque()
 
     def can_append(self, nbytes: int, limit_bytes: int) -> bool:
-        """Whether a batch may be appended; with nothing outstanding, one of any size may."""
+        """Return whether a batch fits the limit. A batch of any size fits if nothing is uncommitted."""
         return self.nbytes == 0 or self.nbytes + nbytes <= limit_bytes
 
     def appended(self, last_index: int, nbytes: int) -> None:
@@ -40,17 +40,17 @@ class Uncommitted:
 
 @dataclass(slots=True)
 class Transfer:
-    """A handover under way: the successor lacks a part of the log, or is not elected yet."""
+    """A leadership transfer in progress: the target is still catching up, or has not been elected yet."""
 
     to: str
     reason: int = 0
-    """Why, as the caller has numbered reasons: the successor is told."""
+    """A caller-defined reason code, which is sent to the target."""
     elapsed: int = 0
-    """For how many ticks it has been under way."""
+    """Ticks since the transfer started."""
 
 
 class LeaderState:
-    """The state that only a leader has, for one term. `Raft.leader_state` is None while the member does not lead."""
+    """Leader-only state for one term. `Raft.leader_state` is None in every other role."""
 
     __slots__ = (
         "catch_up_index",
@@ -71,21 +71,20 @@ class LeaderState:
         self, first_index: int, peers: Iterable[str], *, ticks: int, newest_round: int, leader_lease_ns: int
     ) -> None:
         self.first_index = first_index
-        """The leader's first entry. All entries from there on are of its own term."""
+        """The index of this leader's first entry. All entries from here on are of its term."""
         self.progress = {peer: Progress(first_index, ticks) for peer in peers}
         self.uncommitted = Uncommitted()
         self.replicate_due = False
-        """Whether the next Ready has to look for entries that followers can be sent."""
+        """Whether the next Ready must check for entries to send to followers."""
         self.reads = ReadRounds(newest_round)
         self.deferred = DeferredFollowers()
         self.leader_lease = LeaderLease(leader_lease_ns)
         self.transfer: Transfer | None = None
-        """None while leadership is not being handed over."""
         self.catch_up_index = self.next_catch_up_index = first_index
-        """Where the log ended one to two election timeouts ago, and less than one: see `leader.caught_up`."""
+        """The last log index one to two election timeouts ago, and less than one ago; see `leader.caught_up`."""
         self.since_heartbeat = self.since_quorum_check = 0
-        """Ticks since heartbeats went out by themselves, and since the leader looked whether a majority is there."""
+        """Ticks since the last periodic heartbeat, and since the last quorum check."""
 
     def knows_commit(self, commit_index: int) -> bool:
-        """Whether an entry of the own term is committed, and with it everything before (thesis 3.6.2; 6.4, step 1)."""
+        """Return whether an entry of this term, and thus every earlier one, is committed (thesis 3.6.2, 6.4)."""
         return commit_index >= self.first_index

@@ -1,8 +1,8 @@
-"""Handing leadership over (thesis 3.10): to a follower that has the whole log, which then need not wait for a timeout.
+"""Leadership transfer (thesis 3.10): a follower with the complete log campaigns without waiting for a timeout.
 
-The leader takes no proposals while it waits for the follower to catch up; if leadership has not moved within an
-election timeout, it goes on leading. The leader first gives up its lease, for the rest of the term. The lease relies on
-stickiness, and the follower's request for votes overrides that, even if it arrives late.
+The leader rejects proposals while the target catches up, and aborts the transfer after an election timeout. It first
+revokes its lease for the rest of the term: the lease relies on stickiness, which the target's vote request overrides
+even if it arrives late.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ if TYPE_CHECKING:
 
 
 def start_transfer(raft: Raft, to: str, reason: int) -> str:
-    """Hand over to `to`, or to the voter that has most of the log; returns which. NotLeader, or ChangeRefused."""
+    """Start a transfer to `to`, or to the most up-to-date voter, and return the target.
+
+    Raises NotLeader or ChangeRefused.
+    """
     state = raft.leader_state
     if state is None:
         raise NotLeader(raft.leader)
@@ -52,7 +55,7 @@ def _start(raft: Raft, state: LeaderState, transfer: Transfer) -> None:
 
 
 def pick_transferee(raft: Raft, state: LeaderState) -> str:
-    """The voter that can be reached and has most of the log; empty where there is none that keeps up."""
+    """Return the most up-to-date active voter that is replicating, or "" if there is none."""
     candidates = [
         (state.progress[voter].match, voter)
         for voter in raft.membership.voters
@@ -64,14 +67,14 @@ def pick_transferee(raft: Raft, state: LeaderState) -> str:
 
 
 def maybe_send_timeout_now(raft: Raft, state: LeaderState) -> None:
-    """Have the follower campaign if it has the whole log, and that is committed: then clients have their answers."""
+    """Send TIMEOUT_NOW once the target has the whole log and all of it is committed, so clients get their results."""
     transfer = state.transfer
     if transfer is not None and state.progress[transfer.to].match == raft.log.last_index == raft.commit_index:
         _send_timeout_now(raft, transfer.to, transfer.reason)
 
 
 def tick(raft: Raft, state: LeaderState) -> None:
-    """Repeat the message to the follower, which may be lost, and give up a transfer that takes too long."""
+    """Resend TIMEOUT_NOW in case it was lost, and abort a transfer that takes too long."""
     transfer = state.transfer
     if transfer is None:
         return
@@ -79,13 +82,13 @@ def tick(raft: Raft, state: LeaderState) -> None:
     if transfer.elapsed >= raft.parameters.election_ticks:
         state.transfer = None
         if not raft.membership.votes(raft.node_id):
-            raft.become_follower(raft.term, "")     # it was to leave in any case
+            raft.become_follower(raft.term, "")     # this leader was removed, so it steps down anyway
     elif transfer.elapsed % raft.parameters.heartbeat_ticks == 0:
         maybe_send_timeout_now(raft, state)
 
 
 def resign_after_removal(raft: Raft, state: LeaderState) -> None:
-    """Hand over, because this leader has lost its vote (thesis 4.2.2; by a transfer, 3.10, to lose no time)."""
+    """Give up leadership after losing the vote (thesis 4.2.2), by a transfer if possible to avoid a timeout."""
     if state.transfer is not None:
         return
     successor = pick_transferee(raft, state)
@@ -96,7 +99,7 @@ def resign_after_removal(raft: Raft, state: LeaderState) -> None:
 
 
 def step_down(raft: Raft, state: LeaderState, reason: int) -> None:
-    """Stop leading at once, and have the best other voter campaign at once."""
+    """Step down immediately, and ask the most up-to-date voter to campaign."""
     successor = pick_transferee(raft, state)
     if successor:
         _send_timeout_now(raft, successor, reason)

@@ -1,10 +1,10 @@
-"""The log as consensus sees it: runs of entries in memory, older ones behind a reader.
+"""The Raft log: recent entries in memory, and older ones through a reader.
 
-Entries 1 to `last_index` exist, except that those up to `base_index` may have been cut. The newest are in memory as
-`Segment`s; what was evicted is read back through the `LogReader`. Invariants, checked on every change: segments are
-consecutive, terms never fall, and what is not on the disk yet is never evicted or cut.
+The log holds the entries after `base_index` up to `last_index`; earlier ones are compacted. Recent entries are in
+memory as `Segment`s, and evicted ones are read back through the `LogReader`. Every change checks these invariants:
+segments are consecutive, terms never decrease, and entries that are not yet durable are never evicted or compacted.
 
-Because terms never fall, every question about terms is a bisection: none takes longer for a longer log.
+Because terms never decrease, every term lookup is a binary search.
 """
 
 from __future__ import annotations
@@ -18,21 +18,21 @@ from fastkv.raft.types import InvariantViolation, require
 from fastkv.raft_log_types import Segment
 
 MAX_SEGMENTS_PER_MESSAGE = 64
-"""How many segments one message may take: those behind are not looked at."""
+"""The maximum number of in-memory segments that one message takes."""
 
 
 class LogReader(Protocol):
-    """The reader of entries that were evicted from memory."""
+    """Reads entries that were evicted from memory."""
 
     def read(self, first: int, last: int, max_bytes: int) -> list[Segment]:
-        """Entries from `first` on, at most up to `last` and about `max_bytes`, at least one."""
+        """Return the entries from `first` to at most `last`: about `max_bytes` at most, but at least one entry."""
 
     def term_at(self, index: int) -> int:
-        """The term of an entry that is not cut."""
+        """Return the term of an entry that is not compacted."""
 
 
 class RaftLog:
-    """The entries behind `base_index`. Indexes count from 1; index 0 is the empty log's end, in term 0."""
+    """The entries after `base_index`. Indexes start at 1; an empty log ends at index 0, term 0."""
 
     __slots__ = (
         "_firsts",
@@ -62,16 +62,16 @@ class RaftLog:
         self._firsts: list[int] = []
         self.nbytes_in_memory = 0
         segments = list(segments)
-        # What lies between the base and the first segment in memory is on disk only.
+        # Entries between the base and the first in-memory segment are only on disk.
         self.last_index = segments[0].first_index - 1 if segments else (last_index or base_index)
         self.last_term = base_term if self.last_index == base_index else reader.term_at(self.last_index)
         for segment in segments:
             self.append(segment)
         self.durable_index = self.last_index
-        """Entries up to here are on this node's disk, and no write under way replaces them."""
+        """Entries up to this index are on this node's disk, and no write in flight replaces them."""
 
     def append(self, segment: Segment) -> None:
-        """Add entries right behind the last."""
+        """Append a segment, which must directly follow the last entry."""
         if segment.first_index != self.last_index + 1 or segment.term < self.last_term:
             raise InvariantViolation(f"{segment!r} does not follow entry {self.last_index} of term {self.last_term}")
         self._segments.append(segment)
@@ -81,7 +81,7 @@ class RaftLog:
         self.last_term = segment.term
 
     def truncate(self, from_index: int) -> None:
-        """Drop entry `from_index` and everything behind it. The caller knows that none of them is committed."""
+        """Drop the entries from `from_index` on. The caller guarantees that none of them is committed."""
         last_term = self.term(from_index - 1)
         if last_term is None or from_index > self.last_index:
             raise InvariantViolation(f"cannot truncate from entry {from_index}: it is not in the log")
@@ -98,7 +98,7 @@ class RaftLog:
         self.durable_index = min(self.durable_index, self.last_index)
 
     def term(self, index: int) -> int | None:
-        """The term of an entry; None where it does not exist or has been cut."""
+        """Return the term of an entry, or None if it does not exist or is compacted."""
         if index == self.last_index:
             return self.last_term
         if index == self.base_index:
@@ -109,30 +109,30 @@ class RaftLog:
         return self._segments[at].term if at >= 0 else self._reader.term_at(index)
 
     def matches(self, index: int, term: int) -> bool:
-        """Whether entry `index` exists with that term: the consistency check of AppendEntries (paper section 5.3)."""
+        """Return whether entry `index` has this term: the AppendEntries consistency check (paper 5.3)."""
         return self.term(index) == term
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Whether a log that ends so is at least as up to date as this one (thesis 3.6.1): term first, then index."""
+        """Return whether a log with this last entry is at least as up to date as this one (thesis 3.6.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
-        """The last entry at or before `index` whose term is at most `term`, as (index, its term).
+        """Return (index, term) of the last entry at or before `index` whose term is at most `term`.
 
-        With this rule both sides of a conflict skip whole terms (paper section 5.3, end). Each row shows a log by its
-        entries' terms. The leader has sent what follows its entry 8; brackets mark the entry that is named next:
+        This lets both sides of a conflict skip whole terms (end of paper 5.3). In the example, each row shows the terms
+        of a log. The leader has sent the entries after entry 8, and parentheses mark the result of each step:
 
             entry      1  2  3  4  5  6  7  8
-            follower   1  1  1  3  3  3 (3)       lacks entry 8 of term 5; names its last entry of a term <= 5
-            leader     1  1  1  2  2 (2) 5  5     names its last entry up to 7 of a term <= 3
-            follower   1  1 (1) 3  3  3  3        has another entry 6; names its last one before of a term <= 2
-            leader     1  1 (1) 2  2  2  5  5     has the same entry 3, and goes on with entry 4
+            follower   1  1  1  3  3  3 (3)       lacks entry 8 of term 5; hints its last entry with term <= 5
+            leader     1  1  1  2  2 (2) 5  5     probes its last entry up to 7 with term <= 3
+            follower   1  1 (1) 3  3  3  3        has a different entry 6; hints its last entry with term <= 2
+            leader     1  1 (1) 2  2  2  5  5     has the same entry 3, and resumes at entry 4
 
-        The base is the answer where no entry is old enough.
+        Returns the base if no entry qualifies.
         """
         low, low_term, high = self.base_index, self.base_term, min(index, self.last_index)
         if self.term(high) == term:
-            return high, term       # nearly always
+            return high, term       # the common case
         while low < high:
             middle = (low + high + 1) // 2
             found = self.term(middle)
@@ -143,18 +143,18 @@ class RaftLog:
         return low, low_term
 
     def slice(self, first: int, max_bytes: int, max_entries: int) -> list[Segment]:
-        """Entries from `first` on within both budgets, at least one where there is one."""
+        """Return the entries from `first` on, within both limits, but at least one if any exists."""
         if first > self.last_index:
             return []
         at = bisect_right(self._firsts, first) - 1
         if at < 0:
             last = min(first + max_entries - 1, (self._firsts[0] if self._firsts else self.last_index + 1) - 1)
             return fill(self._reader.read(first, last, max_bytes), first, max_bytes, max_entries)
-        # A message takes few segments: do not copy the list's whole rest to look at its beginning.
+        # A message takes only a few segments, so avoid copying the rest of the list.
         return fill(self._segments[at : at + MAX_SEGMENTS_PER_MESSAGE], first, max_bytes, max_entries)
 
     def entries_between(self, first: int, last: int, max_bytes: int, max_entries: int) -> list[Segment]:
-        """The entries `first` to `last`, both included, or the first of them within both budgets; at least one."""
+        """Return the entries `first` to `last` inclusive, or the prefix that fits both limits (at least one entry)."""
         at = bisect_right(self._firsts, first) - 1
         if at < 0:
             evicted_last = self._firsts[0] - 1 if self._firsts else last
@@ -163,19 +163,19 @@ class RaftLog:
         return fill(segments, first, max_bytes, min(last - first + 1, max_entries))
 
     def compact(self, index: int, term: int) -> None:
-        """Drop the entries up to `index`, the last of which is of `term`, for good."""
+        """Permanently drop the entries up to `index`, whose term is `term`."""
         require(index <= self.durable_index, f"cannot compact to {index}: the durable index is {self.durable_index}")
         if index > self.base_index:
             self.evict(index)
             self.base_index, self.base_term = index, term
 
     def restore(self, index: int, term: int) -> None:
-        """Drop the entries up to `index`: a snapshot on the disk has them, and they match this log's."""
+        """Drop the entries up to `index`, which a durable snapshot that matches this log contains."""
         self.durable_index = max(self.durable_index, index)
         self.compact(index, term)
 
     def reset(self, index: int, term: int) -> None:
-        """Drop all entries: a snapshot on the disk ends with `index`, and nothing of this log belongs behind it."""
+        """Drop all entries and restart after `index`, because a durable snapshot does not match this log."""
         self._segments.clear()
         self._firsts.clear()
         self.nbytes_in_memory = 0
@@ -183,10 +183,10 @@ class RaftLog:
         self.base_term = self.last_term = term
 
     def evict(self, index: int) -> None:
-        """Forget entries up to `index` in memory, whole segments only; never those that are not on the disk yet.
+        """Evict whole segments up to `index` from memory, except entries that are not yet durable.
 
-        An entry can be applied before this disk has it, because a majority of others has. Reading it back would wait
-        for the disk.
+        An entry can be applied before it is durable here, because a majority of other nodes has it. Reading it back
+        would block on the disk.
         """
         index = min(index, self.durable_index)
         kept = bisect_right(self._firsts, index)

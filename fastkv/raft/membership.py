@@ -1,12 +1,11 @@
-"""Who belongs to the cluster, as an entry of the log says it (thesis chapter 4).
+"""The cluster membership, as stored in log entries (thesis chapter 4).
 
-Voters decide; learners are sent the log and decide nothing, so that a new member does not cost availability while it
-catches up (4.2.1). While the voters change there are two sets of them, `voters` and `outgoing`, and every decision
-needs a majority of each (joint consensus, 4.3): at no moment are there two disjoint majorities, whichever members know
-of the change.
+Voters form quorums. Learners only receive the log, so a new member does not reduce availability while it catches up
+(4.2.1). During a change of voters there are two sets, `voters` and `outgoing`, and every decision needs a majority of
+each (joint consensus, 4.3). Two disjoint majorities are thus impossible, whichever members know of the change.
 
-A `Membership` is a value. `plan` makes the next one from it, or says why it cannot; `Raft` says when that may be
-proposed. An entry takes effect as soon as it is in a member's log, committed or not (4.1), and is undone where it is
+A `Membership` is immutable. `plan` validates a change and computes the next membership; `Raft` decides when it may be
+proposed. An entry takes effect as soon as it is in a member's log, committed or not (4.1), and is rolled back if it is
 truncated.
 """
 
@@ -17,57 +16,58 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 MAX_REMOVED_DISKS = 64
-"""How many removed members' disks are remembered. A removed member that comes back is told why nobody talks to it."""
+"""The number of removed members' disk IDs to keep, so that a returning member can be told why it is rejected."""
 MAX_MEMBERS = 64
 
 
 class ChangeRefused(Exception):
-    """The change of members or leadership is not possible now; the text says why. Nothing has changed."""
+    """The membership change or leadership transfer is not possible now. Nothing was changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One node. Addresses mean nothing to consensus; they travel with it so that every node learns them."""
+    """One member. Raft does not use the addresses; it replicates them so that every node learns them."""
 
     node_id: str
     raft: str = ""
-    """host:port of the raw-TCP port."""
+    """host:port of the binary protocol port."""
     http: str = ""
     disk: int = 0
-    """A random number from when the node's data directory was made; 0 until it is known. A node with another disk is
-    another node, whatever its id: it does not have the entries that this member has acknowledged."""
+    """The disk ID: a random number generated with the node's data directory; 0 until known. A node with a different
+    disk ID is not this member, whatever its node ID, because it lacks the entries that this member acknowledged.
+    """
     promote: bool = False
-    """A learner that becomes a voter once it has caught up."""
+    """Whether this learner is promoted to a voter once it has caught up."""
     replaces: str = ""
-    """The voter that leaves in the same step as this learner becomes one."""
+    """The voter that is removed in the same change that promotes this learner."""
 
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """Voters and learners. All tuples are sorted, so that equal memberships have equal bytes."""
+    """Voters and learners. Members and voters are sorted, so that equal memberships encode to equal bytes."""
 
     members: tuple[Member, ...] = ()
-    """Everybody who is sent the log."""
+    """All nodes that receive the log."""
     voters: tuple[str, ...] = ()
     outgoing: tuple[str, ...] = ()
-    """The voters before the change under way; empty while there is none."""
+    """The old voters during a joint configuration; otherwise empty."""
     removed: tuple[int, ...] = ()
-    """Disks of former members, the newest last."""
+    """The disk IDs of removed members, most recent last."""
     version: int = 1
-    """The version of the protocol that every member speaks: whatever came with it may be in the log. It never falls."""
+    """The protocol version that all members support, whose features may appear in the log. It never decreases."""
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Membership:
-        """A first membership: everybody votes."""
+        """Return an initial membership in which every member is a voter."""
         ordered = tuple(sorted(members, key=lambda member: member.node_id))
         return cls(ordered, tuple(member.node_id for member in ordered))
 
     def __bool__(self) -> bool:
-        """Whether there are any members: a node that has not joined yet knows none."""
+        """Return whether there are any members. A node that has not joined yet has none."""
         return bool(self.members)
 
     def get(self, node_id: str) -> Member | None:
-        """The member of that id."""
+        """Return the member with this ID, or None."""
         for member in self.members:
             if member.node_id == node_id:
                 return member
@@ -75,19 +75,19 @@ class Membership:
 
     @property
     def learners(self) -> tuple[str, ...]:
-        """Members without a vote."""
+        """The IDs of the non-voting members."""
         return tuple(member.node_id for member in self.members if not self.votes(member.node_id))
 
     def votes(self, node_id: str) -> bool:
-        """Whether that node has a vote, in either set."""
+        """Return whether the node is a voter in either set."""
         return node_id in self.voters or node_id in self.outgoing
 
     def peers_of(self, node_id: str) -> tuple[str, ...]:
-        """Everybody else."""
+        """Return the IDs of all other members."""
         return tuple(member.node_id for member in self.members if member.node_id != node_id)
 
     def encode(self) -> bytes:
-        """The body of an ENTRY_CONFIG: JSON, because people read logs too, and these entries are rare."""
+        """Encode the body of an ENTRY_CONFIG. It is JSON for readability, because these entries are rare."""
         members = [
             {
                 "id": member.node_id,
@@ -105,13 +105,13 @@ class Membership:
             "outgoing": self.outgoing,
             "removed": self.removed,
         }
-        if self.version > 1:        # a member that speaks version 1 would lose the field
+        if self.version > 1:        # a version 1 member would drop the field
             document["version"] = self.version
         return json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
 
     @classmethod
     def decode(cls, body: bytes) -> Membership:
-        """The membership that `encode` wrote; an empty one for no bytes. ValueError for anything else."""
+        """Decode the output of `encode`; empty input gives an empty membership. Raise ValueError if it is invalid."""
         if not body:
             return cls()
         try:
@@ -132,24 +132,24 @@ class Membership:
         except (KeyError, TypeError, ValueError) as error:
             raise ValueError(f"invalid membership: {error!r}") from error
 
-    # -- how one follows from another --------------------------------------------------------------------------------
+    # -- transitions ---------------------------------------------------------------------------------------------------
 
     def with_member(self, member: Member) -> Membership:
-        """This membership with that member added or changed."""
+        """Return a copy with `member` added or replaced."""
         others = [m for m in self.members if m.node_id != member.node_id]
         return replace(self, members=tuple(sorted([*others, member], key=lambda m: m.node_id)))
 
     def joint(self, voters: Iterable[str]) -> Membership:
-        """The first step to new voters: old and new decide together (C_old,new of thesis 4.3)."""
+        """Return the joint configuration of the current and the new voters (C_old,new in thesis 4.3)."""
         return replace(self, voters=tuple(sorted(voters)), outgoing=self.voters)
 
     def final(self) -> Membership:
-        """The second step (C_new): only the new voters decide, and those who have lost their vote are removed."""
+        """Return the configuration that ends a joint one (C_new). Voters that lost their vote are removed."""
         removed = [m for m in self.members if m.node_id in self.outgoing and m.node_id not in self.voters]
         return replace(self, outgoing=()).without(removed)
 
     def without(self, removed: Iterable[Member]) -> Membership:
-        """This membership without those members."""
+        """Return a copy without these members."""
         removed = list(removed)
         ids = {member.node_id for member in removed}
         disks = (*self.removed, *(member.disk for member in removed if member.disk))
@@ -158,33 +158,33 @@ class Membership:
         )
 
 
-# -- what may be asked for -------------------------------------------------------------------------------------------
+# -- changes -----------------------------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
 class AddMember:
-    """A new learner; `member.promote` makes it a voter as soon as it has caught up."""
+    """Add a learner. With `member.promote`, it becomes a voter once it has caught up."""
 
     member: Member
 
 
 @dataclass(frozen=True, slots=True)
 class Promote:
-    """Make a learner a voter; the voter that it `replaces` leaves in the same step."""
+    """Promote a learner to a voter, and remove the voter that it `replaces` in the same change."""
 
     node_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class Remove:
-    """Take a member out."""
+    """Remove a member."""
 
     node_id: str
 
 
 @dataclass(frozen=True, slots=True)
 class UpdateAddress:
-    """A member has moved; an empty address stays as it is."""
+    """Change a member's addresses at an operator's request. An empty address is left unchanged."""
 
     node_id: str
     raft: str = ""
@@ -193,7 +193,7 @@ class UpdateAddress:
 
 @dataclass(frozen=True, slots=True)
 class RecordDisk:
-    """A member has linked for the first time: from then on, only the node with that disk is this member."""
+    """Record the disk ID of a member that connected for the first time. Other disk IDs are rejected from then on."""
 
     node_id: str
     disk: int
@@ -201,9 +201,9 @@ class RecordDisk:
 
 @dataclass(frozen=True, slots=True)
 class RecordAddress:
-    """A member has been found at another address.
+    """Record the address at which a member was discovered.
 
-    The log may still have that address for another member that has moved as well: nodes can swap addresses.
+    Duplicates are allowed: nodes can swap addresses, so the log may still list this one for another member.
     """
 
     node_id: str
@@ -213,7 +213,7 @@ class RecordAddress:
 
 @dataclass(frozen=True, slots=True)
 class RaiseVersion:
-    """Every member speaks that version of the protocol, so the cluster may use it."""
+    """Raise the cluster's protocol version, once every member supports it."""
 
     version: int
 
@@ -222,7 +222,7 @@ Change = AddMember | Promote | Remove | UpdateAddress | RecordDisk | RecordAddre
 
 
 def plan(current: Membership, change: Change) -> Membership:
-    """The membership to propose: joint where voters change. ChangeRefused where it makes no sense."""
+    """Return the membership to propose, which is joint if the voters change. Raise ChangeRefused if invalid."""
     if current.outgoing:
         raise ChangeRefused("another membership change is in progress")
     if isinstance(change, AddMember):

@@ -1,19 +1,19 @@
-"""What members say to each other. One class for all kinds: plain fields, no behaviour.
+"""Raft messages. One plain class represents all kinds.
 
-Kinds are plain ints so that a dispatch is one table look-up. What a field means depends on the kind:
+Kinds are plain ints, so dispatch is one table lookup. The meaning of a field depends on the kind:
 
 | kind | index, log_term | commit | hint_index, hint_term | context |
 |---|---|---|---|---|
-| PRE_VOTE, VOTE | the candidate's last entry | | | VOTE: `TRANSFERRED` where the leader asked for it |
-| PRE_VOTE_REPLY, VOTE_REPLY | `reject` says no | | | |
+| PRE_VOTE, VOTE | the candidate's last entry | | | VOTE: `TRANSFERRED` after a leadership transfer |
+| PRE_VOTE_REPLY, VOTE_REPLY | unused; `reject` denies the vote | | | |
 | APPEND | the entry before `segments` | the leader's | | |
-| APPEND_REPLY | last entry that is durable and matches; rejected: the `index` of the APPEND | | where to look next | |
-| HEARTBEAT | the receiver's last entry known to match | the leader's | | newest read round |
-| HEARTBEAT_REPLY | the follower's last index | | | the round it confirms |
-| READ_INDEX | `reject`, set by the receiver: the asker does not count towards a majority | | | the asker's context |
-| READ_INDEX_REPLY | the read index | the leader's | | the asker's context |
-| TIMEOUT_NOW | | | | why the leader hands over, as its caller has numbered reasons |
-| SNAPSHOT | the entry up to which the sender has cut its log | | | |
+| APPEND_REPLY | last durable matching entry; if rejected, the APPEND's `index` | | where to probe next | |
+| HEARTBEAT | the receiver's last entry known to match | the leader's | | the latest read round |
+| HEARTBEAT_REPLY | the follower's last index | | | the acknowledged round |
+| READ_INDEX | unused; the receiver sets `reject` to exclude the sender from the quorum | | | the request's context |
+| READ_INDEX_REPLY | the read index | the leader's | | the request's context |
+| TIMEOUT_NOW | | | | the caller-defined reason for the transfer |
+| SNAPSHOT | the sender's last compacted entry | | | |
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ TIMEOUT_NOW: Final = 11
 SNAPSHOT: Final = 12
 
 TRANSFERRED: Final = 1
-"""The `context` of a VOTE that the leader has asked for: members answer it even if they hear a leader."""
+"""The `context` of a VOTE during a leadership transfer. Members respond to it even if they have an active leader."""
 
 QUORUM_KINDS = frozenset({PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, APPEND_REPLY, HEARTBEAT_REPLY})
-"""Kinds that count towards a majority, or begin a candidacy. They count only if the sender is surely that member."""
+"""Kinds that count towards a quorum or start a campaign. They are accepted only from a verified member."""
 
 URGENT: Final = frozenset(
     {PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, HEARTBEAT, HEARTBEAT_REPLY, APPEND_REPLY, READ_INDEX, READ_INDEX_REPLY}
 )
-"""Kinds that keep a leader in office or choose one, and answers: on their way they may overtake everything else.
+"""Election messages, heartbeats, read index requests and replies. They may overtake other messages in transit.
 
-Not TIMEOUT_NOW: the results of forwarded writes that were sent before it have to arrive before leadership moves.
+TIMEOUT_NOW is excluded: the results of forwarded writes sent before it must arrive before leadership moves.
 """
 
 KIND_NAMES = {
@@ -68,7 +68,7 @@ NO_SEGMENTS: Final[list[Segment]] = []
 
 
 class Message:
-    """One message, from `frm` to `to`, in the sender's `term`. See the module's table for the rest."""
+    """A message from `frm` to `to` in the sender's `term`. The module docstring describes the other fields."""
 
     __slots__ = (
         "commit",
@@ -100,7 +100,7 @@ class Message:
         hint_term: int = 0,
         context: int = 0,
         low_water: int = 0,
-        segments: list[Segment] = NO_SEGMENTS,  # never changed in place
+        segments: list[Segment] = NO_SEGMENTS,  # never mutated
     ) -> None:
         self.kind = kind
         self.frm = frm

@@ -1,9 +1,10 @@
-"""What a leader knows of one follower, and how much it may send it.
+"""The leader's replication state and flow control for one follower.
 
-* PROBE: it is not known up to where the logs match; one APPEND is sent at a time, until one is answered.
-* REPLICATE: the logs match up to `match`; APPENDs are pipelined (thesis 10.2.1). `next` is moved on as they are sent,
-  before any answer, and the bytes under way stay within a window.
-* CUT: the follower needs entries that this leader has cut. It is told so, and sent heartbeats; it fetches a snapshot.
+* PROBE: the last matching entry is unknown. One APPEND is sent at a time, until one is acknowledged.
+* REPLICATE: the logs match up to `match`, and APPENDs are pipelined (thesis 10.2.1). `next` advances as they are sent,
+  and a window limits the bytes in flight.
+* NEEDS_SNAPSHOT: the follower needs compacted entries. It receives only heartbeats and SNAPSHOT messages while it
+  fetches a snapshot.
 """
 
 from __future__ import annotations
@@ -17,27 +18,27 @@ NEEDS_SNAPSHOT: Final = 2
 
 
 class Progress:
-    """One follower, as seen by the leader of one term."""
+    """The replication state of one follower during one leader's term."""
 
     __slots__ = ("_inflight", "check_due", "inflight_bytes", "last_active_tick", "match", "next", "probing", "state")
 
     def __init__(self, next_index: int, now: int) -> None:
         self.state = PROBE
         self.match = 0
-        """The last entry known to be durable there and equal to ours."""
+        """The last entry known to be durable on the follower and to match the leader's log."""
         self.next = next_index
         """The next entry to send."""
         self.probing = False
-        """A probe is under way: send no second one."""
+        """Whether a probe is in flight. No second one is sent."""
         self.check_due = False
-        """A heartbeat interval has passed since it was last asked whether anything was lost."""
+        """Whether a heartbeat interval has passed since the last check for lost messages."""
         self.last_active_tick = now
-        """The tick in which it was last heard from; at first the current one, so that it has time to answer."""
+        """The tick of the follower's last message. It starts at the current tick to give the follower time to reply."""
         self.inflight_bytes = 0
         self._inflight: deque[tuple[int, int]] = deque()
 
     def sent(self, last_index: int, nbytes: int) -> None:
-        """Entries up to `last_index` are on their way."""
+        """Record that the entries up to `last_index` were sent."""
         if self.state == REPLICATE:
             self.next = last_index + 1
             self._inflight.append((last_index, nbytes))
@@ -46,7 +47,7 @@ class Progress:
             self.probing = True
 
     def acknowledged(self, index: int) -> bool:
-        """Entries up to `index` are durable there. False when that is no news."""
+        """Record that the follower has the entries up to `index` durably. Return whether `match` advanced."""
         inflight = self._inflight
         while inflight and inflight[0][0] <= index:
             self.inflight_bytes -= inflight.popleft()[1]
@@ -61,27 +62,27 @@ class Progress:
         return updated
 
     def rejected(self, rejected_index: int, next_index: int) -> bool:
-        """The follower has no entry `rejected_index` that matches; `next_index` is where to try. False when stale."""
+        """Handle a rejection at `rejected_index`, with `next_index` as the hint. Return False if it is stale."""
         if self.state == REPLICATE:
             if rejected_index <= self.match:
                 return False
             self.become_probe()
             return True
         if rejected_index != self.next - 1:
-            return False            # an answer to a probe before this one
+            return False            # a reply to an earlier probe
         self.next = max(min(rejected_index, next_index), self.match + 1)
         self.probing = False
         return True
 
     def require_snapshot(self) -> None:
-        """It needs entries that were cut: none are sent to it until it says that it has restored a snapshot."""
+        """Stop sending entries until the follower reports that it has restored a snapshot."""
         self.become_probe()
         self.state = NEEDS_SNAPSHOT
 
     def become_probe(self) -> None:
-        """Entries under way may be lost: find out again up to where the logs match."""
+        """Probe for the last matching entry again, because entries in flight may have been lost."""
         if self.state == REPLICATE:
-            # Only here is `match` known; while probing it may still be 0, and `next` is the better knowledge.
+            # `match` is reliable only in this state. While probing it may still be 0, and `next` is the better guess.
             self.state = PROBE
             self.next = self.match + 1
         self.probing = False

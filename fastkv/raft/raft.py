@@ -1,7 +1,7 @@
-"""The Raft object: state, time, the dispatch of messages, and what is ready to be carried out.
+"""The `Raft` class: state, ticks, message dispatch and the assembly of each `Ready`.
 
-The rules stand in one file for each role (`election`, `follower`, `leader`), as functions over this state. This file
-holds what all roles share: terms (thesis 3.3), role changes, and the next `Ready`. `leader_state` has a leader's own state.
+The logic of each role is in its own module (`election`, `follower`, `leader`), as functions on this state. This module
+has what all roles share: terms (thesis 3.3), role changes and the next `Ready`.
 """
 
 from __future__ import annotations
@@ -41,18 +41,18 @@ if TYPE_CHECKING:
 
 NO_NODE = ""
 MAX_APPLY_BYTES = 256 << 10
-"""Committed entries in one Ready. A member that has many to apply hears the others in between."""
+"""The maximum size of the committed entries in one Ready, so that a member with a backlog still handles messages."""
 
 
 class Raft:
-    """One member. Deterministic: the same inputs and the same `rng` give the same outputs.
+    """One Raft member. Deterministic: the same inputs and the same `rng` produce the same outputs.
 
     Inputs: `tick`, `step`, `propose`, `read`, `persisted`, `applied`, `unreachable`, `campaign`, `change`, `transfer`,
-    `step_down`, `restored`. Output: `take_ready`. Nothing here blocks, and nothing is sent or stored but by a `Ready`.
+    `step_down`, `restored`. Output: `take_ready`. No method blocks, and all I/O is requested through a `Ready`.
 
-    `membership` is what the state machine says of the members at `applied`, and `configurations` the ENTRY_CONFIG
-    entries that the log has behind that, as (index, body). With `awaits_snapshot` the state that the log
-    goes on from may be lost: the member votes and acknowledges, and campaigns and applies only after a snapshot.
+    `membership` is the state machine's membership at index `applied`, and `configurations` lists the later ENTRY_CONFIG
+    entries as (index, body). With `awaits_snapshot`, the state that precedes the log may be missing. The member then
+    votes and acknowledges entries, but neither campaigns nor applies until it has restored a snapshot.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class Raft:
         restores = awaits_snapshot and applied < log.base_index
         require(restores or applied >= log.base_index, f"applied index {applied} is before log base {log.base_index}")
         if log.base_term > hard_state.term:
-            # A snapshot came from a later term than this node had heard of, and a crash before that was written.
+            # A snapshot from a newer term was installed, and the node crashed before it persisted that term.
             hard_state = HardState(log.base_term, NO_NODE, hard_state.commit)
         require(hard_state.term >= log.last_term, f"the log ends in term {log.last_term}, after term {hard_state.term}")
         self.parameters = parameters
@@ -81,7 +81,7 @@ class Raft:
             if index > applied:
                 self.history.append(index, Membership.decode(body))
         self.membership = self.history.newest
-        """What is in force: the newest in the log, committed or not (thesis 4.1)."""
+        """The membership in effect: the latest in the log, committed or not (thesis 4.1)."""
         self.peers = self.membership.peers_of(parameters.node_id)
         self.log = log
         self.rng = rng
@@ -90,49 +90,49 @@ class Raft:
         self.role = self._passive_role()
         self.leader = NO_NODE
         self.leader_state: LeaderState | None = None
-        """The state that only a leader has. None while this member does not lead: `role` is not LEADER then."""
+        """Leader-only state; None unless `role` is LEADER."""
         self.may_lead = True
-        """False while this node is not fit to lead, as with a slow disk: it does not campaign then."""
+        """False while this node is unfit to lead, for example with a slow disk. It then does not campaign."""
         self.now_ns = 0
-        """The caller's monotonic clock; never ahead of it."""
+        """The latest reading of the caller's monotonic clock; never ahead of that clock."""
         self.ticks = 0
         self.commit_index = max(applied, min(hard_state.commit, log.last_index))
         self.applied_index = applied
         self.restoring = log.base_index if restores else 0
-        """A snapshot of this entry or a later one is needed to go on; 0: none is."""
+        """The minimum index of the snapshot that this member needs to continue; 0 if it needs none."""
         self.verified_index = 0
-        """Entries up to here are known to equal the current leader's (a follower's bound for the commit index)."""
+        """The last index known to match the current leader's log. It bounds a follower's commit index."""
         self.low_water = 0
-        """Every member has the entries up to here: nobody will ask for them again."""
+        """Every member has the entries up to this index, so none will request them again."""
         self.votes: dict[str, bool] = {}
         self.newest_round = 0
-        """The number of the last round of heartbeats. It grows over all terms, until this member restarts."""
+        """The number of the latest heartbeat round. It increases across terms, until this member restarts."""
         self.pending_reads: deque[int] = deque()
-        """Reads of this node's own that the leader, another member, was asked to confirm; the oldest first."""
+        """The contexts of local reads that await confirmation from a remote leader, oldest first."""
         self.transfer_reason: int | None = None
-        """Why the leader before handed over to this member. None where it did not: this member campaigned by itself."""
+        """The previous leader's reason for transferring leadership here; None if this member campaigned on its own."""
         self.elapsed = 0
-        """Ticks since this member heard from a leader, voted, or began to campaign."""
+        """Ticks since this member last had contact with a leader, voted or started a campaign."""
         self.since_leader = 0 if hard_state.term else parameters.election_ticks
-        """Ticks since a leader of any term was heard. 0 after a restart: one may have been answered just before."""
+        """Ticks since contact with any leader. 0 after a restart, since a heartbeat may just have been acknowledged."""
         self.election_timeout = 0
         self.next_ready = Ready()
-        """The decisions since the last Ready was taken."""
+        """The work accumulated since the last `take_ready`."""
         self._unstable = UnstableWrites()
         self._prev_hard_state = (self.term, self.vote)
         self._applying_index = 1 << 63 if restores else applied     # nothing is applied before the snapshot
         self.apply_paused = False
-        """Whether committed entries stay in the log for now: whoever applies them has no room for more."""
+        """Whether committed entries are withheld, because the state machine has no capacity for more."""
         self._prev_leadership = Leadership(self.role, NO_NODE, self.term)
         self._prev_state = (self.term, self.vote, self.role, NO_NODE)
-        """What the last Ready has said of them."""
+        """Term, vote, role and leader as of the last Ready."""
         self._prev_membership = self.membership
         self.reset_election_timeout()
 
     # -- inputs ------------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """One tick of time."""
+        """Advance the logical clock by one tick."""
         self.ticks += 1
         self.elapsed += 1
         self.since_leader += 1
@@ -142,24 +142,24 @@ class Raft:
             self.campaign()
 
     def skippable_ticks(self) -> int:
-        """How many ticks may pass at once if nothing is heard: fewer than until this member would campaign.
+        """Return how many ticks may be processed in one step without reaching the election timeout.
 
-        So whoever lets them pass can hear what has arrived meanwhile, before this member takes its leader for silent.
+        The caller can then deliver the messages that arrived meanwhile, before this member considers the leader dead.
         """
         if self.leader_state is not None:
             return leader.skippable_ticks(self, self.leader_state)
         return self.election_timeout - self.elapsed - 1
 
     def campaign(self, *, transferred: bool = False) -> None:
-        """Try to become leader now (thesis 3.4; with pre-vote, 9.6), or at the leader's request (3.10)."""
+        """Start an election if eligible (thesis 3.4, 9.6). `transferred` marks a leadership transfer (3.10)."""
         eligible = self.leader_state is None and self.may_lead and not self.restoring
         if eligible and self.history.may_campaign(self.node_id):
             election.campaign(self, pre_vote=self.parameters.pre_vote and not transferred, transferred=transferred)
 
     def step(self, message: Message) -> None:
-        """Take a message from another node. Late and duplicate ones are harmless.
+        """Handle a message from another node. Late and duplicate messages are harmless.
 
-        The sender may be no member as far as this node knows, because what it knows may be old (thesis 4.1).
+        The sender need not be a known member, because this node's membership may be out of date (thesis 4.1).
         """
         if message.to != self.node_id:
             return
@@ -176,7 +176,7 @@ class Raft:
             handler(self, message)
 
     def propose(self, batch: EntryBatch) -> tuple[int, int]:
-        """Append a batch to the leader's log: (index of its first entry, term). Raises a ProposalRefused."""
+        """Append a batch to the leader's log and return (first index, term). Raise ProposalRefused on failure."""
         state = self.leader_state
         if state is None:
             raise NotLeader(self.leader)
@@ -187,7 +187,7 @@ class Raft:
         return leader.append(self, state, batch), self.term
 
     def read(self, context: int) -> None:
-        """Ask for a read index (thesis 6.4), in any role. The answer comes in `Ready.reads` or `Ready.reads_failed`."""
+        """Request a read index in any role (thesis 6.4). The result is in `Ready.reads` or `Ready.reads_failed`."""
         if self.leader_state is not None:
             leader.request_read_index(self, self.leader_state, self.node_id, context)
         elif self.leader:
@@ -196,52 +196,53 @@ class Raft:
             self.fail_reads([context])
 
     def has_leader_lease(self, now_ns: int) -> bool:
-        """Whether this node leads, knows what is committed, and nobody else can lead at `now_ns` (thesis 6.4.1)."""
+        """Return whether this node is the leader, knows the commit index, and has a valid lease (thesis 6.4.1)."""
         state = self.leader_state
         return state is not None and state.leader_lease.is_valid(now_ns) and state.knows_commit(self.commit_index)
 
     def change(self, change: Change, since: int | None = None) -> int:
-        """Begin a change of members (thesis 4): the index of its first entry. Raises NotLeader or ChangeRefused.
+        """Start a membership change (thesis 4) and return the index of its first entry.
 
-        Refused where it would leave the decision to members that were not heard from since tick `since`.
+        Raises NotLeader or ChangeRefused. A change is refused if its quorum would depend on members that have been
+        inactive since tick `since`.
         """
         return conf_change.propose(self, change, since)
 
     def transfer(self, to: str = NO_NODE, reason: int = 0) -> str:
-        """Hand leadership over (thesis 3.10), by default to the best voter. Returns to whom.
+        """Transfer leadership (thesis 3.10), by default to the most up-to-date voter, and return the target.
 
         Raises NotLeader or ChangeRefused.
         """
         return leader_transfer.start_transfer(self, to, reason)
 
     def step_down(self, reason: int = 0) -> None:
-        """Stop leading at once, without waiting for a transfer."""
+        """Step down immediately, without waiting for a transfer."""
         if self.leader_state is not None:
             leader_transfer.step_down(self, self.leader_state, reason)
 
     def discard_bootstrap_config(self) -> None:
-        """Forget the founding members, and wait to be added: the cluster does not take this node for a founder."""
+        """Discard the initial membership and wait to be added: the cluster rejects this node as an initial member."""
         require(self.log.last_index == 0, "cannot discard the bootstrap configuration: the log is not empty")
         self.history = MembershipHistory(0, Membership())
         self.become_follower(self.term, NO_NODE)
         self.membership_changed()
 
     def restored(self, index: int, term: int, membership: Membership, *, log_kept: bool) -> None:
-        """The state machine is at entry `index` now, by a snapshot (thesis 5.3).
+        """Report that a snapshot has moved the state machine to entry `index` (thesis 5.3).
 
-        The log on the disk had that entry, with that term, and keeps what is behind it; or it begins there anew.
+        With `log_kept`, the log on disk contained that entry and keeps the later ones. Otherwise it restarts there.
         """
         snapshots.restored(self, index, term, membership, log_kept=log_kept)
 
     @property
     def waits_for_disk(self) -> bool:
-        """Whether this leader would commit more if all that its log has were on its own disk."""
+        """Whether this leader could commit more entries if its whole log were durable locally."""
         state = self.leader_state
         return state is not None and leader.quorum_match_index(self, state, self.log.last_index) > self.commit_index
 
     @property
     def has_lagging_follower(self) -> bool:
-        """Whether a member that is there has not caught up with this leader: it may need all of the log."""
+        """Whether an active member has not caught up with this leader, and so may need the whole log."""
         state = self.leader_state
         return state is not None and any(
             leader.is_active(self, state, peer) and not leader.caught_up(state, peer) for peer in state.progress
@@ -249,20 +250,20 @@ class Raft:
 
     @property
     def progress(self) -> Mapping[str, Progress]:
-        """What this leader knows of each of its peers; empty where another member leads."""
+        """The replication state of each peer; empty unless this node is the leader."""
         return {} if self.leader_state is None else self.leader_state.progress
 
     @property
     def transferee(self) -> str:
-        """To whom this leader is handing over; empty where it is not, or another member leads."""
+        """The target of this leader's transfer in progress, or ""."""
         state = self.leader_state
         return NO_NODE if state is None or state.transfer is None else state.transfer.to
 
     def persisted(self, index: int, term: int) -> None:
-        """The entries of a Ready are on this node's disk; `index` and `term` are those of the last of them.
+        """Report that the entries of a Ready are durable. `index` and `term` identify the last of them.
 
-        To be called once for each Ready that had entries, in their order. Entries that have been replaced since, or
-        that a write under way replaces, do not count as this node's copy.
+        Call this once for each Ready that had entries, in order. Entries that have since been replaced, or that a write
+        in flight replaces, do not count as this node's copy.
         """
         valid_index = self._unstable.complete(index, term)
         if valid_index > self.log.durable_index:
@@ -271,13 +272,13 @@ class Raft:
                 leader.maybe_commit(self, self.leader_state)
 
     def applied(self, index: int) -> None:
-        """The state machine has applied everything up to `index`."""
+        """Report that the state machine has applied the entries up to `index`."""
         if not self.applied_index <= index <= self.commit_index:
             raise InvariantViolation(f"applied index {index} is out of range {self.applied_index}..{self.commit_index}")
         self.applied_index = index
 
     def unreachable(self, node_id: str) -> None:
-        """The link to a member broke: what was under way may be lost."""
+        """Report that the link to a member broke, so messages in flight may be lost."""
         if self.leader_state is not None and (progress := self.leader_state.progress.get(node_id)) is not None:
             progress.become_probe()
             self.leader_state.replicate_due = True
@@ -286,7 +287,7 @@ class Raft:
     # -- output ------------------------------------------------------------------------------------------------------
 
     def has_ready(self) -> bool:
-        """Whether `take_ready` has anything to give."""
+        """Return whether `take_ready` would return any work."""
         ready, state = self.next_ready, self.leader_state
         return bool(
             ready.send_now
@@ -302,18 +303,19 @@ class Raft:
         )
 
     def take_messages(self) -> list[Message]:
-        """The `send_now` of the next Ready, ahead of it. Often that is all that it would have."""
+        """Remove and return the next Ready's `send_now` messages, which are often its only content."""
         messages, self.next_ready.send_now = self.next_ready.send_now, []
         return messages
 
     def take_ready(self) -> Ready:
-        """What is to be done now; see `ready`. It counts as handed out: it has to be carried out whole, in order."""
+        """Return the pending work. The caller must process all of it, in the order that `ready` specifies."""
         state = self.leader_state
         if state is not None:
             leader.replicate(self, state)
         ready = self.next_ready
         was_leader, ready.leadership = self._prev_leadership.role == LEADER, self._changed_leadership()
-        # Whoever waits for a deposed leader's entries has to hear of it before others are applied in their place.
+        # Clients waiting on a deposed leader's entries must be notified before other entries are applied at those
+        # indexes.
         deposed = was_leader and ready.leadership is not None
         if self.commit_index > self._applying_index and not self.apply_paused and not deposed:
             ready.committed = self._take_committed()
@@ -332,9 +334,9 @@ class Raft:
     def _changed_hard_state(self) -> HardState | None:
         segments = self.next_ready.segments
         if (self.term, self.vote) == self._prev_hard_state and not segments:
-            return None     # the commit index alone is worth no write; it travels with the next entries
+            return None     # the commit index alone does not justify a write; it is saved with the next entries
         self._prev_hard_state = (self.term, self.vote)
-        # A crash may leave this on the disk without the entries that follow it, and with those they were to replace.
+        # After a crash, the disk may have this hard state with the old entries instead of their replacements.
         stored = segments[0].first_index - 1 if segments else self.commit_index
         return HardState(self.term, self.vote, min(self.commit_index, stored))
 
@@ -354,12 +356,12 @@ class Raft:
     # -- terms (thesis 3.3) ------------------------------------------------------------------------------------------
 
     def become_follower(self, term: int, leader_id: str) -> None:
-        """Enter `term`, or give up a candidacy or leadership within it, and follow `leader_id` (empty: not known)."""
+        """Become a follower of `leader_id` ("" if unknown) in `term`, ending any campaign or leadership."""
         require(term >= self.term, f"the term cannot decrease from {self.term} to {term}")
         if term > self.term:
             self.term = term
             self.vote = NO_NODE
-        # The member that was asked may not lead: this node's reads fail, and other nodes ask again.
+        # The leader may have changed, so local reads fail. Other nodes retry theirs.
         self.fail_reads(list(self.pending_reads))
         self.pending_reads.clear()
         if self.leader_state is not None:
@@ -375,22 +377,22 @@ class Raft:
     def _passive_role(self) -> int:
         return FOLLOWER if self.history.may_campaign(self.node_id) else LEARNER
 
-    # -- what the rules use ------------------------------------------------------------------------------------------
+    # -- helpers for the role modules ----------------------------------------------------------------------------------
 
     def reset_election_timeout(self) -> None:
-        """A fresh random election timeout (thesis 3.4): no two members campaign together for long."""
+        """Choose a new random election timeout, so that split votes do not repeat (thesis 3.4)."""
         self.election_timeout = self.parameters.election_ticks + self.rng.randrange(self.parameters.election_ticks)
 
     def send(self, message: Message) -> None:
-        """Queue a message that promises nothing about this node's disk."""
+        """Queue a message that does not depend on this node's disk."""
         self.next_ready.send_now.append(message)
 
     def send_once_durable(self, message: Message) -> None:
-        """Queue a message that leaves once everything decided so far is on this node's disk."""
+        """Queue a message to be sent once all state changes so far are durable."""
         self.next_ready.send_after_persist.append(message)
 
     def store(self, segment: Segment) -> None:
-        """Append to the log, and have it persisted."""
+        """Append a segment to the log, and queue it for persistence."""
         self.log.append(segment)
         self.next_ready.segments.append(segment)
         body = segment.batch.config
@@ -399,7 +401,7 @@ class Raft:
             self.membership_changed()
 
     def membership_changed(self) -> None:
-        """The newest membership in the log is another one than before, and counts at once (thesis 4.1)."""
+        """Switch to the latest membership in the log, which takes effect immediately (thesis 4.1)."""
         self.membership = self.history.newest
         self.peers = self.membership.peers_of(self.node_id)
         if self.leader_state is not None:
@@ -410,7 +412,7 @@ class Raft:
             self.become_follower(self.term, NO_NODE)
 
     def truncate_conflict(self, from_index: int) -> None:
-        """Drop the entries from `from_index` on: they are another leader's and were never committed (paper 5.3)."""
+        """Drop the uncommitted entries from `from_index` on, which conflict with the leader's log (paper 5.3)."""
         require(from_index > self.commit_index, f"entry {from_index} is committed and cannot be replaced")
         self.log.truncate(from_index)
         self._unstable.truncate(from_index)
@@ -422,18 +424,18 @@ class Raft:
             self.membership_changed()
 
     def drop_log(self) -> None:
-        """Note that the entries of all writes under way were dropped from the log."""
+        """Record that the entries of all writes in flight were dropped from the log."""
         require(not self.next_ready.segments, "cannot drop the log: the next Ready has entries to persist")
         self._unstable.truncate(1)
 
     def skip_to(self, index: int) -> None:
-        """The state machine has the entries up to `index` from a snapshot."""
+        """Advance the commit and applied indexes to those of a restored snapshot."""
         self.commit_index = self.verified_index = max(self.commit_index, index)
         self.applied_index = self._applying_index = index
         self.restoring = 0
 
     def commit_to(self, index: int) -> None:
-        """The entries up to `index` are committed."""
+        """Advance the commit index to `index`, unless it is already there or higher."""
         if index > self.commit_index:
             if index > self.log.last_index:
                 raise InvariantViolation(f"commit index {index} is after the last log index {self.log.last_index}")
@@ -442,9 +444,9 @@ class Raft:
                 self.role = self._passive_role()
 
     def confirm_read(self, context: int, index: int) -> None:
-        """Confirm a read that this node has asked for."""
+        """Confirm a local read at `index`."""
         self.next_ready.reads.append(ReadState(context, index))
 
     def fail_reads(self, contexts: list[int]) -> None:
-        """Give up reads that this node has asked for, because nobody will confirm them."""
+        """Fail local reads that will never be confirmed."""
         self.next_ready.reads_failed += contexts

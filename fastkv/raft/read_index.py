@@ -1,14 +1,14 @@
-"""Linearizable reads without a log entry: ReadIndex (thesis 6.4).
+"""ReadIndex: linearizable reads without a log entry (thesis 6.4).
 
-The leader notes its commit index, makes sure that it still leads by one exchange of heartbeats with a majority, and
-answers with that index. All reads that arrive before the exchange begins share it: a *round*. Rounds are numbered, a
-heartbeat carries the newest number, and an answer to round n confirms every round up to n.
+The leader records its commit index, confirms its leadership by exchanging heartbeats with a majority, and returns that
+index. All reads that arrive before the exchange starts share it; this is a *round*. Rounds are numbered, a heartbeat
+carries the latest number, and a reply to round n acknowledges every round up to n.
 
-A leader may answer only once it has committed an entry of its own term: before that it does not know what is committed.
+A leader may confirm reads only after it has committed an entry of its own term. Until then it does not know the commit
+index.
 
-Questions and answers between nodes may be lost, and whoever asked will ask again under a fresh context. So what waits
-here is bounded: a later question of a node stands for its earlier ones, because an index that is confirmed after them
-covers them too.
+Requests and replies between nodes may be lost, and the requester retries with a new context. The queues are therefore
+bounded. A node's later request subsumes its earlier ones, because an index confirmed after them is valid for them too.
 """
 
 from __future__ import annotations
@@ -19,22 +19,22 @@ from fastkv.raft import quorum
 from fastkv.raft.membership import Membership
 
 MAX_PENDING_READS = 1024
-"""How many questions of one kind may wait; further ones fail."""
+"""The maximum length of a queue of read requests. Excess requests fail."""
 
 
 class ReadRequest:
-    """A read that takes part in a round."""
+    """A read that belongs to a round."""
 
     def __init__(self, round_number: int, node_id: str, context: int, index: int) -> None:
         self.round, self.node_id, self.context = round_number, node_id, context
         self.index = index
-        """What was committed when the round began: the read sees at least that."""
+        """The commit index when the round began. The read must see at least this entry."""
 
 
 class ReadRounds:
-    """The reads of all nodes that wait until this leader is confirmed.
+    """The reads from all nodes that are waiting for this leader to confirm its leadership.
 
-    `newest_round` is the last round of this member's earlier terms: answers to those confirm nothing.
+    `newest_round` is the last round of this member's earlier terms. Replies to those rounds confirm nothing.
     """
 
     __slots__ = ("_confirmed", "_early", "_unsent", "_waiting", "acked_rounds")
@@ -42,23 +42,23 @@ class ReadRounds:
     def __init__(self, newest_round: int) -> None:
         self._confirmed = newest_round
         self.acked_rounds: dict[str, int] = {}
-        """The newest round that each member has answered."""
+        """The latest round that each member has acknowledged."""
         self._early: list[tuple[str, int]] = []
         self._unsent: list[tuple[str, int]] = []
         self._waiting: deque[ReadRequest] = deque()
 
     @property
     def round_due(self) -> bool:
-        """Whether reads wait for a round to begin."""
+        """Whether reads are waiting for a round to start."""
         return bool(self._unsent)
 
     @property
     def in_flight(self) -> bool:
-        """Whether reads wait for a round to be confirmed."""
+        """Whether reads are waiting for a round to be confirmed."""
         return bool(self._waiting)
 
     def add(self, node_id: str, context: int, *, knows_commit: bool) -> bool:
-        """Somebody asks for a read index. False where too many wait already."""
+        """Queue a read index request. Return False if too many are waiting."""
         if knows_commit:
             self._unsent.append((node_id, context))
         elif len(self._early) < MAX_PENDING_READS:
@@ -68,19 +68,19 @@ class ReadRounds:
         return True
 
     def committed(self) -> None:
-        """The leader knows what is committed: reads that came too early take part in the next round."""
+        """Move the reads that arrived before the leader knew the commit index to the next round."""
         if self._early:
             self._unsent += self._early
             self._early = []
 
     def begin(self, round_number: int, commit_index: int) -> None:
-        """A round of heartbeats is about to leave, and the reads before it take part in it."""
+        """Assign the queued reads to a heartbeat round that is about to be sent."""
         for node_id, context in self._unsent:
             self._waiting.append(ReadRequest(round_number, node_id, context, commit_index))
         self._unsent = []
 
     def acknowledged(self, node_id: str, round_number: int, membership: Membership) -> int:
-        """A member accepted this leader after that round began. Returns the round that this confirms, or 0."""
+        """Record a member's acknowledgement of a round. Return the newly confirmed round, or 0."""
         if round_number <= self.acked_rounds.get(node_id, 0):
             return 0
         self.acked_rounds[node_id] = round_number
@@ -93,13 +93,13 @@ class ReadRounds:
         return confirmed
 
     def pop_confirmed(self, round_number: int) -> list[ReadRequest]:
-        """The reads of the rounds up to that one, which is confirmed."""
+        """Remove and return the reads of all rounds up to the confirmed `round_number`."""
         waiting, taken = self._waiting, []
         while waiting and waiting[0].round <= round_number:
             taken.append(waiting.popleft())
         return taken
 
     def contexts_of(self, node_id: str) -> list[int]:
-        """The contexts of a node's unanswered questions, in the order in which it asked them."""
+        """Return the contexts of a node's pending requests, oldest first."""
         asked = [(asked.node_id, asked.context) for asked in self._waiting]
         return [context for asker, context in asked + self._unsent + self._early if asker == node_id]

@@ -1,17 +1,15 @@
-"""What the caller of Raft has to do next, and in which order that is safe.
+"""`Ready`: the work that Raft's caller must do next, and the order in which it is safe.
 
-Raft decides; whoever runs it carries a `Ready` out. The order that safety needs:
+1. Pass `hard_state` and `segments` to the log store, in this order, as one write.
+2. `send_now` may be sent before that write is durable. These messages promise nothing about this node's disk: the
+   leader's APPENDs and heartbeats, heartbeat replies, and read indexes. The leader counts its own copy of an entry only
+   after `persisted` (thesis 10.2.1).
+3. Send `send_after_persist` once that write and all earlier ones are durable. These are votes and vote requests, whose
+   term and vote must survive a crash (thesis 3.8), and acknowledgements of entries.
+4. Apply `committed`. The entries need not be durable *locally*, because they are durable on a majority.
+5. Serve `reads` once their index is applied.
 
-1. `hard_state` and `segments` are handed to the log store, in this order, as one write.
-2. `send_now` may leave before that write is durable. It holds what promises nothing about this node's disk: a
-   leader's APPENDs and heartbeats (the leader counts its own copy only once `persisted` says so, thesis 10.2.1), the
-   answers to heartbeats, and read indexes.
-3. `send_after_persist` leaves once that write, and every write before it, is durable: votes and requests for votes
-   (their term and vote must not be forgotten, thesis 3.8) and acknowledgements of entries.
-4. `committed` is applied. It may be applied before it is durable *here*: it is durable on a majority.
-5. `reads` are served once their index is applied.
-
-When the write of 1 is durable, `Raft.persisted(index, term)` is called with its last entry.
+When the write of step 1 is durable, call `Raft.persisted(index, term)` with its last entry.
 """
 
 from __future__ import annotations
@@ -23,7 +21,7 @@ from fastkv.raft_log_types import HardState, Segment
 
 
 class Ready:
-    """One batch of decisions. `Raft` gathers them in the next one, and begins another when it hands that out."""
+    """One batch of work. `Raft` accumulates work in one instance, and starts another on `take_ready`."""
 
     __slots__ = (
         "committed",
@@ -41,21 +39,21 @@ class Ready:
 
     def __init__(self) -> None:
         self.hard_state: HardState | None = None
-        """Term, vote and commit index to persist; None when term and vote are as before and there are no entries."""
+        """The term, vote and commit index to persist; None if term and vote are unchanged and there are no entries."""
         self.segments: list[Segment] = []
-        """Entries to persist. One that begins at or before the stored log's end replaces that end."""
+        """Entries to persist. A segment that overlaps the stored log replaces the log from that index on."""
         self.send_now: list[Message] = []
         self.send_after_persist: list[Message] = []
         self.committed: list[Segment] = []
-        """Exactly the entries behind those handed out before, up to the commit index or a budget."""
+        """The next entries to apply, up to the commit index or a size limit."""
         self.reads: list[ReadState] = []
         self.reads_failed: list[int] = []
-        """Contexts that nobody will answer: ask again, under a fresh one."""
+        """Contexts that will never be confirmed. Retry these reads with a new context."""
         self.leadership: Leadership | None = None
-        """Set when role, leader or term have changed."""
+        """Set if the role, leader or term changed."""
         self.membership: Membership | None = None
-        """Set when another membership is in force: who is to be reached, and where."""
+        """Set if the membership changed, so that the caller can update its links."""
         self.snapshot_wanted = 0
-        """The leader has cut entries that this member needs: fetch a snapshot of this index or later. 0: none."""
+        """The minimum index of a snapshot to fetch, because the leader compacted needed entries; 0 if none."""
         self.has_more = False
-        """A budget was reached, and the next Ready goes on with the rest. First handle what else has been waiting."""
+        """Whether a size limit left work for the next Ready. The caller should handle other events first."""

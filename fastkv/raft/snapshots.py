@@ -1,8 +1,8 @@
-"""Followers that need entries that were cut, and snapshots that take the place of a log (thesis chapter 5).
+"""Followers that need compacted entries, and snapshots that replace a log (thesis chapter 5).
 
-Consensus moves no snapshot. A leader tells a follower that the entries it needs were cut, and up to where; the
-follower's node fetches a snapshot, from whichever member has it, puts it on its own disk, and only then says so with
-`restored`. So a transfer can break, resume and change its source, and no rule here depends on it.
+Raft itself transfers no snapshots. The leader only tells a follower up to which index the log is compacted. The
+follower's node fetches a snapshot from any member, makes it durable, and then calls `restored`. A transfer can
+therefore fail, resume or change its source without affecting Raft.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def send_snapshot_required(raft: Raft, peer: str) -> None:
-    """Leader: entries that `peer` needs are cut; a snapshot at our base or later helps it."""
+    """Tell `peer` that it needs a snapshot at or after the base of the leader's log."""
     raft.send(
         Message(
             SNAPSHOT, raft.node_id, peer, raft.term, index=raft.log.base_index, log_term=raft.log.base_term,
@@ -29,7 +29,7 @@ def send_snapshot_required(raft: Raft, peer: str) -> None:
 
 
 def handle_snapshot(raft: Raft, message: Message) -> None:
-    """Follower: the entries that this member needs were cut. Late messages change nothing that is committed."""
+    """Request a snapshot because the leader compacted needed entries. Acknowledge instead if the message is stale."""
     follower.follow(raft, message)
     if message.index > raft.commit_index:
         raft.next_ready.snapshot_wanted = message.index
@@ -38,18 +38,18 @@ def handle_snapshot(raft: Raft, message: Message) -> None:
 
 
 def restored(raft: Raft, index: int, term: int, membership: Membership, *, log_kept: bool) -> None:
-    """The state machine is at entry `index` now, from a snapshot that is durable.
+    """Advance to a durable snapshot that has moved the state machine to entry `index`.
 
     "If existing log entry has same index and term as snapshot's last included entry, retain log entries following it";
-    otherwise discard the whole log (thesis figure 5.3). The caller says which of the two with `log_kept`, and has done
-    the same to the log on the disk before.
+    otherwise discard the whole log (thesis figure 5.3). `log_kept` selects the case. The caller has already done the
+    same to the log on disk.
     """
     require(raft.leader_state is None, "a leader cannot restore a snapshot")
-    # A snapshot from before the first change of members does not name them: they are the cluster's founders.
+    # A snapshot taken before the first membership change lists no members, so the initial membership applies.
     membership = membership or raft.history.oldest
     require(index > raft.applied_index, f"snapshot index {index} is not after applied index {raft.applied_index}")
     if term > raft.term:
-        raft.become_follower(term, "")      # it came from a member that has heard of a later leader
+        raft.become_follower(term, "")      # the snapshot's source has seen a newer leader
     if log_kept:
         raft.log.restore(index, term)
         raft.history.restore(index, membership)

@@ -1,12 +1,12 @@
-"""Spare followers: those without which the last majority was complete. They are left in peace until the next tick.
+"""Thrifty replication: followers that the last quorum did not need are deferred until the next tick.
 
-Of three members, the leader and the faster follower commit. If the third one is sent each batch all the same, it costs
-two messages, some wake-ups and a sync that nobody waits for. So a follower that was not needed for a commit gets the
-following entries together, at the next tick, and one that was not needed for a round of reads is left out of the
-following rounds. Then all race again. So with one request in a tick or fewer, everybody is sent everything at once.
+In a cluster of three, the leader and the faster follower commit. Sending each batch to the third member too costs two
+messages, several wake-ups and an fsync that no client waits for. So a follower that a commit did not need receives the
+following entries in one batch at the next tick, and a follower that a read round did not need is left out of the
+following rounds. After the tick, all followers race again. At one request per tick or fewer, nothing is deferred.
 
-Safety does not depend on this: to Raft, it is a network that delays some messages for up to a tick. That is also what
-it costs if one of the others stalls.
+Safety is unaffected: to Raft, this is a network that delays some messages by up to a tick. That delay is also the cost
+if another member stalls.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from fastkv.raft.progress import REPLICATE, Progress
 
 
 class DeferredFollowers:
-    """The followers that one leader does without, for `entries` and for `rounds`."""
+    """The followers for which the leader currently defers log `entries` and read `rounds`."""
 
     __slots__ = ("entries", "rounds")
 
@@ -26,13 +26,16 @@ class DeferredFollowers:
         self.rounds: set[str] = set()
 
     def committed(self, index: int, followers: Mapping[str, Progress]) -> None:
-        """An entry was committed. Followers that were not even sent it are catching up, and must not be held up."""
+        """Defer the followers that were sent the committed entry but have not acknowledged it.
+
+        Followers that were not sent the entry are catching up, and must not be delayed.
+        """
         for peer, progress in followers.items():
             if progress.match < index < progress.next and progress.state == REPLICATE:
                 self.entries.add(peer)
 
     def confirmed(self, round_number: int, peers: tuple[str, ...], acked_rounds: Mapping[str, int]) -> None:
-        """A round was confirmed; `acked_rounds` has the newest round that each member has answered."""
+        """Defer the followers that have not acknowledged a confirmed round."""
         for peer in peers:
             if acked_rounds.get(peer, 0) < round_number:
                 self.rounds.add(peer)

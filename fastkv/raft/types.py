@@ -1,4 +1,4 @@
-"""Names and small values of the consensus core."""
+"""Roles, errors and parameters of the Raft core."""
 
 from __future__ import annotations
 
@@ -15,41 +15,41 @@ ROLE_NAMES = ("follower", "pre-candidate", "candidate", "leader", "learner")
 
 
 class ProposalRefused(Exception):
-    """The proposal was not appended: it is certainly not done."""
+    """The proposal was not appended, so it will never be applied."""
 
 
 class NotLeader(ProposalRefused):
-    """Only the leader appends."""
+    """This node is not the leader."""
 
 
 class Transferring(ProposalRefused):
-    """Leadership is being handed over: a new leader will take it in a moment."""
+    """A leadership transfer is in progress. The new leader will accept the proposal shortly."""
 
 
 class Overloaded(ProposalRefused):
-    """More bytes are appended and not yet committed than the configuration allows."""
+    """The uncommitted entries would exceed `max_uncommitted_bytes`."""
 
 
 class InvariantViolation(AssertionError):
-    """What Raft guarantees does not hold. Raised also under `python -O`: the node has to stop before it does harm."""
+    """A Raft invariant is violated, and the node must stop. Unlike `assert`, this is raised under `python -O` too."""
 
 
 def require(condition: bool, invariant: str) -> None:
-    """Stop the node where an invariant is broken."""
+    """Raise InvariantViolation unless `condition` is true."""
     if not condition:
         raise InvariantViolation(invariant)
 
 
 @dataclass(slots=True)
 class ReadState:
-    """The read asked for under `context` may be served from any state that has applied `index`."""
+    """A confirmed read: the read with this `context` may be served once `index` is applied."""
 
     context: int
     index: int
 
 
 class Leadership(NamedTuple):
-    """This node's role and term, and the leader that it knows; `leader` is empty while it knows none."""
+    """This node's role and term, and the known leader ("" if there is none)."""
 
     role: int
     leader: str
@@ -58,26 +58,27 @@ class Leadership(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RaftParameters:
-    """One member's limits. Times are ticks, except for `leader_lease_ns`."""
+    """The limits of one member. Durations are in ticks, except for `leader_lease_ns`."""
 
     node_id: str
     election_ticks: int = 20
-    """A follower that hears no leader for a random time of [election_ticks, 2 × election_ticks) campaigns."""
+    """A follower campaigns after a random time in [election_ticks, 2 × election_ticks) without a leader."""
     heartbeat_ticks: int = 5
     max_append_bytes: int = 1 << 20
-    """Entries in one APPEND; a single longer entry still travels, alone."""
+    """The maximum size of the entries in one APPEND. A larger entry is sent alone."""
     max_append_entries: int = 16384
     max_inflight_bytes: int = 8 << 20
-    """Sent to one follower and not yet acknowledged."""
+    """The maximum unacknowledged bytes per follower."""
     max_uncommitted_bytes: int = 64 << 20
-    """Appended by this leader and not yet committed; beyond that proposals are refused."""
+    """The maximum bytes that the leader has appended but not committed. Further proposals are refused."""
     leader_lease_ns: int = 0
-    """For how long after a round of heartbeats was sent nobody else can be elected, by this node's clock. It is shorter
-    than `election_ticks`, because clocks may run fast and ticks may come late. 0: no leader leases."""
+    """How long after sending a heartbeat round no other leader can be elected, by this node's clock. It must be shorter
+    than `election_ticks`, because clocks may run fast and ticks may be late. 0 disables leader leases.
+    """
     pre_vote: bool = True
     check_quorum: bool = True
     spares: bool = True
-    """Whether followers that a majority does not need wait for the next tick: see `spares`."""
+    """Whether to defer followers that the quorum does not need until the next tick; see `thrifty`."""
 
     def __post_init__(self) -> None:
         if not 0 < self.heartbeat_ticks < self.election_ticks:

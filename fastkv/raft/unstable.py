@@ -1,4 +1,4 @@
-"""The writes of entries that are under way, and how much of each still belongs to the log when it ends."""
+"""Tracks log writes that are not yet durable, and which of their entries are still in the log."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class _Write:
 
     def __init__(self, last: Segment) -> None:
         self.last_index = self.valid_index = last.last_index
-        """Of its entries, those up to `valid_index` have not been replaced since."""
+        """The write's entries up to `valid_index` have not been replaced."""
         self.term = last.term
 
     def __repr__(self) -> str:
@@ -21,22 +21,22 @@ class _Write:
 
 
 class UnstableWrites:
-    """The writes under way, in the order in which they began. The disk ends them in the same order."""
+    """The log writes in flight, oldest first. They complete in the same order."""
 
     def __init__(self) -> None:
         self._writes: deque[_Write] = deque()
 
     def begin(self, last: Segment) -> None:
-        """A write whose last run of entries is this one."""
+        """Record a write whose last segment is `last`."""
         self._writes.append(_Write(last))
 
     def truncate(self, from_index: int) -> None:
-        """The entries from `from_index` on were dropped from the log, including those in writes under way."""
+        """Invalidate the entries from `from_index` on in all writes in flight."""
         for write in self._writes:
             write.valid_index = min(write.valid_index, from_index - 1)
 
     def complete(self, index: int, term: int) -> int:
-        """The oldest write, which ends with this entry, is on the disk. Returns up to where its entries still count."""
+        """Complete the oldest write, which must end with this entry. Return its last index that is still valid."""
         write = self._writes.popleft() if self._writes else None
         if write is None or (write.last_index, write.term) != (index, term):
             raise InvariantViolation(f"entry {index} of term {term} is durable, but the oldest pending write is {write}")
