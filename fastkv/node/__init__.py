@@ -1,14 +1,13 @@
-"""The node: consensus, state machine and log store joined, without sockets, clocks or threads.
+"""The node: Raft, the state machine and the log store, combined without sockets, clocks or threads.
 
-* `node.Node` joins the parts: requests and peer messages go in, frames and answers come out, by one synchronous `pump`
-  in each turn of the event loop.
-* `writes` keeps what the node has promised to answer: proposals of its own, and batches forwarded to the leader.
-* `reads` keeps the reads that wait for a confirmation of leadership, and then for the state to be applied.
-* `status` has everything that is shown about a node, in plain values.
-* `ports` states what a node needs of the world around it.
+* `node.Node` connects the parts. Requests and peer messages go in, and one synchronous `pump` per event-loop iteration
+  produces frames and responses.
+* `write_path` proposes or forwards writes, and `pending_writes` tracks those that await a result.
+* `reads` tracks the reads that wait for a read index, and then for that index to be applied.
+* `status` reports the node's state as plain values.
+* `interfaces` defines what a node needs from its environment.
 
-The server runs a node over uvloop and real disks; the simulator runs the very same code over a virtual clock, network
-and disk.
+The server runs a node on uvloop and real disks. The simulator runs the same code on a virtual clock, network and disk.
 """
 
 from fastkv.node.interfaces import Addresses, NodeParameters, PeerStatus, Transport

@@ -1,9 +1,9 @@
-"""How the leader notes in the log that a member has moved (docs/adr/0025).
+"""Membership updates that the leader proposes on its own: disk IDs, changed addresses and the protocol version.
 
-Each node reports the address that its own configuration has. Others may not reach it there: it may be behind a port
-mapping, or know itself as `localhost`. So the leader accepts a reported address only if every link to the member goes
-to it. Links try the address in the log first, so the member does not answer there. And they check the disk, so the node
-at the new address is the member.
+Each node reports the address from its own configuration. That address may be unreachable for others, for example behind
+a port mapping or if it is `localhost`. The leader therefore records a reported address only if every link to the member
+uses it (docs/adr/0025). Links try the address in the log first, so the member is no longer there. They also check the
+disk ID, so the node at the new address is the same member.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from fastkv.raft import LEADER, ChangeRefused, Member, Raft, RecordAddress
 
 
 class AddressUpdater:
-    """Notes the new addresses of members that have moved, while this node leads."""
+    """Records the new addresses of members that have moved, while this node is the leader."""
 
     def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, transport: Transport) -> None:
         self._parameters = parameters
@@ -26,7 +26,7 @@ class AddressUpdater:
         self._transport = transport
 
     def propose_update(self, now: int) -> None:
-        """Called every few ticks: note in the log the new address of a member that has moved."""
+        """Propose the new address of one member that has moved, if any. Called every few ticks."""
         raft = self._raft
         if raft.role != LEADER or raft.history.index > raft.commit_index:
             return
@@ -35,10 +35,10 @@ class AddressUpdater:
             try:
                 raft.change(moved)
             except ChangeRefused:
-                return          # it is tried again soon
+                return          # retried on a later call
 
     def _new_address(self, member: Member, now: int) -> RecordAddress | None:
-        """A member's new address; None if it has not moved, or that is not certain."""
+        """Return the change that records a member's new address, or None unless it has certainly moved."""
         node_id = member.node_id
         if node_id == self._parameters.node_id:
             raft, http = self._parameters.raft_address, self._parameters.http_address
@@ -52,7 +52,7 @@ class AddressUpdater:
         return RecordAddress(node_id, raft, http)
 
     def _links_to(self, node_id: str, now: int) -> set[str]:
-        """The addresses at which members reach a node. Only members that have applied the newest membership count."""
+        """Return the addresses at which a node is reached by the members that have applied the latest membership."""
         statuses = [self._gossip.status_of(peer, now) for peer in self._raft.peers]
         known = self._raft.history.index
         reported = [status.reached for status in statuses if status is not None and status.applied_index >= known]
@@ -61,7 +61,7 @@ class AddressUpdater:
 
 
 class MemberUpdater:
-    """Notes one thing after the other, each once the one before is committed."""
+    """Proposes membership updates one at a time, each after the previous one is committed."""
 
     def __init__(self, members: Members, addresses: AddressUpdater, versions: VersionTracker, admin: Admin) -> None:
         self._members = members
@@ -70,8 +70,11 @@ class MemberUpdater:
         self._admin = admin
 
     def propose_updates(self, now: int) -> None:
-        """Note what is due. Called every few ticks, and once something was committed: a new cluster waits."""
+        """Propose the next pending update.
+
+        Called every few ticks, and after each committed membership change so that a new cluster is ready sooner.
+        """
         self._members.record_disks()
-        if not self._admin.has_scheduled_change:       # it would be refused while one of these is in progress
+        if not self._admin.has_scheduled_change:       # these would make the scheduled change fail
             self._addresses.propose_update(now)
             self._versions.maybe_raise_version(now)

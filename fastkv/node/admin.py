@@ -1,17 +1,18 @@
-"""An operator's requests for other members or another leader. Any node takes them, and the leader carries them out.
+"""Admin requests: membership changes and leadership transfers. Any node accepts them, and the leader executes them.
 
-Requests and answers are JSON objects, because they are rare and people read them:
+Requests and replies are JSON objects, because they are rare and should be readable:
 
-| request | done when |
+| request | completes |
 |---|---|
-| `{"do": "members"}` | at once |
-| `{"do": "add", "id", "raft", "http", "vote", "replaces"}` | the learner is committed; its promotion comes later |
-| `{"do": "promote", "id"}`, `{"do": "remove", "id"}` | the final configuration is committed |
-| `{"do": "update", "id", "raft", "http"}` | committed |
-| `{"do": "transfer", "to"}` | another node leads |
+| `{"do": "members"}` | immediately |
+| `{"do": "add", "id", "raft", "http", "vote", "replaces"}` | when the learner is committed; promotion follows later |
+| `{"do": "promote", "id"}`, `{"do": "remove", "id"}` | when the final configuration is committed |
+| `{"do": "update", "id", "raft", "http"}` | when committed |
+| `{"do": "transfer", "to"}` | when another node is the leader |
+| `{"do": "rules", …}` | when the change of users or roles is applied; see `auth_changes` |
 
-An answer's status is OK, CHANGE_REFUSED (nothing has changed), INVALID_REQUEST, NO_LEADER (nothing was done), or
-OUTCOME_UNKNOWN, where leadership or a link was lost before the end.
+The reply's status is OK, CHANGE_REFUSED (nothing changed), INVALID_REQUEST, NO_LEADER (nothing was done), or
+OUTCOME_UNKNOWN if leadership or a link was lost before completion.
 """
 
 from __future__ import annotations
@@ -51,7 +52,7 @@ AdminCallback = Callable[[int, dict[str, Any]], None]
 
 @dataclass(slots=True)
 class _PendingChange:
-    """A change in this leader's log, or a transfer (`index` 0) that it has begun."""
+    """A change in this leader's log, or a transfer in progress (`index` 0)."""
 
     index: int
     deadline: int
@@ -60,7 +61,7 @@ class _PendingChange:
 
 @dataclass(slots=True)
 class _ScheduledChange:
-    """A requested change that is not proposed yet. Until `due`, the leader waits to hear which members are alive."""
+    """A change that is not proposed yet. Until tick `due`, the leader waits to learn which members are alive."""
 
     change: Change
     requested_tick: int
@@ -77,7 +78,7 @@ class _ForwardedRequest:
 
 
 class Admin:
-    """The operators' requests that this node has not answered yet."""
+    """This node's pending admin requests."""
 
     def __init__(
         self, parameters: NodeParameters, raft: Raft, machine: StateMachine, transport: Transport, guard: AuthGuard
@@ -90,12 +91,12 @@ class Admin:
         self._scheduled: list[_ScheduledChange] = []
         self._waiting: list[_PendingChange] = []
         self._forwarded: dict[int, _ForwardedRequest] = {}
-        self._last_id = raft.rng.getrandbits(62)      # no answer from before a restart fits a new id
+        self._last_id = raft.rng.getrandbits(62)      # random, so replies from before a restart match no new ID
 
     # -- requests ----------------------------------------------------------------------------------------------------
 
     def submit(self, request: Request, deliver: AdminCallback, now: int) -> None:
-        """Take a request from an operator: carry it out as the leader, or forward it to the leader."""
+        """Execute a request if this node is the leader; otherwise forward it to the leader."""
         raft = self._raft
         if raft.role == LEADER:
             self._execute(request, deliver, now, self._guard.stamp)
@@ -109,7 +110,7 @@ class Admin:
         self._forwarded[self._last_id] = _ForwardedRequest(request, raft.leader, deadline, deliver)
 
     def handle_forward(self, node_id: str, request_id: int, body: bytes, now: int, stamp: int = 0) -> None:
-        """Take a request that another node forwards to this one as the leader. ValueError if it is malformed."""
+        """Handle a request that another node forwarded. Raise ValueError if it is malformed."""
 
         def deliver(status: int, reply: dict[str, Any]) -> None:
             frame = encode_frame(Opcode.ADMIN_REPLY, 0, status, request_id, orjson.dumps(reply))
@@ -124,7 +125,7 @@ class Admin:
             deliver(Status.NO_LEADER, {"error": "the request was forwarded to a former leader; nothing was done"})
 
     def handle_forward_reply(self, node_id: str, request_id: int, status: int, body: bytes) -> None:
-        """Take the leader's answer to a forwarded request, unless it is late. ValueError if it is malformed."""
+        """Deliver the leader's reply to a forwarded request, unless it is late. Raise ValueError if malformed."""
         forwarded = self._forwarded.get(request_id)
         if forwarded is None or forwarded.leader != node_id:
             return
@@ -155,20 +156,20 @@ class Admin:
             deliver(Status.INVALID_REQUEST, {"error": str(error)})
 
     def _schedule(self, change: Change, deliver: AdminCallback, now: int) -> None:
-        """Check a change, and propose it two heartbeats later.
+        """Validate a change, and schedule its proposal for two heartbeats later.
 
-        By then the leader knows which members are alive. Otherwise the change could wait for one that died a moment
-        ago.
+        By then the leader knows which members are alive. Otherwise the change could stall on a member that has just
+        died.
         """
         raft = self._raft
-        plan(raft.membership, change)       # what makes no sense is refused at once
+        plan(raft.membership, change)       # reject an invalid change immediately
         others = any(voter != raft.node_id for voter in raft.membership.voters)
         delay = 2 * raft.parameters.heartbeat_ticks if others else 0
         self._scheduled.append(_ScheduledChange(change, raft.ticks, raft.ticks + delay, deliver))
         self._propose(now)
 
     def _propose(self, now: int) -> None:
-        """Begin the changes whose time has come."""
+        """Propose the scheduled changes that are due."""
         raft = self._raft
         due = [scheduled for scheduled in self._scheduled if raft.ticks >= scheduled.due]
         for item in due:
@@ -184,11 +185,11 @@ class Admin:
 
     @property
     def has_scheduled_change(self) -> bool:
-        """Whether a change is about to be proposed. It would be refused if another one came before it."""
+        """Whether a change is about to be proposed. It would be refused if another change got in first."""
         return bool(self._scheduled)
 
     def members(self) -> list[MemberStatus]:
-        """Every member. `match` is the last entry that the leader knows to be on the member's disk."""
+        """Describe every member. `match` is the last index that the leader knows to be durable on the member."""
         raft, membership = self._raft, self._raft.membership
         described: list[MemberStatus] = []
         for member in membership.members:
@@ -205,7 +206,7 @@ class Admin:
         return described
 
     def poll(self) -> None:
-        """Answer the requests that are done: entries may have been applied, or leadership may have moved."""
+        """Reply to the requests that have completed because entries were applied or leadership changed."""
         raft = self._raft
         self._auth_changes.poll()
         if not self._waiting and not self._forwarded:
@@ -231,21 +232,21 @@ class Admin:
                 still.append(waiting)
         self._waiting = still
 
-    # -- when nobody answers -----------------------------------------------------------------------------------------
+    # -- failures and timeouts -----------------------------------------------------------------------------------------
 
     def peer_lost(self, node_id: str) -> None:
-        """The link to a node broke: fail the requests forwarded to it, because its answers may not come."""
+        """Fail the requests forwarded to a node whose link broke, because its replies may never arrive."""
         self._fail(lambda forwarded: forwarded.leader == node_id)
 
     def removed(self) -> None:
-        """This node was removed from the cluster: answer the request that asked for it.
+        """Reply to the request that removed this node from the cluster.
 
-        The leader closes its link to a removed node, so the leader's own answer may not arrive.
+        The leader closes its link to a removed node, so the leader's own reply may not arrive.
         """
         self._confirm_removal(self._parameters.node_id)
 
     def _confirm_removal(self, removed_id: str) -> None:
-        """Answer the forwarded requests to remove a member that is now removed."""
+        """Reply OK to the forwarded requests to remove a member that is now removed."""
         for request_id, forwarded in list(self._forwarded.items()):
             if (forwarded.request.get("do"), forwarded.request.get("id")) == ("remove", removed_id):
                 del self._forwarded[request_id]
@@ -253,7 +254,7 @@ class Admin:
                 forwarded.deliver(Status.OK, {"members": left})
 
     def expire(self, now: int) -> None:
-        """Called each tick: propose the changes that are due, and fail the requests that are past their deadline."""
+        """Propose the changes that are due, and fail the requests that have timed out. Called each tick."""
         self._propose(now)
         self._auth_changes.expire(now)
         self._fail(lambda forwarded: forwarded.deadline <= now)
@@ -263,7 +264,7 @@ class Admin:
         self.poll()
 
     def stop(self) -> None:
-        """The node stops: answer every request."""
+        """Fail all pending requests at shutdown."""
         self._fail(lambda forwarded: True)
         scheduled, self._scheduled = self._scheduled, []
         for item in scheduled:
@@ -281,7 +282,7 @@ class Admin:
 
 
 def parse_change(request: Request) -> Change:
-    """The change that a request asks for. ValueError where it makes no sense."""
+    """Parse a request into a membership change. Raise ValueError if it is invalid."""
     action, node_id = request.get("do"), _text(request, "id")
     if not node_id:
         raise ValueError('"id" is required')
@@ -308,7 +309,7 @@ def parse_change(request: Request) -> Change:
 
 
 def _address(request: Request, name: str) -> str:
-    """A valid address, or "" if the request has none. Every member stores it and connects to it."""
+    """Return a validated address, or "" if it is absent. Every member will store it and connect to it."""
     text = _text(request, name)
     if text and parse_host_port(text) is None:
         raise ValueError(f'"{name}" must be host:port or [address]:port, not {text[:64]!r}')

@@ -1,4 +1,4 @@
-"""Which requests a node refuses as a whole: writes while its disk is full, everything while its state is in doubt."""
+"""Admission control: a node rejects writes while its disk is full, and all requests while its state may be corrupt."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from fastkv.storage.interfaces import LogStore
 
 
 class AdmissionControl:
-    """The refusals of one node. Clients are told the cause, and a refusal ends with it."""
+    """Sets the status with which the ingress rejects requests, and clears it when the cause is gone."""
 
     def __init__(
         self, ingress: Ingress, machine: StateMachine, log: LogStore, writes: WritePath, hash_checker: HashChecker
@@ -26,16 +26,16 @@ class AdmissionControl:
 
     @property
     def disk_full(self) -> bool:
-        """Whether writes are refused because the disk is full."""
+        """Whether writes are rejected because the disk is full."""
         return self._ingress.refuse_writes == Status.NO_SPACE
 
     def check_alarm(self) -> None:
-        """Called in each turn: refuse everything once there is an alarm, and stop that once it is over."""
+        """Update the admission state if the alarm was raised or cleared. Called on each pump."""
         if self._hash_checker.alarm != self._last_alarm:
             self.update()
 
     def update(self) -> None:
-        """Called each tick: decide anew what is refused, and with which status."""
+        """Recompute which requests are rejected, and with which status. Called each tick."""
         ingress, machine = self._ingress, self._machine
         if ingress.refuse_writes == Status.SHUTTING_DOWN:
             return

@@ -1,7 +1,7 @@
-"""Committed entries on their way into the state machine, in order.
+"""Applies committed entries to the state machine, in order.
 
-Where one needs a record that is on the disk, it waits until that was fetched, and so do those behind it. Consensus goes
-on meanwhile.
+An entry that needs a record from the disk waits until the record is read, and so do all later entries. Consensus
+continues meanwhile.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from fastkv.raft_log_types import Segment
 
 
 class Applier:
-    """The committed entries of one node. `on_membership` and `on_auth_change` are called once new ones are applied."""
+    """The queue of committed entries. `on_membership` and `on_auth_change` are called after such entries apply."""
 
     def __init__(
         self,
@@ -36,15 +36,15 @@ class Applier:
         self._on_auth_change = on_auth_change
         self._auth_version = machine.table.auth.version
         self.committed: deque[Segment] = deque()
-        """Runs of entries that are not applied, or not all of them."""
+        """Segments that are not yet fully applied."""
 
     def enqueue(self, segments: list[Segment]) -> None:
-        """Apply these entries, behind those that wait."""
+        """Queue committed segments, and apply as many as possible."""
         self.committed.extend(segments)
         self.apply_pending()
 
     def apply_pending(self) -> None:
-        """Apply what can be."""
+        """Apply queued entries until none is left or one has to wait for the disk."""
         committed, machine = self.committed, self._machine
         while committed and not (machine.ticket and machine.waiting_for_fetch):
             segment = committed[0]

@@ -1,4 +1,4 @@
-"""Changes of who may do what: checked by the leader, written into the log, and answered once they are applied."""
+"""Changes to users and roles. The leader validates and proposes them, and replies once they are applied."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class _PendingChange:
 
 @dataclass(slots=True)
 class _DeferredChange:
-    """Asked before the cluster speaks the version that has rules; a new one does so after a moment."""
+    """A request that waits until the cluster's protocol version supports auth. A new cluster needs a moment."""
 
     request: Mapping[str, Any]
     deadline: int
@@ -37,7 +37,7 @@ class _DeferredChange:
 
 
 class AuthChanges:
-    """What operators have asked of this leader and it has not answered."""
+    """The leader's pending changes to users and roles."""
 
     def __init__(self, raft: Raft, machine: StateMachine, guard: AuthGuard, *, timeout_ticks: int) -> None:
         self._raft = raft
@@ -48,7 +48,7 @@ class AuthChanges:
         self._deferred: list[_DeferredChange] = []
 
     def submit(self, request: Mapping[str, Any], deliver: Deliver, now: int) -> None:
-        """Carry out a change as the leader, once every node knows what it is."""
+        """Execute a change on the leader, or defer it until every node supports auth."""
         if self._raft.membership.version < AUTH_MIN_VERSION:
             self._deferred.append(_DeferredChange(request, now + self._timeout_ticks, deliver))
         else:
@@ -80,7 +80,7 @@ class AuthChanges:
             self._waiting.append(_PendingChange(index, term, document, now + self._timeout_ticks, deliver))
 
     def poll(self) -> None:
-        """Answer what is applied, or lost with leadership."""
+        """Reply to the changes that were applied, or whose outcome is unknown because the term changed."""
         for waiting in list(self._waiting) if self._waiting else ():
             if self._raft.term != waiting.term:
                 lost = "leadership was lost before the change was committed"
@@ -91,7 +91,7 @@ class AuthChanges:
                 self._complete(waiting, status, {} if done else {"error": CONCURRENT_CHANGE})
 
     def expire(self, now: int) -> None:
-        """Called each tick: begin what was asked too early, and give up what is not committed in time."""
+        """Start deferred changes, and fail the changes that have timed out. Called each tick."""
         deferred, self._deferred = self._deferred, []
         for item in deferred:
             if self._raft.membership.version >= AUTH_MIN_VERSION:
@@ -108,7 +108,7 @@ class AuthChanges:
         waiting.deliver(status, reply)
 
     def stop(self) -> None:
-        """The node stops: answer everybody."""
+        """Fail all pending changes at shutdown."""
         deferred, self._deferred = self._deferred, []
         for item in deferred:
             item.deliver(Status.NO_LEADER, {"error": "the node is shutting down; nothing was done"})

@@ -1,21 +1,21 @@
-"""The cluster's time: what deadlines are counted by, on every node.
+"""Cluster time: the clock against which every node evaluates deadlines.
 
-It is in milliseconds since 1970, and the log carries it: the leader writes it down before commands that count from it,
-and whenever something is due. In between, the leader goes on by a clock that is steady, so a wall clock that jumps ends
-nothing early. Every status says the time, so a new leader goes on where the old one was: no deadline begins anew, and
-none is forgiven.
+It counts milliseconds since 1970 and is replicated through the log. The leader proposes a time entry before commands
+that depend on the time, and whenever something expires. In between, it advances the time with a monotonic clock, so a
+jump of the wall clock expires nothing early. Every status carries the time, so a new leader continues from the old
+leader's time, and deadlines are neither restarted nor dropped.
 
-No node may run ahead of the leader, or keys would expire early once that node leads. So a follower's count is a lower
-bound: it advances slightly slower than any clock, and it belongs to one leader's term. A follower adopts the time of a
-later term, from a status or from the log, even if that is less than its own. `peer_clocks` corrects a status for the
-time that it spent in transit.
+No node may run ahead of the leader, or keys would expire early once that node leads. A follower's time is therefore a
+lower bound: it advances slightly slower than any clock, and it belongs to one leader's term. A follower adopts the time
+of a later term, from a status or from the log, even if that is less than its own. `peer_clocks` corrects a status for
+the time that it spent in transit.
 
-Each election therefore loses a little, and the time lags the wall clocks. A deadline is counted from the lagging time,
-so removing the lag would shorten it. Hence two rules:
+Each election therefore loses a little time, and cluster time lags the wall clocks. Deadlines are set in the lagging
+time, so removing the lag would shorten them. Hence two rules:
 
 * The leader catches up with the wall clocks only while no deadline is pending (`_catch_up`).
-* Each node records the lag on its disk. If all nodes were down, the downtime is measured by the wall clocks, and the
-  recorded lag is preserved (`_init_from_wall_clocks`).
+* Each node records the lag on its disk. If all nodes were down, the wall clocks measure the downtime, and the recorded
+  lag is preserved (`_init_from_wall_clocks`).
 """
 
 from __future__ import annotations
@@ -34,21 +34,22 @@ from fastkv.raft import LEADER, NotLeader, Overloaded, Raft, Transferring
 
 _MS = 1_000_000
 LAG_MARGIN_MS = 100
-"""Added to the lag that is recorded, so that the record already covers the next elections and is rarely written.
+"""Added to the recorded lag, so that the record covers the next few elections and is rarely rewritten.
 
-It is also the lag that a node without a record assumes."""
+A node without a record also assumes this lag.
+"""
 TOLERATED_LAG_MS = 10
-"""The leader does not catch up by less than this."""
+"""The leader does not correct a lag smaller than this."""
 CATCH_UP_INTERVAL_MS = 100
-"""The shortest time between two steps: each one is announced with a status."""
+"""The minimum interval between catch-up steps, because each step broadcasts a status."""
 CATCH_UP_LIMIT_MS = 5_000
 """The largest step by which the leader catches up."""
 EXPIRY_BATCH_KEYS = 250
-"""Keys that end in one entry, if more were due than the last one could end. Writes wait behind each such entry."""
+"""The maximum keys that one entry expires while there is an expiry backlog. Each such entry delays writes."""
 
 
 class _Report(NamedTuple):
-    """A peer's cluster time and wall clock, and the local steady time by which it had sent them."""
+    """A peer's cluster time and wall clock, and the latest local monotonic time at which they can have been sent."""
 
     time_ms: int
     wall_ms: int
@@ -56,10 +57,10 @@ class _Report(NamedTuple):
 
 
 class ClusterTime:
-    """The time as one node knows it.
+    """One node's view of cluster time.
 
-    `clock` counts nanoseconds, also while the process is paused or the machine suspended; `wall_ms` is the wall clock.
-    The speeds of two nodes' clocks differ by a part of `drift` at most.
+    `clock` returns monotonic nanoseconds, and keeps running while the process is paused or the machine is suspended.
+    `wall_ms` is the wall clock. The rates of two nodes' clocks differ by at most the fraction `drift`.
     """
 
     def __init__(
@@ -84,39 +85,39 @@ class ClusterTime:
         self._reports: dict[str, _Report] = {}
         self._from_ns = self._at_ns = 0
         self._term = 0
-        """Whose time this is: that of the leader in this term. 0: nobody's, it is not known here."""
+        """The term of the leader from which this time derives; 0 if the time is unknown."""
         self.version = 0
-        """The version of the protocol that the cluster speaks."""
+        """The cluster's protocol version."""
         self._written_ms = machine.table.leases.time_ms
         self._written_term = machine.applied_term if self._written_ms else 0
         """The term in which the log's time was last set, or a later one. The time of an earlier term may be ahead."""
         self._last_index = self._last_ms = 0
-        """The entry that this node has written last, and the time in it."""
+        """The index and time of the last time entry that this node proposed."""
         self._grants_index: int | None = 0
-        """No entry after this one sets a deadline. None: not determined since the time was last written."""
+        """No entry after this index sets a deadline. None if not determined since the last time entry."""
         self._caught_up_ns = 0
 
     @property
     def now_ms(self) -> int:
-        """The time, or a guess by the wall clock while it is not known. Never below what the log says."""
+        """Cluster time, or an estimate from the wall clock while it is unknown. Never below the log's time."""
         guess = self._count_ns() // _MS if self._term else self._wall_ms() - self.recorded_lag_ms
         return max(guess, self._machine.table.leases.time_ms)
 
     @property
     def expiry_ms(self) -> int:
-        """The time by which a key may be treated as expired: `now_ms`, except that a guess expires nothing."""
+        """The time by which keys count as expired: `now_ms`, except that an estimate expires nothing."""
         leases = self._machine.table.leases
         earliest = None if self._term else leases.earliest_ms
         return self.now_ms if earliest is None else max(leases.time_ms, min(self.now_ms, earliest - 1))
 
     @property
     def known(self) -> bool:
-        """Whether this node knows the time, and does not guess."""
+        """Whether this node knows cluster time, rather than estimating it."""
         return self._term > 0
 
     @property
     def can_propose(self) -> bool:
-        """Whether this node leads, knows the time, and has applied what the leaders before it wrote down."""
+        """Whether this node is the leader, knows the time, and has applied the previous leaders' entries."""
         return self._raft.role == LEADER and self._term == self._raft.term
 
     def _count_ns(self) -> int:
@@ -127,14 +128,14 @@ class ClusterTime:
         self._from_ns = max(time_ns, self._machine.table.leases.time_ms * _MS)
         self._at_ns, self._term = self._clock(), term
 
-    # -- finding it out ----------------------------------------------------------------------------------------------
+    # -- synchronization -----------------------------------------------------------------------------------------------
 
     def time_and_term(self) -> tuple[int, int]:
-        """What the others are told: the time, and the term of the leader whose time it is; 0 if it is a guess."""
+        """Return the time for a status, and the term from which it derives (0 for an estimate)."""
         return self.now_ms, self._term
 
     def read_clocks(self) -> ClockReading:
-        """Read the clocks for a status. Call it after `time_and_term`: a pause in between must not be counted twice."""
+        """Read the clocks for a status. Call this after `time_and_term`, or a pause in between counts twice."""
         return self._peer_clocks.read(self._raft.peers)
 
     def handle_status(self, node_id: str, time_and_term: tuple[int, int], clocks: ClockReading | None = None) -> None:
@@ -142,7 +143,7 @@ class ClusterTime:
         time_ms, term = time_and_term
         age = self._peer_clocks.measure(node_id, clocks)
         wall_ms = time_ms if clocks is None else clocks.wall_ms
-        # A node that counts by an outdated leader's time must not push a guess ahead.
+        # A peer that still uses an outdated leader's time must not push the estimate ahead.
         guess_ms = min(time_ms, self.now_ms) if 0 < term < self._written_term else time_ms
         self._reports[node_id] = _Report(guess_ms, wall_ms, self._clock() - age.least_ns)
         if term < max(1, self._term, self._written_term):
@@ -155,12 +156,12 @@ class ClusterTime:
             if age.most_ns is not None:     # only a round trip can show that this node is ahead
                 time_ns = min(time_ns, (time_ms + 1) * _MS + age.most_ns)
             self._count_from(time_ns, term)
-        elif not raft.leader or term < raft.term:       # that leader is gone: the best of the lower bounds counts
+        elif not raft.leader or term < raft.term:       # that leader is gone: use the highest lower bound
             self._count_from(max(time_ns, self._count_ns()), term)
         self._record_lag()
 
     def applied(self, term: int) -> None:
-        """Entries of a term have been applied, or a snapshot that ends with one."""
+        """Update the time after applying entries of `term`, or a snapshot that ends in it."""
         written_ms = self._machine.table.leases.time_ms
         if written_ms != self._written_ms:
             self._written_ms, self._written_term = written_ms, term
@@ -172,14 +173,15 @@ class ClusterTime:
 
     @property
     def _is_new_leader(self) -> bool:
-        """Whether it leads, has applied all that earlier leaders wrote, and does not count as the leader yet."""
+        """Whether this node is the leader and has applied all earlier terms, but has not taken over the time yet."""
         return self._raft.role == LEADER and self._machine.applied_term == self._raft.term != self._term
 
     def _take_over(self, time_ns: int) -> None:
-        """From now on this node's time is the cluster's.
+        """Make this node's time the cluster time.
 
-        What it writes down first is later than all before, because the others only notice what is. They are told at
-        once: else they would go on from that entry, which may have waited for long when they apply it.
+        Its first time entry must be later than all previous ones, because followers notice only a changed time. A
+        status is broadcast immediately; otherwise followers would continue from that entry, which may be old by the
+        time they apply it.
         """
         self._count_from(max(time_ns, (self._machine.table.leases.time_ms + 1) * _MS), self._raft.term)
         self._caught_up_ns = self._at_ns
@@ -187,9 +189,9 @@ class ClusterTime:
         self._gossip.broadcast_soon()
 
     def tick(self, now: int) -> None:
-        """One tick of time."""
+        """Catch up or take over the time as the leader, and record the lag. Called each tick."""
         if self.can_propose:
-            self._count_from(self._count_ns(), self._term)      # so that little is counted anew when it leads no more
+            self._count_from(self._count_ns(), self._term)      # limits the drift discount after a step-down
             self._catch_up(now)
         elif self._is_new_leader:
             if self._term:
@@ -201,7 +203,7 @@ class ClusterTime:
     # -- wall clocks -------------------------------------------------------------------------------------------------
 
     def _init_from_wall_clocks(self, now: int) -> None:
-        """Lead a cluster in which no node knows the time, once a majority has reported its guess."""
+        """Initialize the time when no node knows it, once a majority has reported its estimate."""
         time_ms = self._median_ms(now, wall_clocks=self._machine.table.leases.earliest_ms is None)
         if time_ms is not None:
             self._take_over(time_ms * _MS)
@@ -224,9 +226,9 @@ class ClusterTime:
             self._gossip.broadcast_soon()
 
     def _median_ms(self, now: int, *, wall_clocks: bool) -> int | None:
-        """Return the latest time that a majority of the voters' wall clocks, or of their guesses, has reached.
+        """Return the latest time that a majority of the voters' wall clocks, or of their estimates, has reached.
 
-        Fewer than half of the clocks can be ahead by any amount. Returns None until a majority has reported.
+        A minority of the clocks can be ahead by any amount without effect. Returns None until a majority has reported.
         """
         voters, now_ns = self._raft.membership.voters, self._clock()
         times = [self._wall_ms() if wall_clocks else self.now_ms] if self._raft.node_id in voters else []
@@ -240,7 +242,7 @@ class ClusterTime:
 
     @property
     def recorded_lag_ms(self) -> int:
-        """An upper bound of how far the time lags this node's wall clock."""
+        """An upper bound on how far cluster time lags this node's wall clock."""
         lag_ms = self._lag_record.lag_ms
         return LAG_MARGIN_MS if lag_ms is None else lag_ms
 
@@ -251,12 +253,12 @@ class ClusterTime:
             if not LAG_MARGIN_MS // 2 <= self.recorded_lag_ms - lag_ms <= 2 * LAG_MARGIN_MS:
                 self._lag_record.save(lag_ms + LAG_MARGIN_MS)
 
-    # -- writing it down ---------------------------------------------------------------------------------------------
+    # -- time entries and expiry ---------------------------------------------------------------------------------------
 
     def propose_time(self, max_keys: int = 0) -> None:
-        """Have the log say how late it is, before a command that counts from now. Only if this node `can_propose`.
+        """Propose a time entry, ahead of a command that depends on the current time. Requires `can_propose`.
 
-        The entry ends at `max_keys` so many keys, if that is given. Raises what `Raft.propose` does.
+        If `max_keys` is nonzero, the entry expires at most that many keys. Raises the same errors as `Raft.propose`.
         """
         builder = BatchBuilder()
         now_ms = self.now_ms
@@ -267,19 +269,19 @@ class ClusterTime:
 
     @property
     def has_due_expiry(self) -> bool:
-        """Whether something is due that the log does not end yet: commands from now on must not find it."""
+        """Whether a deadline has passed that no time entry covers yet. New commands must not see such a key."""
         earliest = self._machine.table.leases.earliest_ms
         return earliest is not None and self.can_propose and self._last_ms < earliest <= self.now_ms
 
     def ms_until_expiry(self) -> float:
-        """When this node next has to say that a key or a lease has ended: infinity if it need not."""
+        """Return the time until this node must expire a key or lease, or infinity if it has none to expire."""
         earliest = self._machine.table.leases.earliest_ms
         return math.inf if earliest is None or not self.can_propose else earliest - self.now_ms
 
     def expire_due(self) -> bool:
-        """As the leader: write the time down if something is due. Answers whether there is an entry to carry out.
+        """Propose a time entry if this node is the leader and a deadline has passed. Return whether it did.
 
-        What was written down before has to be applied first, or cut off by another leader.
+        The previous time entry must first be applied, or truncated by another leader.
         """
         earliest = self._machine.table.leases.earliest_ms
         if earliest is None or not self.can_propose or earliest > self.now_ms or self._machine.over_limit:
@@ -290,5 +292,5 @@ class ClusterTime:
         try:
             self.propose_time(EXPIRY_BATCH_KEYS if left_over else 0)
         except (NotLeader, Overloaded, Transferring):
-            return False        # the next tick, or the next leader, tries again
+            return False        # the next tick or the next leader retries
         return True

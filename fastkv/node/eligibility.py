@@ -1,16 +1,16 @@
-"""Whether this node may lead: not while its disk is slow, its state is in doubt, or it is about to stop.
+"""Leader eligibility: a node must not lead while its disk is slow, its state may be corrupt, or it is shutting down.
 
-Each of these keeps a follower from campaigning, and makes a leader hand leadership over. A handover takes a few
-milliseconds, where an election would take a whole timeout.
+Each condition stops a follower from campaigning, and makes a leader transfer leadership. A transfer takes a few
+milliseconds, whereas an election takes a whole timeout.
 
-**A slow disk gets time to answer.** A leader does not need its own disk to commit: the others' can make a majority. So
-a slow disk costs nothing for a while, and an election always does. `DiskLag` measures for how long a majority has had
-entries that the leader's disk lacks. If all disks are slow, as those of one machine under one load, no other member
-would lead better, and leadership stays. If leadership has just moved because of a slow disk, the next leader waits
-longer before it hands over. Otherwise a load that slows one disk after another would move leadership again and again.
+**A slow disk gets a grace period.** The leader can commit without its own disk if the other members form a majority, so
+a slow disk is harmless for a while, whereas a leader change always has a cost. `DiskLag` measures how long a majority
+has had entries that the leader's disk lacks. If all disks are slow, as on one loaded machine, no other member would do
+better, and leadership stays. After a transfer caused by a slow disk, the next leader tolerates more lag. Otherwise a
+load that slows one disk after another would move leadership repeatedly.
 
-A leader whose disk is full refuses all writes, so it hands over to a member whose disk has room. If there is none, it
-may still lead, and serves reads.
+A leader with a full disk rejects all writes, so it transfers leadership to a member with free space. If there is none,
+it remains the leader and serves reads.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from enum import IntEnum
 from fastkv.raft import LEADER, ChangeRefused, Raft
 
 TRANSFER_RETRY_TIMEOUTS = 5
-"""Election timeouts between two tries to hand leadership over because of a disk."""
+"""Election timeouts between two attempts to transfer leadership because of a disk."""
 COOLDOWN_FACTOR = 80
-"""After a slow disk has moved leadership, leaders are more patient for this many times their patience."""
+"""After a transfer caused by a slow disk, the cooldown lasts this many times `max_lag_ticks`."""
 COOLDOWN_LAG_FACTOR = 4
-"""How many times more patient they are then."""
+"""During the cooldown, a leader tolerates this many times `max_lag_ticks`."""
 SILENCE = "silence"
-"""Nobody handed over: the new leader had heard from no leader for an election timeout, or there was none yet."""
+"""The reason for an election without a transfer: the leader was silent for an election timeout, or there was none."""
 
 
 class TransferReason(IntEnum):
@@ -40,21 +40,21 @@ class TransferReason(IntEnum):
     """
 
     UNSAID = 0
-    """No reason was sent. A leader that has lost its vote sends none."""
+    """No reason was sent, as by a leader that has lost its vote."""
     REQUEST = 1
-    """Somebody asked for another leader."""
+    """An operator requested the transfer."""
     STOP = 2
-    """The node is being stopped."""
+    """The node is shutting down."""
     SLOW_DISK = 3
-    """For a while, a majority has had entries that the leader's disk lacks."""
+    """The leader's disk has lagged behind a majority for too long."""
     FULL_DISK = 4
-    """The leader's disk is full, and another member's has room."""
+    """The leader's disk is full, and another member has free space."""
     STATE = 5
-    """The leader's state differs from the others', or is damaged."""
+    """The leader's state is corrupt or differs from the other members'."""
 
 
 def reason_name(number: int | None) -> str:
-    """The reason that a successor was told, as a word; `SILENCE` where nobody handed over."""
+    """Return the name of a transfer reason, or `SILENCE` if there was no transfer."""
     if number is None:
         return SILENCE
     known = number if number in TransferReason._value2member_map_ else TransferReason.UNSAID
@@ -62,20 +62,20 @@ def reason_name(number: int | None) -> str:
 
 
 class DiskLag:
-    """For how long a majority has had entries that this leader's own disk lacks. Times are ticks.
+    """Measures how many ticks a majority has had entries that the leader's disk lacks.
 
-    Time does not count once the others have kept entries waiting for `stall_ticks`: they stall as well, and were only
-    a write ahead when it began.
+    The measurement pauses once the other members have kept entries waiting for `stall_ticks`: they are stalled too, and
+    were merely one write ahead when the stall began.
     """
 
     def __init__(self, stall_ticks: int) -> None:
         self._stall_ticks = stall_ticks
         self._commits: deque[tuple[int, int]] = deque()
-        """(counted time, commit index): when each commit index that this disk has not reached was first seen."""
+        """(counted ticks, commit index): when each commit index that is not yet durable here was first seen."""
         self._counted = self._measured_at = self._kept_up_at = 0
 
     def measure(self, now: int, commit_index: int, durable_index: int, last_index: int) -> int:
-        """The lag. To be called each tick while this node leads."""
+        """Update and return the lag. Call this each tick while this node is the leader."""
         commits = self._commits
         advanced = not commits or commits[-1][1] < commit_index
         if advanced or commit_index == last_index:
@@ -90,12 +90,12 @@ class DiskLag:
         return self._counted - commits[0][0] if commits else 0
 
     def reset(self) -> None:
-        """Start anew, because the node does not lead."""
+        """Reset the measurement, because the node is not the leader."""
         self._commits.clear()
 
 
 class LeaderEligibility:
-    """Whether one node may lead. Times are ticks; `max_lag_ticks` is how long a leader's disk may lag behind the others."""
+    """Decides whether this node may lead. `max_lag_ticks` is how long a leader's disk may lag behind the others."""
 
     def __init__(self, raft: Raft, *, max_lag_ticks: int) -> None:
         self._raft = raft
@@ -103,25 +103,25 @@ class LeaderEligibility:
         self._lag = DiskLag(raft.parameters.election_ticks)
         self._is_leader = False
         self._last_transfer: int | None = None
-        """When leadership moved last because of a slow disk, from this node or to it."""
+        """The tick of the last transfer from or to this node that was caused by a slow disk."""
         self._drained: Callable[[], None] | None = None
         self._deadline = 0
         self._next_attempt = 0
 
     @property
     def draining(self) -> bool:
-        """Whether this node hands over before a stop."""
+        """Whether this node is giving up leadership before a shutdown."""
         return self._drained is not None
 
     def drain(self, done: Callable[[], None], now: int) -> None:
-        """Hand leadership over before a stop. `done` is called once another member leads, or none can."""
+        """Transfer leadership before a shutdown. Call `done` once another member leads, or none can."""
         self._drained = done
         self._deadline = now + 2 * self._raft.parameters.election_ticks
 
     def evaluate(self, now: int, oldest_write_ticks: int, *, alarm: bool) -> None:
-        """Decide whether this node may lead, and hand over if not. Called each tick.
+        """Decide whether this node may lead, and transfer leadership if not. Called each tick.
 
-        `oldest_write_ticks` is how long the oldest write has been under way.
+        `oldest_write_ticks` is how long the oldest log write has been in flight.
         """
         raft = self._raft
         slow = self._leader_disk_lags(now) if raft.role == LEADER else self._follower_disk_stalls(oldest_write_ticks)
@@ -140,20 +140,20 @@ class LeaderEligibility:
             done()
 
     def on_disk_full(self, now: int, with_space: Iterable[str]) -> None:
-        """This node's disk is full: hand over to one of the members `with_space`. Called each tick while it is."""
+        """Transfer leadership to one of the members `with_space`. Called each tick while the disk is full."""
         if self._raft.role == LEADER and not self._raft.transferee:
             self._try_transfer(now, with_space, TransferReason.FULL_DISK)
 
-    # -- the disk ------------------------------------------------------------------------------------------------------
+    # -- disk health ---------------------------------------------------------------------------------------------------
 
     def _follower_disk_stalls(self, write_ticks: int) -> bool:
-        """Whether a follower's disk would keep an election waiting."""
+        """Return whether a follower's disk is slow enough to delay an election."""
         self._lag.reset()
         self._is_leader = False
         return write_ticks >= self._raft.parameters.election_ticks
 
     def _leader_disk_lags(self, now: int) -> bool:
-        """Whether this leader's disk is so much slower than the others' that one of them had better lead."""
+        """Return whether the leader's disk is so much slower than the others that another member should lead."""
         raft = self._raft
         if not self._is_leader:
             self._is_leader = True
@@ -163,10 +163,10 @@ class LeaderEligibility:
         max_lag_ticks = self._max_lag_ticks if settled else COOLDOWN_LAG_FACTOR * self._max_lag_ticks
         return self._lag.measure(now, raft.commit_index, raft.log.durable_index, raft.log.last_index) >= max_lag_ticks
 
-    # -- handing over --------------------------------------------------------------------------------------------------
+    # -- leadership transfer -------------------------------------------------------------------------------------------
 
     def _try_transfer(self, now: int, candidates: Iterable[str], reason: TransferReason) -> None:
-        """Hand over to the first candidate that can lead ("" is the best one), or go on leading if none can."""
+        """Transfer to the first eligible candidate ("" picks the best voter). Remain the leader if there is none."""
         if now < self._next_attempt:
             return
         self._next_attempt = now + TRANSFER_RETRY_TIMEOUTS * self._raft.parameters.election_ticks
@@ -178,16 +178,16 @@ class LeaderEligibility:
                 return
 
     def _transfer_or_step_down(self, reason: TransferReason) -> None:
-        """Hand over, or step down if nobody can take over."""
+        """Transfer leadership, or step down if no member can take over."""
         try:
             self._raft.transfer(reason=reason)
         except ChangeRefused:
             self._raft.step_down(reason)
 
     def _transfer_before_stop(self, now: int) -> None:
-        """Hand over before a stop.
+        """Transfer leadership before a shutdown.
 
-        If nobody can take over yet, try for one more heartbeat: a follower may lack just one message.
+        If no member can take over yet, retry for one more heartbeat interval: a follower may lack just one message.
         """
         try:
             self._raft.transfer(reason=TransferReason.STOP)

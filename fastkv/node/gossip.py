@@ -1,8 +1,8 @@
-"""The status that nodes send each other: what each says about itself and its links.
+"""Status gossip: each node periodically reports its own state and links to its peers.
 
-It has the node's role, term, indexes, addresses and state hashes, the disks by which it knows the members, the
-addresses at which it has reached them, and a report of its server, which is passed on as it is. Consensus does not
-depend on it. A node sends it when its role or term changes, and every `status_ticks`.
+A status contains the node's role, term, indexes, addresses and state hashes, the members' disk IDs, the addresses at
+which it reached them, and an opaque report from its server. Consensus does not depend on it. A node sends it when its
+role or term changes, and every `status_ticks`.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from fastkv.raft import Raft
 from fastkv.version import __version__
 
 MAX_HASH_POINTS = 64
-"""How many hashes one status may carry."""
+"""The maximum number of state hashes in one status."""
 
 
 class Gossip:
-    """What this node says about itself, and what the others have said about themselves.
+    """Broadcasts this node's status, and keeps the latest status of each peer.
 
-    `points` gives the hashes of this node's state (`Table.hash_points`), which `hash_checker` compares with the others'.
+    `points` returns this node's state hashes (`Table.hash_points`), which `hash_checker` compares with the peers'.
     """
 
     def __init__(
@@ -49,7 +49,7 @@ class Gossip:
         self._statuses: dict[str, PeerStatus] = {}
 
     def is_due(self, now: int) -> bool:
-        """Whether it is time to `broadcast`: role or term have changed, or the others have not heard of us for a while."""
+        """Return whether to `broadcast`: the role or term changed, or the interval has passed."""
         return now >= self._due or self._sent_role_and_term != (self._raft.role, self._raft.term)
 
     def broadcast(
@@ -61,7 +61,7 @@ class Gossip:
         time: tuple[int, int],
         clocks: ClockReading | None = None,
     ) -> None:
-        """Send the others this node's status: the members' `disks`, whether its own disk has `has_space`, and more."""
+        """Send this node's status to all peers, and compare the state hashes."""
         raft = self._raft
         self._sent_role_and_term = (raft.role, raft.term)
         self._due = now + self._parameters.status_ticks
@@ -93,11 +93,11 @@ class Gossip:
             self._transport.send(peer, frame)
 
     def broadcast_soon(self) -> None:
-        """A link has come up: make a status due, because the peer does not know this node's yet."""
+        """Make a broadcast due immediately, for example because a link came up."""
         self._due = 0
 
     def handle_status(self, node_id: str, body: bytes, now: int) -> PeerStatus:
-        """Take a peer's status. ValueError if the body is not one."""
+        """Parse, store and return a peer's status. Raise ValueError if it is invalid."""
         try:
             fields = orjson.loads(body)
             status = PeerStatus(
@@ -110,7 +110,7 @@ class Gossip:
                 str(fields["http"]),
                 now,
                 {str(member): int(disk) for member, disk in fields["disks"].items()},
-                fields.get("room") is not False,      # older versions send neither this nor what follows
+                fields.get("room") is not False,      # older releases omit this and the later fields
                 int(fields.get("protocol", 1)),
                 str(fields.get("release", "")),
                 dict(fields.get("report", {})),
@@ -126,7 +126,7 @@ class Gossip:
         return status
 
     def confirms_disk(self, node_id: str, disk: int, excluding: Collection[str], *, beyond: int) -> bool:
-        """Whether a node outside `excluding` has applied more than `beyond`, and knows `node_id` by `disk`."""
+        """Return whether a peer not in `excluding` has applied past `beyond` and maps `node_id` to `disk`."""
         return any(
             status.applied_index > beyond and status.disks.get(node_id) == disk
             for peer, status in self._statuses.items()
@@ -134,17 +134,17 @@ class Gossip:
         )
 
     def peers_with_space(self, peers: Iterable[str], now: int) -> list[str]:
-        """The peers whose disks have room, by the status that they sent lately."""
+        """Return the peers whose recent status reports free disk space."""
         statuses = [(peer, self.status_of(peer, now)) for peer in peers]
         return [peer for peer, status in statuses if status is not None and status.has_space]
 
     def recent_statuses(self, now: int) -> dict[str, PeerStatus]:
-        """The `status_of` each peer that has been heard from lately."""
+        """Return the status of each peer that has sent one recently."""
         statuses = ((peer, self.status_of(peer, now)) for peer in self._statuses)
         return {peer: status for peer, status in statuses if status is not None}
 
     def status_of(self, node_id: str, now: int) -> PeerStatus | None:
-        """What a peer last said of itself, or None when it has not been heard from lately."""
+        """Return a peer's latest status, or None if it has not sent one recently."""
         status = self._statuses.get(node_id)
         if status is None or now - status.received_tick > self._parameters.status_expiry_ticks:
             return None
@@ -152,12 +152,12 @@ class Gossip:
 
 
 def _parse_time(fields: Any) -> tuple[int, int] | None:
-    """The time that a status has; None if an older release sent it."""
+    """Parse the time of a status. Return None if an older release sent it."""
     return None if fields is None else (int(fields[0]), int(fields[1]))
 
 
 def _parse_clocks(fields: Any) -> ClockReading | None:
-    """Decode the clocks of a status; None if an older release sent it."""
+    """Parse the clocks of a status. Return None if an older release sent it."""
     if fields is None:
         return None
     echoes = {str(peer): int(ns) for peer, ns in fields[3].items()}

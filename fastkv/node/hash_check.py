@@ -1,11 +1,11 @@
-"""The check that all nodes have the same state; a node whose state differs must not serve.
+"""Detects replica divergence by comparing state hashes. A node whose state has diverged must not serve requests.
 
-Nodes that have applied the same entries have the same state hash. Each node notes its hash at indexes that all nodes
-pass (see `Table.hash_points`), and tells the others. The hash that a majority reports for an index counts as right: a
-node with another one raises an alarm, and serves nothing from then on. Without a majority nobody can tell which state
-is wrong. After a while all the nodes concerned raise the alarm, because a wrong answer is worse than none.
+Nodes that have applied the same entries have the same state hash. Each node records its hash at indexes that all nodes
+pass (see `Table.hash_points`), and gossips it. The hash that a majority reports for an index is considered correct: a
+node with a different hash raises an alarm and stops serving. Without a majority, the wrong state cannot be identified.
+All nodes involved then raise the alarm after a timeout, because a wrong response is worse than none.
 
-The alarm is about the state, and not about the log that it was made from: the node goes on replicating and voting.
+The alarm concerns the state, not the log, so the node keeps replicating and voting.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MAX_INDEXES = 64
 
 
 class HashChecker:
-    """The state hashes that the nodes have reported. `node_id` is this node's."""
+    """Compares the state hashes that the nodes report. `node_id` is the local node."""
 
     def __init__(self, node_id: str, *, timeout_ticks: int) -> None:
         self._node_id = node_id
@@ -25,12 +25,12 @@ class HashChecker:
         self._hashes: OrderedDict[int, dict[str, int]] = OrderedDict()
         self._undecided_since: int | None = None
         self.alarm = ""
-        """Why this node must not serve; empty when all is well."""
+        """Why this node must not serve; empty if it is healthy."""
         self.suspects: dict[str, int] = {}
         """Nodes whose state differs from the majority's, and the index where that was first seen."""
 
     def record(self, node_id: str, points: Iterable[tuple[int, int]]) -> None:
-        """Take the state hashes that a node reports for some indexes. This node reports its own as well."""
+        """Record a node's (index, state hash) pairs. The local node's hashes are recorded here too."""
         for index, digest in points:
             at = self._hashes.setdefault(index, {})
             at[node_id] = digest
@@ -38,7 +38,7 @@ class HashChecker:
             self._hashes.popitem(last=False)
 
     def check(self, now: int) -> None:
-        """Compare the reported hashes. Called whenever this node tells the others its status."""
+        """Compare the recorded hashes. Called whenever this node broadcasts its status."""
         undecided = False
         for index, hashes in self._hashes.items():
             if len(hashes) > 1 and len(set(hashes.values())) > 1:
@@ -51,7 +51,7 @@ class HashChecker:
             self.alarm = self.alarm or "state hash mismatch: the nodes' states differ and no majority agrees"
 
     def _decide(self, index: int, hashes: Mapping[str, int]) -> bool:
-        """Suspect the nodes that differ from the majority. False if there is none, and this node has reported."""
+        """Mark the nodes that differ from the majority. Return False if this node reported and there is no majority."""
         digest, count = Counter(hashes.values()).most_common(1)[0]
         if 2 * count <= len(hashes):
             return self._node_id not in hashes
@@ -63,11 +63,11 @@ class HashChecker:
         return True
 
     def raise_alarm(self, reason: str) -> None:
-        """Raise the alarm for another reason: this node's state cannot be trusted until a snapshot takes its place."""
+        """Raise the alarm for another reason. The state is untrusted until a snapshot replaces it."""
         self.alarm = self.alarm or reason
 
     def reset(self) -> None:
-        """End the alarm, and forget this node's hashes, because a snapshot has replaced its state."""
+        """Clear the alarm and this node's hashes, because a snapshot has replaced its state."""
         for hashes in self._hashes.values():
             hashes.pop(self._node_id, None)
         self._undecided_since = None

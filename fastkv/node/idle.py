@@ -1,4 +1,4 @@
-"""For how long a node may sleep: it saves the processor what ticks cost where there is nothing to do."""
+"""Idle tick suppression: a node with nothing to do sleeps through ticks to save CPU time."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from fastkv.raft import Raft
 
 
 class IdleTracker:
-    """Knows of every part of a node whose work must not wait."""
+    """Computes how long the node may sleep, from the pending work of its components."""
 
     def __init__(
         self,
@@ -41,26 +41,26 @@ class IdleTracker:
         self._settled = False
 
     def maintenance_done(self) -> None:
-        """The node has looked after itself: if nothing has changed since the last time, that is over for a while."""
+        """Record a maintenance run. If nothing changed since the previous run, the next one can wait."""
         state = self._raft.commit_index, self._machine.durable_applied_index
-        version_current = self._raft.membership.version >= self._parameters.protocol_version   # else members are to be noted
+        version_current = self._raft.membership.version >= self._parameters.protocol_version   # or an update is pending
         self._settled = state == self._state and version_current and not self._machine.writing
         self._state = state
 
     @property
     def busy(self) -> bool:
-        """Whether anybody waits for this node's answer."""
+        """Whether any request is waiting for this node's response."""
         return bool(len(self._writes) or self._reads.waiting)
 
     def sleep_ticks(self) -> int:
-        """How many ticks may pass at once if nothing happens meanwhile. 1 while there is something to do."""
+        """Return how many ticks the node may sleep if nothing happens; 1 while it has work."""
         return max(1, min(self.maintenance_ticks(), self._raft.skippable_ticks()))
 
     def maintenance_ticks(self) -> int:
-        """How many ticks may pass before the node has to look after itself."""
+        """Return how many ticks may pass between maintenance runs."""
         if self.busy or self._fetch.active or self._installer.busy or self._eligibility.draining:
             return 1
         if not self._settled or self._machine.table.is_flushing:
-            return 1        # checkpoints, the log and the cache go on in each tick
+            return 1        # checkpoints, log compaction and the cache need every tick
         until_expiry = self._time.ms_until_expiry() / self._parameters.tick_ms
         return max(1, int(min(self._parameters.idle_ticks, until_expiry)))

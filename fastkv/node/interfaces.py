@@ -1,4 +1,4 @@
-"""What a node needs from outside, and its limits. All times are ticks."""
+"""A node's external interfaces and parameters, and the status that it receives from peers."""
 
 from __future__ import annotations
 
@@ -10,119 +10,119 @@ from fastkv.version import OLDEST_PROTOCOL_VERSION
 
 
 class Transport(Protocol):
-    """Links to the other nodes: each carries this node's frames to one peer, and may lose them all.
+    """The links to the other nodes. Each link carries frames to one peer, and may lose any of them.
 
-    Frames arrive in order, except that Raft's messages of the kinds in `raft.messages.URGENT` may overtake others.
+    Frames arrive in order, except that Raft messages of the kinds in `raft.messages.URGENT` may overtake others.
     """
 
     def send(self, node_id: str, frame: bytes) -> bool:
-        """Queue a frame. False when the link is down: then the frame was certainly not sent."""
+        """Queue a frame. Return False if the link is down, in which case the frame was certainly not sent."""
 
     def flush(self) -> None:
-        """Send what has been queued since the last flush, one write a link."""
+        """Send the queued frames, with one write per link."""
 
     @property
     def reached(self) -> Mapping[str, str]:
-        """The address at which each peer was reached. It has only peers whose link is up."""
+        """The address of each peer whose link is up."""
 
 
 class LagRecord(Protocol):
-    """Keeps across restarts how far the cluster's time lags this node's wall clock; see `cluster_time`."""
+    """Persists how far cluster time lags this node's wall clock; see `cluster_time`."""
 
     @property
     def lag_ms(self) -> int | None:
         """The last value that was saved, or None."""
 
     def save(self, lag_ms: int) -> None:
-        """Start to make a new value durable, without blocking."""
+        """Start persisting a new value, without blocking."""
 
 
 @dataclass(slots=True)
 class MemoryLagRecord:
-    """A `LagRecord` without a file."""
+    """An in-memory `LagRecord`."""
 
     lag_ms: int | None = None
 
     def save(self, lag_ms: int) -> None:
-        """Keep the value."""
+        """Store the value."""
         self.lag_ms = lag_ms
 
 
 Addresses = dict[str, tuple[str, ...]]
-"""The possible addresses of each node: from the membership, from the node itself, and from the configuration.
+"""The candidate addresses of each node: from the membership, from the node itself, and from the configuration.
 
-None of them is always right. A node that moves reports its address before the membership has it. A node that was away
-for long replays old memberships. And if all nodes have moved at once, none has heard from any other.
+No source is always right. A node that moves reports its address before the membership has it. A node that was down for
+a long time replays old memberships. And if all nodes moved at the same time, none has received another's address.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class NodeParameters:
-    """Limits of one node; durations in ticks."""
+    """The identity and limits of one node."""
 
     node_id: str
     disk: int
-    """The number of this node's data directory (see `peer_identities`)."""
+    """The disk ID of this node's data directory; see `peer_identities`."""
     tick_ms: float
     request_timeout_ticks: int
-    """A write that has not been applied by then is answered OUTCOME_UNKNOWN, a read TIMEOUT."""
+    """After this timeout, a write fails with OUTCOME_UNKNOWN and a read with TIMEOUT."""
     leader_wait_ticks: int
-    """How long a request may wait for a leader before it is answered NO_LEADER."""
+    """How long a request may wait for a leader before it fails with NO_LEADER."""
     read_retry_ticks: int
-    """A read confirmation that has not come by then is asked for again, with a fresh context."""
+    """How long to wait for a read index before retrying with a new context."""
     status_ticks: int
-    """How often peers are told this node's role, term and indexes; a change is told at once."""
+    """The interval between status broadcasts. A change of role or term is broadcast immediately."""
     status_expiry_ticks: int
-    """A peer not heard from for this long is shown as Unknown."""
+    """A peer that sends no status for this long is shown as Unknown."""
     waiting_limit_bytes: int
-    """Writes that may wait for a leader, or for the leader's answer, before more are refused as OVERLOADED."""
+    """The maximum size of the writes waiting for a leader or its reply. Further writes fail with OVERLOADED."""
     log_memory_bytes: int
-    """Log entries kept in memory for followers that lag; older ones are read from disk."""
+    """The size of the log kept in memory for lagging followers. Older entries are read from disk."""
     snapshot_log_bytes: int
-    """Log kept on disk for members that lag; one that needs older entries fetches a snapshot."""
+    """The size of the log kept on disk for lagging members. A member that needs older entries fetches a snapshot."""
     snapshot_chunk_bytes: int
     snapshot_window_bytes: int
-    """How much of a snapshot may be asked for and not received yet."""
+    """The maximum snapshot bytes that are requested but not yet received."""
     snapshot_timeout_ticks: int
-    """How long a fetch waits for an answer before it asks again, and then another member."""
+    """How long a snapshot fetch waits for a reply before it retries, and then tries another member."""
     member_update_ticks: int = 1
-    """While it works, the node looks around among the members every so many ticks."""
+    """The interval at which a busy node checks for membership updates to propose."""
     idle_ticks: int = 1
-    """A node that has nothing to do looks after itself every so many ticks."""
+    """The maintenance interval of an idle node."""
     clock_drift: float = 0.001
-    """By which part the speeds of two nodes' clocks may differ without anything ending early; see `cluster_time`."""
+    """The fraction by which two nodes' clock rates may differ without early expiry; see `cluster_time`."""
     max_disk_lag_ticks: int = 150
-    """How long a leader's disk may lack entries that a majority has, before the leader hands over."""
+    """How long a leader's disk may lack entries that a majority has before it transfers leadership."""
     lease_reads: bool = False
-    """Whether a leader answers all linearizable reads by its lease, not only those that ask for it."""
+    """Whether the leader serves all linearizable reads from its lease, not only those that request it."""
     raft_address: str = ""
     http_address: str = ""
     configured: Mapping[str, str] = field(default_factory=dict)
-    """The raw-TCP addresses of nodes by this node's own configuration."""
+    """The nodes' binary protocol addresses from this node's configuration."""
     watches: int = 16_384
-    """How many watches there may be at a time."""
+    """The maximum number of open watches."""
     watch_unread_bytes: int = 1 << 20
-    """A watcher that has not read so much of what it got is ended."""
+    """A watch with more unread bytes than this is terminated."""
     watch_progress_ticks: int = 1000
-    """A watcher that hears nothing for so long is told up to where there is nothing for it."""
+    """The maximum time without events before a watch receives a progress notification."""
     protocol_version: int = OLDEST_PROTOCOL_VERSION
-    """The newest version of the protocol that this node may speak."""
+    """The newest protocol version that this node may use."""
 
 
 class ClockReading(NamedTuple):
     """A node's clocks at the moment when it sent a status; see `peer_clocks`."""
 
     run: str
-    """Identifies the process: steady clocks of different runs cannot be compared."""
+    """Identifies the process, because monotonic clocks of different runs cannot be compared."""
     steady_ns: int
     wall_ms: int
     echoes: dict[str, int]
-    """A lower bound of each peer's steady clock."""
+    """A lower bound on each peer's monotonic clock."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """What a peer last said of itself."""
+    """The latest status that a peer reported."""
 
     role: int
     term: int
@@ -133,18 +133,18 @@ class PeerStatus:
     http_address: str
     received_tick: int
     disks: dict[str, int]
-    """The disks by which it knows the members, as of what it has applied."""
+    """The members' disk IDs in the membership that the peer has applied."""
     has_space: bool
-    """Whether its disk has room."""
+    """Whether the peer's disk has free space."""
     protocol: int = 1
-    """The newest version of the protocol that it speaks."""
+    """The newest protocol version that the peer supports."""
     release: str = ""
-    """Its version of fastkv; empty if it does not send one."""
+    """The peer's fastkv version; empty if it sends none."""
     report: dict[str, Any] = field(default_factory=dict)
-    """What its server says of it, unchecked: see `fastkv.server.overview`."""
+    """The unvalidated report of the peer's server; see `fastkv.server.overview`."""
     time: tuple[int, int] | None = None
-    """The cluster's time, and the term of the leader whose time it is; see `cluster_time`."""
+    """Cluster time, and the term from which it derives; see `cluster_time`."""
     reached: dict[str, str] = field(default_factory=dict)
-    """The address at which it has reached each node that it is linked to."""
+    """The address of each node to which the peer has a link."""
     clocks: ClockReading | None = None
-    """None if it runs an older release."""
+    """None if the peer runs an older release."""

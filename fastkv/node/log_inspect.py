@@ -1,6 +1,6 @@
-"""Pages of the log for people to read: each entry is described in plain values.
+"""Human-readable pages of the Raft log, for inspecting a running or stopped node.
 
-They show the log of a running node, or the files of a stopped one. No client's read or write comes through here.
+Client reads and writes never use this module.
 """
 
 from __future__ import annotations
@@ -13,19 +13,22 @@ from fastkv.kv.entry_format import describe
 from fastkv.raft_log_types import Segment
 
 PAGE_BYTES = 1 << 20
-"""About how much of the log is read for one page. A running node reads it on its event loop, so it is little."""
+"""The approximate bytes of log read for one page. It is small because a running node reads on its event loop."""
 
 
 def page_start_index(first: int, limit: int, base_index: int, last_index: int) -> int:
-    """The first entry of a page of `limit` entries: `first`, or if that is 0, `limit` entries before the log's end.
+    """Return the first index of a page: `first`, or that of the last `limit` entries if `first` is 0.
 
-    Entries up to `base_index` were deleted, and are skipped.
+    Entries up to `base_index` are compacted, and are skipped.
     """
     return max(first or last_index - limit + 1, base_index + 1)
 
 
 def describe_entries(segments: Iterable[Segment]) -> list[dict[str, Any]]:
-    """Each entry as `{"index", "term", "kind", "bytes"}`, and of a write `key` (or `key_base64`) and `if_revision`."""
+    """Describe each entry as `{"index", "term", "kind", "bytes"}`.
+
+    A write also has `key` (or `key_base64`) and `value_bytes`, and `if_revision` if it is conditional.
+    """
     entries = []
     for segment in segments:
         for index, entry in enumerate(segment.batch.entries(), segment.first_index):

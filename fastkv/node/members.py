@@ -1,4 +1,4 @@
-"""Who belongs to the cluster, seen from one node: whom it links with, who is refused, and when it has to leave."""
+"""One node's view of the membership: which peers to connect to, which to reject, and whether it was removed."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from fastkv.wire.members import MemberInfo, Role
 
 
 class Members:
-    """The members, as one node knows them.
+    """One node's view of the cluster members.
 
-    Two memberships count. The one in force is the newest in the log: it says which nodes to reach, and which may link.
-    The committed one (`applied`) cannot be undone: it says which nodes are removed for good.
+    Two memberships matter. The latest in the log is in effect, and determines which nodes to connect to and accept. The
+    committed one (`applied`) cannot be rolled back, and determines which nodes are permanently removed.
 
-    `on_members` is told which nodes to reach, and where. `on_removed` is told that this node was removed from the
-    cluster. `on_bootstrap_rejected` is called if the others do not take this node for one of the cluster's founders, although its
-    configuration names it as one.
+    `on_members` receives the peers and their addresses. `on_removed` is called when this node is removed from the
+    cluster. `on_bootstrap_rejected` is called if the cluster rejects this node as an initial member, although its
+    configuration lists it as one.
     """
 
     def __init__(
@@ -39,10 +39,11 @@ class Members:
     ) -> None:
         self.applied = applied
         self.wrong_disk_ids: set[str] = set()
-        """Ids of members under which another machine has linked: all its messages are ignored."""
+        """Member IDs under which a node with a different disk ID has connected. All its messages are ignored."""
         self.unverified_ids: set[str] = set()
-        """Ids of members under which another machine may have linked. Its votes, acknowledgements and candidacies do
-        not count. But if it leads, this node follows it: other members, which know more, have elected it."""
+        """Member IDs under which a different node may have connected. Its votes, acknowledgements and campaigns do not
+        count. If it is the leader, this node still follows it, because better-informed members elected it.
+        """
         self._parameters = parameters
         self._raft = raft
         self._gossip = gossip
@@ -56,31 +57,31 @@ class Members:
 
     @property
     def disks(self) -> dict[str, int]:
-        """The disk of each member whose disk is known."""
+        """The known disk ID of each member."""
         return {member.node_id: member.disk for member in self.applied.members if member.disk}
 
     @property
     def refusal(self) -> str:
-        """Why another node refuses links from this one; empty if none does."""
+        """Why a peer rejects this node's connections; empty if none does."""
         return next(iter(self._rejections.values()), "")
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
-        """Answer a node that wants to link to this one: OK, or why not, as a `Status` and a text for its operator."""
+        """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""
         known = self._identities.addresses.get(node_id)
         status, text = self._identities.hello(
             node_id, disk, address, self._raft.membership, self.applied, confirmed=self._is_confirmed(node_id, disk)
         )
         was_suspect = node_id in self.wrong_disk_ids or node_id in self.unverified_ids
         if status == Status.OK and (known != address or was_suspect):
-            self.changed()      # it may be a new node, or one that has moved
+            self.changed()      # the node may be new, or may have moved
         return status, text
 
     def refused_by(self, node_id: str, status: int, text: str) -> None:
-        """Take a node's refusal to let this one link to it.
+        """Handle a peer's rejection of this node's connection.
 
-        A node that knows this one's id with another disk, or this disk as removed, is right. A node that knows this one
-        at another address may be wrong: this node may be a member whose vote is needed. A node of another cluster, or
-        of another restore of it, is not a peer.
+        A rejection because of a different or removed disk ID is authoritative. A rejection because of the address may
+        be mistaken, and this node may be a member whose vote is needed. A node from another cluster, or from another
+        restore of this one, is not a peer.
         """
         if status == Status.REMOVED:
             self._on_removed(f"rejected by {node_id}: {text}")
@@ -88,14 +89,14 @@ class Members:
         if lost or status in (Status.WRONG_ADDRESS, Status.WRONG_CLUSTER, Status.UNSUPPORTED_VERSION):
             self._rejections[node_id] = f"rejected by {node_id}: {text}"
             if lost and self._raft.membership.members and not self._raft.log.last_index:
-                # This node has lost its data. Several such nodes could found the cluster again, without its data.
+                # This node lost its data. Several such nodes could otherwise bootstrap a new, empty cluster.
                 self._raft.discard_bootstrap_config()
                 self._rejection_unsaved = True
         if self._rejection_unsaved:
             self._save_bootstrap_rejected()
 
     def _save_bootstrap_rejected(self) -> None:
-        """Store that this node is no founder. If its disk is full, the next refusal tries again."""
+        """Persist that this node is not an initial member. If the disk is full, the next rejection retries."""
         try:
             self._on_bootstrap_rejected()
         except OSError as error:
@@ -105,7 +106,7 @@ class Members:
             self._rejection_unsaved = False
 
     def linked(self, node_id: str, disk: int) -> bool:
-        """The link to a peer is up. False if the peer is not the member of that id."""
+        """Handle an established link to a peer. Return False if the peer is not the member with that ID."""
         another = self._identities.is_other_disk(node_id, disk, self._raft.membership)
         if another and not self._is_confirmed(node_id, disk):
             return False
@@ -113,10 +114,10 @@ class Members:
         return True
 
     def _is_confirmed(self, node_id: str, disk: int) -> bool:
-        """Whether a node that has applied more than this one knows the member of that id by that disk.
+        """Return whether a peer that has applied more than this node confirms this disk ID for the member.
 
-        Then this node has missed that the member with the former disk was removed. It has to accept the new one: if
-        that is the leader, no other node can send the log.
+        If so, this node missed the removal of the member with the previous disk ID. It must accept the new node: if
+        that node is the leader, no other can send the log.
         """
         if self._gossip.confirms_disk(node_id, disk, self.unverified_ids, beyond=self._raft.commit_index):
             self._confirmed.add((node_id, disk))
@@ -124,7 +125,7 @@ class Members:
 
     @property
     def identity_warnings(self) -> list[str]:
-        """What the operator has to do about each doubtful member."""
+        """A message for the operator about each member whose identity is unverified."""
         known, announced = self._raft.membership, self._identities.addresses
         return [
             f"the cluster knows {member.node_id} at {member.raft}, but it advertises {announced[member.node_id]}. "
@@ -135,7 +136,7 @@ class Members:
         ]
 
     def changed(self) -> None:
-        """Another membership is in force, or a node has linked: say which nodes to reach, and where."""
+        """Recheck the peers' identities and publish their addresses, after a membership change or a new link."""
         others = self._identities.wrong_disk_ids(self._raft.membership)
         confirmed = {node_id for node_id in others if self._is_confirmed(node_id, self._identities.disk_of(node_id))}
         self.wrong_disk_ids = others - confirmed
@@ -144,10 +145,10 @@ class Members:
 
     @property
     def addresses(self) -> Addresses:
-        """The nodes to reach, each with its possible addresses. The address in the log comes first.
+        """The peers to connect to, each with its candidate addresses. The address in the log comes first.
 
-        These are the members and every node that has linked. While this node knows no members, it takes those of the
-        configuration.
+        The peers are the members and every node that has connected. While this node knows no members, it uses those in
+        its configuration.
         """
         configured, announced = self._parameters.configured, self._identities.addresses
         members = {member.node_id: member.raft for member in self._raft.membership.members} or configured
@@ -160,20 +161,20 @@ class Members:
         return found
 
     def committed(self, membership: Membership) -> None:
-        """Take a committed membership, which cannot be undone."""
+        """Adopt a committed membership, which cannot be rolled back."""
         check_version_supported(membership, self._parameters.protocol_version, "the log")
         before, self.applied = self.applied, membership
         for member in before.members:
             if membership.get(member.node_id) is None:
                 self._identities.remove(member)
         self.changed()
-        # The disk counts, not the id: a new machine that reads the log may find the removal of the one that had its id
-        # before.
+        # Compare disk IDs, not node IDs: a new node that replays the log may see the removal of a previous node with
+        # the same ID.
         if self._parameters.disk in membership.removed:
             self._on_removed(f"{self._parameters.node_id} was removed from the cluster")
 
     def record_disks(self) -> None:
-        """As the leader: note in the log the disk of a member that has linked for the first time."""
+        """Propose the disk ID of a member that has connected for the first time, if this node is the leader."""
         raft = self._raft
         if raft.role == LEADER and raft.history.index <= raft.commit_index:
             change = self._identities.unrecorded_disk(raft.membership)
@@ -181,24 +182,24 @@ class Members:
                 try:
                     raft.change(change)
                 except ChangeRefused:
-                    return              # it is tried again soon
+                    return              # retried on a later call
 
 
 def initial_membership(cluster: ClusterSettings) -> Membership:
-    """The first membership: the configuration's nodes, all of them voters. Their disks become known when they link."""
+    """Return the configured nodes as a membership of voters. Their disk IDs are recorded when they connect."""
     return Membership.of(
         Member(node_id, str(address.raft), str(address.http)) for node_id, address in cluster.nodes.items()
     )
 
 
 def member_role(membership: Membership, node_id: str) -> Role:
-    """A member's role, as answers name it: `voter`, `learner`, or `leaving` if its vote is about to end."""
+    """Return a member's role in API responses: `voter`, `learner`, or `leaving` for an outgoing voter."""
     if node_id in membership.voters:
         return "voter"
     return "leaving" if node_id in membership.outgoing else "learner"
 
 
 def describe_member(member: Member, membership: Membership) -> MemberInfo:
-    """A member's id, addresses and role."""
+    """Return a member's ID, addresses and role."""
     role = member_role(membership, member.node_id)
     return {"id": member.node_id, "raft": member.raft, "http": member.http, "role": role}

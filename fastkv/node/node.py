@@ -1,14 +1,14 @@
-"""Node: inbox → raft → persist → send → apply → reply. Synchronous, never blocks, no sockets.
+"""`Node`: receive → Raft → persist → send → apply → reply. Synchronous, non-blocking and without sockets.
 
-Whatever happens (a peer's frame, a client's request, a tick, a durable ticket) changes state and asks for a pump; one
-`pump` a turn of the loop then carries out what Raft decided:
+Each event (a peer's frame, a client's request, a tick, a durable write) updates the state and requests a pump. One
+`pump` per event-loop iteration then does the resulting work:
 
-1. requests of the turn become one proposal, one forwarded batch, or one question for a read index;
-2. Raft's `Ready` is carried out in the order that safety needs: hard state and entries go to the log store, messages
-   that may overlap the disk leave at once, those that may not are *held* until the ticket of that write is durable;
-3. committed entries are applied, and their answers routed to whoever waits;
-4. confirmed reads are served, and all answers and messages leave;
-5. the node looks after itself: checkpoints, watches, what it tells the others.
+1. The iteration's requests become one proposal, one forwarded batch or one read index request.
+2. Raft's `Ready` is processed in the order that safety requires. Hard state and entries go to the log store.
+   Messages that do not depend on that write are sent immediately; the others are *held* until it is durable.
+3. Committed entries are applied, and their results are routed to the waiting clients.
+4. Confirmed reads are served, and all responses and messages are flushed.
+5. Background work runs: checkpoints, watch notifications and status gossip.
 """
 
 from __future__ import annotations
@@ -57,12 +57,13 @@ _RAFT: Final = int(Opcode.RAFT)
 class Node:
     """One member of the cluster.
 
-    `wake` is called when a pump is wanted; whoever runs the node calls `pump` once soon after. Times are ticks, counted
-    by `tick`. Only leases and ages need `clock`: monotonic nanoseconds that also count while the process is paused or
-    the machine suspended. `on_members` is told which nodes to reach, and where. `on_removed` is told that this node was
-    removed from the cluster. `on_bootstrap_rejected` is called if the others do not take it for a founder, although its
-    configuration names it as one; the node has to store that. `report` makes what the other nodes are told about this
-    one beside consensus.
+    The node calls `wake` to request a pump, and the caller must then call `pump` once, soon. Times are in ticks,
+    counted by `tick`. Only leases and ages use `clock`, which returns monotonic nanoseconds and keeps running while the
+    process is paused or the machine is suspended.
+
+    `on_members` receives the peers and their addresses. `on_removed` is called when this node is removed from the
+    cluster. `on_bootstrap_rejected` is called if the cluster rejects this node as an initial member, although its
+    configuration lists it as one; the callback must persist that. `report` returns extra data for status gossip.
     """
 
     def __init__(
@@ -89,12 +90,12 @@ class Node:
         self.parameters, self.raft, self.machine, self.log, self.transport = parameters, raft, machine, log, transport
         self.now = self._maintained_at = 0
         self.leadership = Leadership(raft.role, raft.leader, raft.term)
-        """As of the last turn. Each change makes a new object, so that it is cheap to notice."""
+        """As of the last pump. Each change creates a new object, so an identity check detects it."""
         self._on_removed, self._wake, self._count_time = on_removed, wake, count_time
 
-        # Each part is given the parts that it asks, all made above it. What others have to know goes through the node.
+        # Each component receives its dependencies, which are created before it. Other events go through the node.
 
-        # Requests: where they come in, where answers go out, and what waits in between.
+        # Client requests and responses.
         self.outbox = Outbox()
         self.ingress = Ingress(
             machine.table, wake, value_limit_bytes=value_limit_bytes, open_limit_bytes=open_limit_bytes
@@ -106,7 +107,7 @@ class Node:
         )  # fmt: skip
         self._staleness = StalenessTracker(raft, self.ingress, clock, parameters.tick_ms)
 
-        # The other nodes: their status, which of them are members, where they are, which protocol they speak.
+        # Peers: their status, membership, addresses and protocol versions.
         self._hash_checker = HashChecker(parameters.node_id, timeout_ticks=parameters.status_expiry_ticks)
         self._gossip = Gossip(parameters, raft, transport, self._hash_checker, machine.table.hash_points, report)
         self.time = ClusterTime(
@@ -129,7 +130,7 @@ class Node:
         self._member_updater = MemberUpdater(self._members, address_updater, self.versions, self._admin)
         self.ingress.newest_version = self.versions.newest
         self._writes.version = self.time.version = self.ingress.protocol_version = self.versions.cluster
-        # This node's disk: what waits for it, whether it is good enough for a leader, snapshots, and what is refused.
+        # The local disk: pending writes, leader eligibility, snapshots and admission control.
         self._sender = RaftSender(raft, transport, self._staleness)
         self._persistence = Persistence(raft, log, self._sender.send)
         self._last_ticket = log.durable_ticket
@@ -156,10 +157,10 @@ class Node:
             self._hash_checker.raise_alarm("a repair quarantined the store; waiting for a snapshot")
             self._admission.update()
 
-    # -- what happens to a node --------------------------------------------------------------------------------------
+    # -- events --------------------------------------------------------------------------------------------------------
 
     def tick(self, passed: int = 1) -> None:
-        """So many ticks have passed. A node that may rest looks after itself only now and then."""
+        """Advance the logical clock by `passed` ticks. An idle node runs maintenance only occasionally."""
         self.now += passed
         raft = self.raft
         self._staleness.read_clock()
@@ -175,7 +176,7 @@ class Node:
             self._wake()
 
     def _run_maintenance(self, passed: int) -> None:
-        """The node looks after itself, for the first time after so many ticks."""
+        """Run the periodic work. `passed` is the number of ticks since the previous run."""
         raft, before = self.raft, self.now - passed
         self.log.poll(passed)
         self._persistence.release()
@@ -206,7 +207,7 @@ class Node:
         self.transport.flush()
 
     def durable(self) -> None:
-        """The log store has made more durable: send what waited for it. On a follower that is mostly all."""
+        """Send the messages that waited for newly durable log writes. On a follower, that usually needs no pump."""
         self._persistence.release()
         self.transport.flush()
         if self._checkpoint_due or self._installer.busy or self._needs_pump():
@@ -216,7 +217,7 @@ class Node:
         return self.raft.has_ready() or self._persistence.request_notification()
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
-        """Take a frame from a peer. ValueError if it breaks the protocol: the link has to be closed."""
+        """Handle a frame from a peer. Raise ValueError on a protocol violation; the caller must close the link."""
         if node_id in self._members.wrong_disk_ids:
             return
         self._count_time()
@@ -226,7 +227,7 @@ class Node:
             self._receiver.receive(decode_raft(node_id, self.raft.node_id, body, Message))
             self._sender.send_early()
             if not self._needs_pump():
-                return          # most heartbeats and their answers, and those of followers that were not needed
+                return          # most heartbeats and their replies, and replies that the quorum did not need
         elif opcode == Opcode.FORWARD:
             refuse = self.ingress.refuse_writes
             self._writes.handle_forward(node_id, request_id, decode_forward(body), self.now, refuse, stamp=code)
@@ -250,11 +251,11 @@ class Node:
         self._wake()
 
     def handle_hello(self, node_id: str, disk: int, address: str) -> tuple[int, str]:
-        """Answer a node that wants to link to this one: OK, or why not, as a `Status` and a text for its operator."""
+        """Accept or reject a peer's connection. Return a `Status` and a message for the peer's operator."""
         return self._members.handle_hello(node_id, disk, address)
 
     def refused_by(self, node_id: str, status: int, text: str) -> None:
-        """Take a node's refusal to let this one link to it."""
+        """Handle a peer's rejection of this node's connection."""
         self._members.refused_by(node_id, status, text)
         self._wake()
 
@@ -263,7 +264,7 @@ class Node:
         self._on_removed(text)
 
     def peer_lost(self, node_id: str) -> None:
-        """The link to a peer broke: what was sent on it may or may not have arrived."""
+        """Handle a broken link to a peer. Frames sent on it may or may not have arrived."""
         self.raft.unreachable(node_id)
         self._writes.peer_lost(node_id)
         self._admin.peer_lost(node_id)
@@ -271,7 +272,7 @@ class Node:
         self._wake()
 
     def peer_linked(self, node_id: str, disk: int) -> bool:
-        """The link to a peer is up: send it this node's status. False if it is not the member: drop the link."""
+        """Handle a new link and schedule a status. Return False if the peer is not that member: drop the link."""
         if not self._members.linked(node_id, disk):
             return False
         self._gossip.broadcast_soon()
@@ -279,30 +280,30 @@ class Node:
         return True
 
     def admin(self, request: Request, deliver: AdminCallback) -> None:
-        """Ask for other members or another leader; see `node.admin`. Any node can be asked."""
+        """Submit an admin request, which any node accepts; see `node.admin`."""
         self._admin.submit(request, deliver, self.now)
         self._wake()
 
     def campaign(self) -> None:
-        """Ask for votes without waiting for an election timeout."""
+        """Start an election without waiting for the election timeout."""
         self.raft.campaign()
         self._wake()
 
     @property
     def addresses(self) -> Addresses:
-        """The nodes to reach, each with its possible addresses."""
+        """The peers to connect to, each with its candidate addresses."""
         return self._members.addresses
 
     def removed_disks(self) -> tuple[int, ...]:
-        """The data directories of nodes that were removed for good: their links have to be closed."""
+        """Return the disk IDs of permanently removed nodes, whose links must be closed."""
         return self._members.applied.removed
 
     def drain(self, done: Callable[[], None]) -> None:
-        """Hand leadership over before a clean stop, which saves an election timeout. `done` is called once."""
+        """Transfer leadership before a clean shutdown, to save an election timeout. `done` is called once."""
         self._eligibility.drain(done, self.now)
 
     def stop(self) -> None:
-        """Answer every request that still waits, because this node stops."""
+        """Fail all pending requests at shutdown."""
         self.ingress.refuse_writes = self.ingress.refuse_reads = Status.SHUTTING_DOWN
         self._take_requests()
         self._writes.stop()
@@ -313,10 +314,10 @@ class Node:
             continue
         self.transport.flush()
 
-    # -- the turn ----------------------------------------------------------------------------------------------------
+    # -- the pump ------------------------------------------------------------------------------------------------------
 
     def pump(self) -> None:
-        """Carry out what was requested and decided since the last turn; if it is much, a part in each turn."""
+        """Process the requests and Raft work accumulated since the last pump. A large backlog takes several pumps."""
         self.ingress.reset_wake()
         raft = self.raft
         self._staleness.read_clock()
@@ -332,17 +333,17 @@ class Node:
             self._process_ready(ready)
             self._reads.serve()
             self._reads.start(self.now)
-            if ready.has_more:      # the rest in the next turn: heartbeats that came meanwhile are answered in between
+            if ready.has_more:      # continue in the next pump, so that heartbeats are handled in between
                 self._wake()
                 break
         self._reads.serve_by_lease(self.now)
         if installing := self._installer.busy:
             self._installer.advance()
         self._staleness.publish()
-        self.transport.flush()      # what others wait for leaves before this node looks after itself
+        self.transport.flush()      # send what others are waiting for before the background work
         more_work = self.outbox.flush()
         if self._checkpoint_due and not installing and raft.log.durable_index >= raft.applied_index:
-            # Only then: the store must never be ahead of this node's own log.
+            # The store must never be ahead of this node's durable log.
             self._checkpoint_due = False
             self.machine.start_checkpoint()
         self._admin.poll()
@@ -356,7 +357,7 @@ class Node:
         self.transport.flush()
 
     def _process_ready(self, ready: Ready) -> None:
-        """Do what Raft has decided. The order is what makes it safe: `raft.ready` gives the reasons."""
+        """Process a Ready. The order is essential for safety; `raft.ready` explains why."""
         segments = ready.segments
         if ready.membership is not None:
             self._members.changed()
@@ -400,7 +401,7 @@ class Node:
         self._member_updater.propose_updates(self.now)
 
     def _installed(self) -> None:
-        """Log, store and Raft are at a snapshot."""
+        """Reset the components after the log, the store and Raft have moved to a snapshot."""
         self._hash_checker.reset()
         self.time.applied(self.machine.applied_term)
         self.watches.restart()
@@ -409,24 +410,24 @@ class Node:
         self._wake()
 
     def mark_corrupt(self, reason: str) -> None:
-        """The store is damaged: serve nothing until a snapshot takes its place."""
+        """Mark the store as corrupt, and serve nothing until a snapshot replaces it."""
         self._hash_checker.raise_alarm(reason)
         self._wake()
 
-    # -- what others may know ----------------------------------------------------------------------------------------
+    # -- status and accessors ------------------------------------------------------------------------------------------
 
     def status(self) -> NodeStatus:
-        """Everything that is shown about this node. It is made for people and monitoring, not for each request."""
+        """Build the node's status. It is meant for operators and monitoring, and too costly for each request."""
         return self._status.build(self.now)
 
     @property
     def alarm(self) -> str:
-        """Why this node serves nothing: its state differs from the others'. Empty when all is well."""
+        """Why this node serves nothing, such as diverged or corrupt state; empty if it is healthy."""
         return self._hash_checker.alarm
 
     @property
     def leader(self) -> str:
-        """Who leads, as far as is known here; empty while nobody does."""
+        """The ID of the known leader; empty if there is none."""
         return self.raft.leader
 
     @property
@@ -436,15 +437,15 @@ class Node:
 
     @property
     def leases(self) -> Leases:
-        """What ends some time, as of what is applied."""
+        """Leases and key deadlines at the applied index."""
         return self.machine.table.leases
 
     def member(self, node_id: str) -> Member | None:
-        """The member of that id, by the membership in force."""
+        """Return the member with this ID in the current membership, or None."""
         return self.raft.membership.get(node_id)
 
     def entries(self, first: int, limit_bytes: int, limit: int) -> list[Segment]:
-        """A part of the log from entry `first` on, for people to read."""
+        """Return log entries from index `first` on, for inspection."""
         return self.raft.log.slice(first, limit_bytes, limit)
 
     def _broadcast_status(self) -> None:

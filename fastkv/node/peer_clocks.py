@@ -1,9 +1,9 @@
-"""How long a peer's status was in transit, measured with steady clocks.
+"""Measures how long a peer's status was in transit, using monotonic clocks.
 
-A status can wait in a socket for as long as its receiver is paused, and the arrival does not show that. So each status
-carries the sender's steady clock, from which the receiver maintains a lower bound of that clock. A status that is
-behind the bound is at least that much older than it looks. Each status also echoes the sender's bound of the receiver's
-clock: the status was sent after that moment, which limits its age from above.
+A status can wait in a socket for as long as its receiver is paused, and the arrival time does not show that. So each
+status carries the sender's monotonic clock, from which the receiver maintains a lower bound on that clock. A status
+whose clock is below the bound is at least that much older than it looks. Each status also echoes the sender's bound on
+the receiver's clock: the status was sent after that moment, which gives an upper bound on its age.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from fastkv.node.interfaces import ClockReading
 
 
 class Age(NamedTuple):
-    """The bounds of the age of a status."""
+    """The lower and upper bound on the age of a status."""
 
     least_ns: int = 0
     most_ns: int | None = None
-    """None if the sender has not heard from this node yet, or runs an older release."""
+    """None if the sender has received no status from this node yet, or runs an older release."""
 
 
 class _Bound(NamedTuple):
@@ -29,7 +29,7 @@ class _Bound(NamedTuple):
 
 
 class PeerClocks:
-    """A lower bound of each peer's steady clock. The rates of two clocks differ by the fraction `drift` at most."""
+    """A lower bound on each peer's monotonic clock. Two clock rates differ by at most the fraction `drift`."""
 
     def __init__(self, node_id: str, clock: Callable[[], int], wall_ms: Callable[[], int], drift: float) -> None:
         self._node_id = node_id
@@ -53,7 +53,7 @@ class PeerClocks:
         if bound is not None and bound.run == reading.run:
             least_ns = max(0, self._advance(bound, now_ns) - reading.steady_ns)
         echo_ns, most_ns = reading.echoes.get(self._node_id), None
-        if echo_ns is not None and echo_ns <= now_ns:       # a later one is from before this machine rebooted
+        if echo_ns is not None and echo_ns <= now_ns:       # a later echo predates this machine's reboot
             most_ns = int((now_ns - echo_ns) / self._slowest)
             least_ns = min(least_ns, most_ns)
         self._bounds[node_id] = _Bound(reading.run, reading.steady_ns + least_ns, now_ns)

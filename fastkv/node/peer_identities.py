@@ -1,9 +1,9 @@
-"""The peers that this node accepts, and how it tells them apart: by id and disk. Both sides of a link check.
+"""Verifies peers by node ID and disk ID. Both sides of a link run these checks.
 
-An id alone does not identify a member. A node that has lost its disk lacks entries that it has acknowledged, and two
-nodes that use one id would count as one. So each data directory has a number, which a node sends when it links. The
-membership notes it when the member links for the first time (`raft.RecordDisk`). From then on no other disk is accepted
-under that id.
+A node ID alone does not identify a member. A node that lost its disk lacks entries that it acknowledged, and two nodes
+with the same ID would count as one. So each data directory has a random disk ID, which a node sends when it connects.
+The membership records it on the member's first connection (`raft.RecordDisk`), and from then on no other disk ID is
+accepted for that node ID.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from fastkv.raft import Member, Membership, RecordDisk
 
 
 class PeerIdentities:
-    """The nodes that have linked to this one."""
+    """The identities of the nodes that have connected to this one."""
 
     def __init__(self, node_id: str, disk: int) -> None:
         self._node_id = node_id
         self._disks = {node_id: disk}
         self._at_recorded_address: dict[str, int] = {}
-        """The disks of nodes that have linked, and that are at the address that the membership has."""
+        """The disk IDs of the nodes that advertised the address that the membership records for them."""
         self.addresses: dict[str, str] = {}
-        """The address that each node gave when it linked."""
+        """The address that each node advertised when it connected."""
 
     def remove(self, member: Member) -> None:
-        """Forget a removed member, because another machine may use its id next.
+        """Discard a removed member's identity, because another node may reuse its ID.
 
-        That may have happened already: this node may learn of a removal long after another machine with the same id has
-        linked. Then the new machine's disk and address stay, because a linked node does not send HELLO again.
+        That may have happened already: this node can learn of a removal long after another node with the same ID has
+        connected. The new node's disk ID and address are then kept, because a connected node does not resend HELLO.
         """
         node_id = member.node_id
         if node_id == self._node_id:
@@ -46,10 +46,10 @@ class PeerIdentities:
         *,
         confirmed: bool = False,
     ) -> tuple[int, str]:
-        """Whether a node may link: OK, or why not, as a `Status` and a text for its operator.
+        """Decide whether a node may connect. Return a `Status` and a message for its operator.
 
-        A node with an unknown id may link: it may have been added, and this node learns that from the log later. So may
-        a node for which others have `confirmed`.
+        A node with an unknown ID may connect, because it may have been added by an entry that this node does not have
+        yet. So may a node whose disk ID other peers have `confirmed`.
         """
         if disk and disk in applied.removed:
             return Status.REMOVED, f"{node_id} was removed from the cluster; it cannot rejoin with this data directory"
@@ -74,25 +74,25 @@ class PeerIdentities:
         return Status.OK, ""
 
     def disk_of(self, node_id: str) -> int:
-        """The disk of the node that has linked last under an id."""
+        """Return the disk ID of the last node that connected with this ID."""
         return self._disks[node_id]
 
     def is_other_disk(self, node_id: str, disk: int, membership: Membership) -> bool:
-        """Whether the node that answers under an id is not the member with that id."""
+        """Return whether the membership records a different disk ID for this node ID."""
         member = membership.get(node_id)
         return member is not None and member.disk not in (0, disk)
 
     def wrong_disk_ids(self, membership: Membership) -> set[str]:
-        """The ids of members under which other nodes have linked."""
+        """Return the member IDs under which a node with a different disk ID has connected."""
         return {node_id for node_id in self.addresses if self._has_wrong_disk(node_id, membership)}
 
     def _has_wrong_disk(self, node_id: str, membership: Membership) -> bool:
         return node_id != self._node_id and self.is_other_disk(node_id, self._disks[node_id], membership)
 
     def unverified_ids(self, membership: Membership) -> set[str]:
-        """The ids of members whose disks are unknown, and that are not at the address that the membership has.
+        """Return the IDs of members that have no recorded disk ID, and are not at their recorded address.
 
-        Such a member may have moved, and this node may not know it yet. Or another machine uses its id.
+        Either such a member has moved and this node does not know yet, or another node is using its ID.
         """
         return {node_id for node_id in self.addresses if self._is_unverified(node_id, membership)}
 
@@ -103,7 +103,7 @@ class PeerIdentities:
         return self._at_recorded_address.get(node_id) != self._disks[node_id]
 
     def unrecorded_disk(self, membership: Membership) -> RecordDisk | None:
-        """The disk of a member that has linked and is not doubtful, if the membership does not have it yet."""
+        """Return the change that records a connected, verified member's missing disk ID, or None."""
         for member in membership.members:
             disk = self._disks.get(member.node_id, 0)
             known = disk and disk not in membership.removed

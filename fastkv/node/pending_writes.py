@@ -1,7 +1,7 @@
-"""What this node has promised to answer: its own proposals, and batches it forwarded to the leader.
+"""Writes that await a result: this node's own proposals, and batches that it forwarded to the leader.
 
-The rule of this file: an answer says *not done* only where that is provable (the batch was never sent, or was refused
-before it was appended). A batch that was handed to a log, and whose end this node does not see, is answered
+Invariant: a write is reported as *not done* only if that is provable, because the batch was never sent or was rejected
+before it was appended. A batch that may have reached a log, and whose result this node does not see, fails with
 OUTCOME_UNKNOWN.
 """
 
@@ -17,22 +17,22 @@ from fastkv._core.frontend.replies import Waiters, count_results
 from fastkv._core.log.entry import EntryBatch
 
 REPLY_BYTES = 1 << 20
-"""Once answers reach this size, they are sent on before the batch's other results are there. Most results have none."""
+"""Results are sent before the batch is complete once their payloads reach this size. Most results have no payload."""
 
 
 class ResultReceiver(Protocol):
     """The receiver of the results of a batch's commands."""
 
     def deliver(self, results: bytes, start: int) -> None:
-        """Take the results of commands `start`, `start + 1`, …; called in order."""
+        """Receive the results of commands `start`, `start + 1`, …. Called in order."""
 
     def fail(self, status: int, start: int = 0) -> None:
-        """Commands from `start` on end with an error."""
+        """Fail the commands from `start` on with `status`."""
 
 
 @dataclass(slots=True)
 class RemoteReceiver:
-    """The node that forwarded a batch. It gets all results at once, or in parts if they are large."""
+    """Sends results to the node that forwarded a batch: in one frame, or in several if they are large."""
 
     node_id: str
     forward_id: int
@@ -56,9 +56,9 @@ class RemoteReceiver:
 
 
 class WaitingBatch:
-    """A batch that no log has seen yet.
+    """A batch that is not in any log yet.
 
-    It waits for a leader to be known, for this node's store, or until the cluster speaks the version of its operations.
+    It waits for a leader, for this node's store to catch up, or for the cluster to reach its protocol version.
     """
 
     def __init__(
@@ -67,9 +67,9 @@ class WaitingBatch:
         self.batch, self.waiters = batch, waiters
         self.leader_deadline, self.deadline = leader_deadline, deadline
         self.version = 0
-        """The version of the protocol that the cluster has to speak first."""
+        """The minimum protocol version that the batch requires."""
         self.stamp = 0
-        """Of the rules that have allowed it; see `guard`."""
+        """The stamp of the auth version that authorized it; see `auth_guard`."""
 
 
 @dataclass(slots=True)
@@ -82,7 +82,7 @@ class ForwardedBatch:
     leader_deadline: int
     deadline: int
     answered: int = 0
-    """How many commands have their results."""
+    """The number of commands whose results were delivered."""
     stamp: int = 0
 
 
@@ -107,25 +107,25 @@ class ProposalQueue:
         self._queue.append(proposal)
 
     def entries(self, applied_index: int) -> int:
-        """How many entries are not applied yet."""
+        """Return the number of proposed entries that are not applied yet."""
         return sum(max(0, one.last_index - max(one.first_index - 1, applied_index)) for one in self._queue)
 
     def next_from(self, index: int) -> Proposal | None:
-        """The first proposal that has entries at or behind `index`; those before it are forgotten."""
+        """Return the first proposal with entries at or after `index`, and discard the earlier ones."""
         queue = self._queue
         while queue and queue[0].last_index < index:
             queue.popleft()
         return queue[0] if queue else None
 
     def fail_all(self, applied_index: int, status: int) -> int:
-        """Leadership is lost: what was not applied is answered with `status`. Returns how many entries."""
+        """Fail all unapplied entries with `status` after losing leadership. Return their number."""
         queue, self._queue = self._queue, deque()
         return sum(self._fail(proposal, applied_index, status) for proposal in queue)
 
     def expire(self, now: int, applied_index: int) -> int:
-        """Give up on proposals past their deadline: they may still be applied later, so their outcome is unknown.
+        """Fail the proposals that have timed out, and return the number of entries.
 
-        Returns how many entries.
+        They may still be applied later, so their outcome is unknown.
         """
         queue = self._queue
         failed = 0
@@ -141,9 +141,9 @@ class ProposalQueue:
 
 
 class ForwardTable:
-    """Batches that were sent to a leader and not answered yet.
+    """Batches that were forwarded to a leader and await its reply.
 
-    Ids go on from `first_id`, which is random: no answer from before a restart fits a new id.
+    IDs start after `first_id`, which is random so that replies from before a restart match no new ID.
     """
 
     def __init__(self, first_id: int) -> None:
@@ -156,7 +156,7 @@ class ForwardTable:
 
     @property
     def entries(self) -> int:
-        """How many commands of those batches are not answered."""
+        """The number of forwarded commands without a result."""
         return sum(forwarded.batch.count - forwarded.answered for forwarded in self._sent.values())
 
     def next_id(self) -> int:
@@ -168,7 +168,7 @@ class ForwardTable:
         self.nbytes += forwarded.batch.nbytes
 
     def _sent_to(self, leader: str, forward_id: int) -> ForwardedBatch | None:
-        """The batch that an answer is for; None if the answer comes too late or from another node."""
+        """Return the batch that a reply belongs to, or None if the reply is late or from another node."""
         forwarded = self._sent.get(forward_id)
         return forwarded if forwarded is not None and forwarded.leader == leader else None
 
@@ -178,9 +178,9 @@ class ForwardTable:
         return forwarded
 
     def deliver(self, leader: str, forward_id: int, results: bytes) -> None:
-        """Relay results of the leader to the clients that wait here: of all commands, or of the next ones.
+        """Relay the leader's results, for the whole batch or its next commands, to the local clients.
 
-        ValueError where they do not fit the batch.
+        Raises ValueError if the results do not fit the batch.
         """
         forwarded = self._sent_to(leader, forward_id)
         if forwarded is None:
@@ -196,13 +196,13 @@ class ForwardTable:
         forwarded.waiters.deliver(results, start, FrameFlag.FORWARDED)
 
     def refused(self, leader: str, forward_id: int) -> ForwardedBatch | None:
-        """The batch that the leader answers with an error; None if nobody waits for it."""
+        """Remove and return the batch that the leader rejected, or None if it is no longer pending."""
         return self._remove(forward_id) if self._sent_to(leader, forward_id) is not None else None
 
     def fail_matching(self, lost: Callable[[ForwardedBatch], bool]) -> int:
-        """Fail the batches whose answers cannot come. They may have been applied, so their outcome is unknown.
+        """Fail the batches for which `lost` is true, and return the number of failed commands.
 
-        Returns how many commands have failed so.
+        They may have been applied, so their outcome is unknown.
         """
         failed = 0
         for forward_id in [key for key, forwarded in self._sent.items() if lost(forwarded)]:

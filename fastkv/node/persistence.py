@@ -1,9 +1,9 @@
-"""What waits for this node's disk: messages that depend on a write, and the report to Raft that entries are durable.
+"""Tracks log writes until they are durable, then notifies Raft and sends the messages that depend on them.
 
-The log's thread can signal that a write is durable, and each signal costs a turn of the loop. So it is asked for only
-if something depends on the write. On a follower that is its acknowledgement. On a leader, its own disk decides nothing
-until enough others have the entries. Until then, the leader counts its own copy when the next answer or the next tick
-comes.
+The log's thread can signal that a write is durable, but each signal costs an event-loop iteration. So a signal is
+requested only if something depends on the write. On a follower, the acknowledgement does. On a leader, the local disk
+matters only once enough followers have the entries; until then, the leader counts its own copy at the next reply or
+tick.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from fastkv.storage.interfaces import LogStore
 
 
 class _HeldWrite:
-    """One write of the log, and the messages that wait for it."""
+    """A log write, and the messages that wait for it."""
 
     def __init__(self, ticket: int, messages: list[Message], index: int, term: int, since: int) -> None:
         self.ticket, self.messages, self.since = ticket, messages, since
@@ -25,7 +25,7 @@ class _HeldWrite:
 
 
 class Persistence:
-    """The writes of one node that are under way. `send` is given the messages that may leave."""
+    """The log writes in flight. `send` receives the messages that are released."""
 
     def __init__(self, raft: Raft, log: LogStore, send: Callable[[list[Message]], None]) -> None:
         self._raft = raft
@@ -34,12 +34,12 @@ class Persistence:
         self._held: deque[_HeldWrite] = deque()
 
     def hold(self, ticket: int, messages: list[Message], segments: list[Segment], now: int) -> None:
-        """Keep messages until `ticket`, under which the entries of `segments` were written, is durable."""
+        """Hold `messages` until the write with this `ticket`, which contains `segments`, is durable."""
         index, term = (segments[-1].last_index, segments[-1].term) if segments else (0, 0)
         self._held.append(_HeldWrite(ticket, messages, index, term, now))
 
     def release(self) -> None:
-        """For each write that is durable: tell Raft, and send the messages that waited."""
+        """Report each durable write to Raft, and send its held messages."""
         held = self._held
         if not held:
             return
@@ -51,12 +51,12 @@ class Persistence:
             self._send(released.messages)
 
     def request_notification(self) -> bool:
-        """Ask the log's thread for a signal if something depends on a write. True if that write is durable already."""
+        """Request a signal from the log if something depends on a write. Return True if it is already durable."""
         ticket = self._awaited()
         return bool(ticket) and not self._log.notify_at(ticket)
 
     def _awaited(self) -> int:
-        """The first write on which something depends; 0 if there is none."""
+        """Return the ticket of the first write on which something depends, or 0."""
         held, raft = self._held, self._raft
         if held and (raft.role != LEADER or raft.waits_for_disk):
             return held[0].ticket
@@ -66,5 +66,5 @@ class Persistence:
         return 0
 
     def oldest_write_ticks(self, now: int) -> int:
-        """For how many ticks the oldest write has been under way."""
+        """Return how many ticks the oldest write has been in flight."""
         return now - self._held[0].since if self._held else 0

@@ -1,4 +1,4 @@
-"""Raft's messages on their way in: which of them consensus gets to hear."""
+"""Filters incoming Raft messages, and sends outgoing ones."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from fastkv.wire.peer import encode_message
 
 
 class RaftReceiver:
-    """Hands messages to Raft, but for those that this node cannot store or must not count."""
+    """Passes messages to Raft, except those that this node cannot store or must not count."""
 
     def __init__(
         self, raft: Raft, log: LogStore, members: Members, installer: SnapshotInstaller, staleness: StalenessTracker
@@ -25,14 +25,14 @@ class RaftReceiver:
         self._staleness = staleness
 
     def receive(self, message: Message) -> None:
-        """Take a peer's message."""
+        """Pass a peer's message to Raft, unless it must be dropped."""
         if message.frm in self._members.unverified_ids:
             if message.kind in QUORUM_KINDS:
                 return
             if message.kind == READ_INDEX:
                 message.reject = True
         if message.segments and not self._log.has_space(sum(segment.nbytes for segment in message.segments)):
-            return      # not acknowledged, so the leader sends it again; its heartbeats still count as contact
+            return      # the leader resends unacknowledged entries; its heartbeats still count as contact
         if message.kind in (APPEND, HEARTBEAT) and message.term >= self._raft.term:
             self._staleness.on_leader_message()
         if not self._installer.restarting:
@@ -40,18 +40,18 @@ class RaftReceiver:
 
 
 class RaftSender:
-    """Hands messages to the transport."""
+    """Passes Raft's messages to the transport."""
 
     def __init__(self, raft: Raft, transport: Transport, staleness: StalenessTracker) -> None:
         self._raft, self._transport, self._staleness = raft, transport, staleness
 
     def send(self, messages: list[Message]) -> None:
-        """Queue them for the next flush."""
+        """Queue messages for the next flush."""
         for message in messages:
             self._transport.send(message.to, encode_message(message))
 
     def send_early(self) -> None:
-        """Send those that wait for nothing, without a turn. For a heartbeat and its answer, that is mostly all."""
+        """Send the `send_now` messages without a pump. A heartbeat or its reply usually needs nothing more."""
         if messages := self._raft.take_messages():
             self.send(messages)
             self._transport.flush()

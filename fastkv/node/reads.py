@@ -1,17 +1,18 @@
-"""Linearizable reads on any node: ReadIndex (thesis section 6.4), one round for all reads that wait for it.
+"""Linearizable reads on any node, using ReadIndex (thesis 6.4) with one round per batch of reads.
 
-A read batch asks for a read index under a fresh context. While that question is under way, later reads gather in the
-ingress; they must not share the round, because it may have been confirmed before they arrived. When the answer comes,
-the batch waits until the state machine has applied that index, and is then served from local memory.
+A read batch requests a read index with a new context. While that request is in flight, later reads queue in the
+ingress. They must not share the round, because it may have been confirmed before they arrived. After the reply, the
+batch waits until the state machine has applied the read index, and is then served locally.
 
-A question that is not answered for a while is asked again, under another context. An answer to any of these tries
-counts, because all of them came after the last read of the batch. If only the newest try counted, no read would end
-while an answer takes longer than the time between two tries.
+A request without a reply is retried with another context. A reply to any attempt counts, because all attempts started
+after the batch's last read. If only the latest attempt counted, no read would complete while replies take longer than
+the retry interval.
 
-While this node leads and its lease holds, the reads that allow it need no question.
+While this node is the leader and its lease is valid, reads that allow lease reads need no request.
 
-A key whose time has come may still be in the state, because the log ends it a little later. A read of such a key waits
-for that: a time to live is exact to the millisecond for whoever reads, and what one has seen gone, nobody sees again.
+An expired key may still be in the state, because the log deletes it slightly later. A read of such a key waits for the
+deletion. TTLs are thus exact to the millisecond for readers, and a key that one client has seen expire never reappears
+for another.
 """
 
 from __future__ import annotations
@@ -32,19 +33,19 @@ class _ReadIndexRequest:
         self.batch, self.leader_deadline, self.deadline = batch, leader_deadline, deadline
         self.sent_tick = 0
         self.first_context = 0
-        """The first try's. Each later try has the next number."""
+        """The context of the first attempt. Each retry uses the next number."""
         self.context = 0
-        """The newest try's."""
+        """The context of the latest attempt."""
         self.refused = False
-        """The newest try found nobody to ask."""
+        """Whether the latest attempt failed for lack of a leader."""
 
 
 class ReadPath:
-    """The reads of this node that are not yet served.
+    """This node's pending linearizable reads.
 
-    Raft's answer to a question comes through `confirmed` or `failed`, or never (a message was lost): then `expire` asks
-    again. No two tries have the same context, so that an answer to an old question can never serve a new one. The first
-    context is random, so that this also holds for questions from before a restart.
+    Raft reports a request's result through `confirmed` or `failed`. If a message is lost, it reports nothing, and
+    `expire` retries. Each attempt has a unique context, so a reply to an old request can never serve a new one. The
+    first context is random, so this also holds across restarts.
     """
 
     def __init__(
@@ -65,15 +66,15 @@ class ReadPath:
         self._request: _ReadIndexRequest | None = None
         self._last_context = raft.rng.getrandbits(62)
         self._confirmed: list[tuple[int, ReadBatch, int, int]] = []
-        """Reads that the state at an index answers, their deadline, and the fetch that they wait for, if any."""
+        """(read index, batch, deadline, ticket of the awaited disk read or 0) for each confirmed batch."""
 
     @property
     def waiting(self) -> bool:
-        """Whether anybody waits for an answer."""
+        """Whether any read is pending."""
         return self._request is not None or bool(self._confirmed)
 
     def start(self, now: int) -> None:
-        """Ask for a read index for the reads that a lease does not serve. There is one question at a time."""
+        """Request a read index for the reads that the lease does not serve. One request is in flight at a time."""
         if not self._ingress.reads_waiting or self._request is not None:
             return
         parameters = self._parameters
@@ -100,20 +101,20 @@ class ReadPath:
         self._raft.read(request.context)
 
     def confirmed(self, context: int, index: int) -> None:
-        """The state at `index` or later answers the question `context`. An old question's answer is ignored."""
+        """Record the read index for `context`. Ignore a reply to an old request."""
         request = self._request
         if request is not None and request.first_context <= context <= request.context:
             self._request = None
             self._confirmed.append((index, request.batch, request.deadline, 0))
 
     def failed(self, context: int) -> None:
-        """There was nobody to ask. The question is asked again on a later tick, until its deadline."""
+        """Mark an attempt as failed. The request is retried on a later tick, until its deadline."""
         request = self._request
         if request is not None and request.context == context:
             request.refused = True
 
     def serve(self) -> None:
-        """Serve every confirmed batch that the applied state is new enough for."""
+        """Serve every confirmed batch whose read index is applied."""
         if not self._confirmed:
             return
         fetches, applied_index = self._machine.disk_reader, self._raft.applied_index
@@ -127,7 +128,7 @@ class ReadPath:
         self._confirmed = waiting
 
     def _serve(self, batch: ReadBatch, deadline: int) -> tuple[int, ReadBatch, int, int] | None:
-        """Serve what can be served now. If something is left: when to go on with it, as in `_confirmed`."""
+        """Serve as much of a batch as possible. Return a `_confirmed` item for the rest, or None if it is done."""
         machine = self._machine
         can_expire = machine.table.leases.earliest_ms is not None and self._time.known and not machine.over_limit
         if batch.serve(machine.table, self._time.now_ms if can_expire else 0):
@@ -137,10 +138,10 @@ class ReadPath:
         return self._raft.applied_index + 1, batch, deadline, 0
 
     def serve_by_lease(self, now: int) -> None:
-        """Serve reads without a round while the leader lease holds: those that ask for it, or all by the setting.
+        """Serve lease reads without a round: those that request it, or all of them with `lease_reads`.
 
-        The lease is checked after everything decided in this turn has been applied, and nothing changes the state until
-        the reads are served. So a pause of the process in between does no harm (thesis 6.4.1).
+        The lease is checked after this pump has applied all committed entries, and the state does not change until the
+        reads are served. A process pause in between is therefore harmless (thesis 6.4.1).
         """
         raft, ingress = self._raft, self._ingress
         if not ingress.reads_waiting:
@@ -149,11 +150,11 @@ class ReadPath:
             batch = ingress.take_reads() if self._parameters.lease_reads else ingress.take_lease_reads()
             if batch is not None:
                 rest = self._serve(batch, now + self._parameters.request_timeout_ticks)
-                if rest is not None:        # a later state is as good for it
+                if rest is not None:        # a later state serves these reads equally well
                     self._confirmed.append(rest)
 
     def expire(self, now: int) -> None:
-        """Called each tick: ask lost questions again, and fail the reads that are past their deadline."""
+        """Retry lost requests, and fail the reads that have timed out. Called each tick."""
         request, has_leader = self._request, bool(self._raft.leader)
         if request is not None:
             if now >= request.deadline:
@@ -169,7 +170,7 @@ class ReadPath:
                 batch.fail(Status.TIMEOUT)
 
     def refuse_all(self, status: int) -> None:
-        """Answer everybody who waits."""
+        """Fail all pending reads with `status`."""
         if self._request is not None:
             self._fail(self._request, status)
         for _, batch, _, _ in self._confirmed:

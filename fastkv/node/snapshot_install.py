@@ -1,14 +1,14 @@
-"""How much of the old log is kept, and how a snapshot takes the log's place.
+"""Log compaction and snapshot installation.
 
-Entries are deleted only when the state machine's store has them durably. Those that every member has are not needed; of
-the others, `snapshot_log_bytes` are kept for members that lag. A member that needs more fetches a snapshot, and then
-the log behind it. So until it has caught up, more is kept, in proportion to the store: else whoever takes longer than
-the log lasts would fetch one snapshot after the other.
+Entries are deleted only once they are durable in the store. Entries that every member has are not needed; of the rest,
+`snapshot_log_bytes` are kept for lagging members. A member that needs older entries fetches a snapshot, and then the
+log after it. Until it has caught up, more log is kept, in proportion to the store's size. Otherwise a member whose
+fetch outlasts the retained log would fetch snapshots forever.
 
-A snapshot is installed in three steps: the log restarts behind it, durably; the store is exchanged; Raft is told. After
-a crash between the first two, the log begins behind what the store has. The snapshot is still there, and the next start
-completes the installation (see `Store.install`). While the log is being replaced, consensus gets no messages; the other
-nodes send theirs again.
+A snapshot is installed in three steps: the log durably restarts after it, the store is replaced, and Raft is notified.
+After a crash between the first two steps, the log starts after the store's applied index. The snapshot is still on
+disk, and the next start completes the installation (see `Store.install`). Raft receives no messages while the log is
+being replaced; the other nodes resend them.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ from fastkv.raft import LEADER, Membership, Raft
 from fastkv.storage.interfaces import LogStore
 
 RESTART_SPACE_BYTES = 1 << 62
-"""More than any segment holds. The log restarts in a new segment, so there has to be room for one."""
+"""Larger than any segment, so that the free-space check covers the new segment in which the log restarts."""
 LAGGING_MEMBER_FACTOR = 4
-"""How many times more log is kept until a member that is there has caught up."""
+"""The factor by which log retention grows while an active member is catching up."""
 STORE_FACTOR = 2
-"""Or so many times the size of the store, if that is more: so writes may be twice as fast as a snapshot on its way."""
+"""The minimum retention during a catch-up, in store sizes. Writes may thus be twice as fast as a snapshot transfer."""
 
 
 class SnapshotInstaller:
-    """One node's old log and new snapshots. `on_installed` is called once log, store and Raft are at the snapshot."""
+    """Compacts the log and installs snapshots. `on_installed` is called once log, store and Raft have switched."""
 
     def __init__(
         self,
@@ -48,28 +48,28 @@ class SnapshotInstaller:
         self._keep_bytes = keep_bytes
         self._on_installed = on_installed
         self.count = 0
-        """How many snapshots have taken the place of this node's state."""
+        """The number of snapshots installed."""
         self._snapshot: SnapshotInfo | None = None
         self._log_kept = False
         self._ticket: int | None = None
-        """The write that restarts the log."""
+        """The ticket of the write that restarts the log."""
 
     @property
     def restarting(self) -> bool:
-        """Whether the log is being replaced. Consensus must not touch it then, and gets no messages."""
+        """Whether the log is being replaced. Raft must not access it then, and receives no messages."""
         return self._ticket is not None
 
     @property
     def busy(self) -> bool:
-        """Whether a fetched snapshot is not installed yet. Another one would overwrite it on the disk."""
+        """Whether a fetched snapshot awaits installation. Fetching another would overwrite it on disk."""
         return self._snapshot is not None
 
     def fetched(self, snapshot: SnapshotInfo) -> None:
-        """Take a snapshot that was fetched and verified; `advance` installs it."""
+        """Accept a fetched and verified snapshot, which `advance` installs."""
         self._snapshot = snapshot
 
     def advance(self) -> None:
-        """Take the next step of the installation, if it can be taken yet."""
+        """Run the next step of the installation, if it can run yet."""
         snapshot = self._snapshot
         if snapshot is None or self._machine.checkpointing:
             return
@@ -79,9 +79,9 @@ class SnapshotInstaller:
             self._finish(snapshot)
 
     def _begin(self, snapshot: SnapshotInfo) -> None:
-        """Restart the log behind the snapshot, unless that is too old to be of use, or the disk has no room yet."""
+        """Restart the log after the snapshot, unless the snapshot is obsolete or the disk has no space yet."""
         raft = self._raft
-        # The log may have caught up meanwhile. What is committed is applied soon, perhaps while the log is replaced.
+        # The log may have caught up meanwhile. Committed entries are applied soon, possibly during the replacement.
         known = raft.applied_index if raft.restoring else raft.commit_index
         if snapshot.applied_index <= known or raft.role == LEADER:
             self._snapshot = None
@@ -99,7 +99,7 @@ class SnapshotInstaller:
         self._on_installed()
 
     def trim(self) -> None:
-        """Drop the old entries that nobody needs, from memory and from the disk."""
+        """Evict and compact the entries that no member needs."""
         if self.restarting:
             return
         raft, log, durable = self._raft, self._log, self._machine.durable_applied_index

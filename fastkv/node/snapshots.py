@@ -1,9 +1,9 @@
-"""How snapshots move between nodes: one node serves them, another fetches and verifies them, and can resume.
+"""Snapshot transfer between nodes: serving, and resumable fetching with verification.
 
-The node that needs a snapshot asks for it, chunk by chunk. So it decides which member to ask, how fast, and where to
-resume; the serving node only remembers which snapshot was last asked for. The leader is asked last, because it has the
-most to do. A member that does not answer, or has no useful snapshot, is passed over. The bytes received so far are kept
-for as long as the same snapshot can be had.
+The node that needs a snapshot requests it chunk by chunk, so it controls the source, the rate and where to resume. The
+serving node only keeps the last requested snapshot open. The leader is tried last, because it is the busiest. A member
+that does not respond, or has no suitable snapshot, is skipped. The bytes received so far are kept as long as the same
+snapshot is available.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from fastkv.wire.peer import (
 Send = Callable[[str, bytes], bool]
 
 KEEP_OPEN_TIMEOUTS = 30
-"""How many times `snapshot_timeout_ticks` a snapshot is kept open after it was last asked for."""
+"""How long a snapshot stays open after its last request, in multiples of `snapshot_timeout_ticks`."""
 
 
 FIRST_CHUNK_TIMEOUTS = 10
-"""How many times `snapshot_timeout_ticks` a member may take to send the first chunk."""
+"""How long a member may take to send the first chunk, in multiples of `snapshot_timeout_ticks`."""
 
 
 class SnapshotServer:
-    """Serves this node's snapshots to the other nodes. `on_corrupt` is told if the store itself is damaged."""
+    """Serves this node's snapshots to its peers. `on_corrupt` is called if the store turns out to be corrupt."""
 
     def __init__(
         self, store: Store, send: Send, parameters: NodeParameters, on_corrupt: Callable[[str], None] = lambda _: None
@@ -54,7 +54,7 @@ class SnapshotServer:
         self.sent_bytes = 0
 
     def handle_request(self, node_id: str, body: bytes) -> None:
-        """Answer a node that asks for a chunk. ValueError if the body is malformed."""
+        """Handle a request for a chunk. Raise ValueError if the body is malformed."""
         request = decode_snapshot_request(body)
         snapshot = self._snapshot
         self._unused_ticks = 0
@@ -63,7 +63,7 @@ class SnapshotServer:
         elif request.index or self._store.meta.applied_index < request.min_index:
             self._send(node_id, encode_no_snapshot(Status.KEY_NOT_FOUND))
         else:
-            self._waiting[node_id] = request        # only the newest question of a node counts
+            self._waiting[node_id] = request        # only a node's latest request counts
             if not self._creating:
                 self._creating = True
                 self._store.snapshot(self._on_created)
@@ -98,7 +98,7 @@ class SnapshotServer:
             self.sent_bytes += len(data)
 
     def tick(self, passed: int = 1) -> None:
-        """Time has passed: close a snapshot that nobody asks for."""
+        """Advance the clock, and close a snapshot that is no longer requested."""
         self._unused_ticks += passed
         if self._unused_ticks > self._max_unused_ticks:
             self.close()
@@ -128,13 +128,13 @@ class SnapshotFetcher:
         self._incoming: IncomingSnapshot | None = None
         self._requested_offset = 0
         self._out_of_order: dict[int, bytes | memoryview] = {}
-        """Chunks that arrived before an earlier part of the snapshot, by offset; at most a window of them."""
+        """Chunks that arrived ahead of an earlier one, by offset. They total at most one window."""
         self._silent_ticks = 0
         self._retried = False
         self._finishing = False
         self.received_bytes = 0
         self.problem = ""
-        """What went wrong last, for people; empty while all goes well."""
+        """A human-readable description of the last error; empty if there is none."""
 
     @property
     def active(self) -> bool:
@@ -143,16 +143,16 @@ class SnapshotFetcher:
 
     @property
     def progress(self) -> tuple[int, int]:
-        """(bytes received, bytes in all); zeros before the first chunk."""
+        """(bytes received, total bytes); zeros before the first chunk."""
         return (self._incoming.offset, self._info.nbytes) if self._incoming and self._info else (0, 0)
 
     def start(self, min_index: int, leader: str, others: Sequence[str]) -> None:
-        """Fetch a snapshot of `min_index` or later. May be called again and again."""
+        """Fetch a snapshot at `min_index` or later. Repeated calls update a fetch in progress."""
         sources = [*others, leader]
         if self._finishing or (self.active and (self._info is None or self._info.applied_index >= min_index)):
             self._min_index = max(self._min_index, min_index)
             if set(sources) != set(self._sources):
-                self._replace_sources(sources)     # another leader, or other members, than when it began
+                self._replace_sources(sources)     # the leader or the members changed during the fetch
             return
         self.cancel()
         self._min_index = min_index
@@ -167,7 +167,7 @@ class SnapshotFetcher:
             self._restart_requests()
 
     def cancel(self) -> None:
-        """Stop fetching. The bytes received stay on the disk, and another fetch can go on from them."""
+        """Stop fetching. The received bytes stay on disk, so another fetch can resume from them."""
         if self._incoming is not None:
             self._incoming.close()
         self._sources.clear()
@@ -176,12 +176,12 @@ class SnapshotFetcher:
         self._finishing = False
 
     def peer_lost(self, node_id: str) -> None:
-        """The link to a node broke: ask another member if this one was asked."""
+        """Switch to another source if the link to the current one broke."""
         if self.active and node_id == self._sources[0] and not self._finishing:
             self._next_source()
 
     def tick(self, passed: int = 1) -> None:
-        """Time has passed: ask again, or pass over a member that does not answer."""
+        """Advance the clock, and retry or skip a source that does not respond."""
         for _ in range(passed):
             if self.active and not self._finishing:
                 self._check_timeout()
@@ -189,7 +189,7 @@ class SnapshotFetcher:
     def _check_timeout(self) -> None:
         self._silent_ticks += 1
         if self._info is None:
-            # A snapshot may have to be made first, which takes a while; but the question may have been lost as well.
+            # The source may need time to create a snapshot, but the request may also have been lost.
             if self._silent_ticks >= FIRST_CHUNK_TIMEOUTS * self._timeout_ticks:
                 self._next_source()
             elif self._silent_ticks % self._timeout_ticks == 0:
@@ -198,28 +198,28 @@ class SnapshotFetcher:
             if self._retried:
                 self._next_source()
             else:
-                self._retried = True        # perhaps a frame was lost; another member's snapshot may be another one
+                self._retried = True        # a frame may be lost; another member's snapshot may differ
                 self._restart_requests()
 
     def handle_chunk(self, node_id: str, status: int, body: bytes) -> None:
-        """Take a chunk from the member that was asked; others are ignored. ValueError if it is malformed."""
+        """Handle a chunk from the current source, and ignore others. Raise ValueError if it is malformed."""
         chunk = decode_snapshot_chunk(body) if status == Status.OK else None
         if not self.active or node_id != self._sources[0] or self._finishing:
             return
         if chunk is None:
             self.problem = f"{node_id} has no snapshot of entry {self._min_index} or later"
             if self._info is not None:
-                self._reset()          # the snapshot that was begun is gone there; perhaps there is a newer one
+                self._reset()          # the source no longer has this snapshot, but may have a newer one
                 self._restart_requests()
             else:
                 self._next_source()
         elif self._accept_chunk(node_id, chunk):
             self._write_chunk(chunk)
 
-    # -- steps -------------------------------------------------------------------------------------------------------
+    # -- internals -----------------------------------------------------------------------------------------------------
 
     def _restart_requests(self) -> None:
-        """Ask the current member: for any snapshot if none is begun yet, or else for the rest of that one."""
+        """Request any snapshot from the current source, or the rest of the one in progress."""
         self._silent_ticks = 0
         if self._info is None:
             self._request_first_chunk()
@@ -232,10 +232,10 @@ class SnapshotFetcher:
     def _request_first_chunk(self) -> None:
         request = SnapshotRequest(self._min_index, 0, 0, 0, self._chunk_bytes)
         if not self._send(self._sources[0], encode_snapshot_request(request)):
-            self._silent_ticks = FIRST_CHUNK_TIMEOUTS * self._timeout_ticks      # ask the next one on the next tick
+            self._silent_ticks = FIRST_CHUNK_TIMEOUTS * self._timeout_ticks      # try the next source on the next tick
 
     def _fill_window(self) -> None:
-        """Ask for chunks until the window is full."""
+        """Request chunks until the window is full."""
         info, incoming = self._info, self._incoming
         assert info is not None
         assert incoming is not None
@@ -245,7 +245,7 @@ class SnapshotFetcher:
                 self._min_index, info.applied_index, info.checksum, self._requested_offset, nbytes
             )
             if not self._send(self._sources[0], encode_snapshot_request(request)):
-                return                  # `tick` asks again
+                return                  # `tick` retries
             self._requested_offset += nbytes
 
     def _next_source(self) -> None:
@@ -260,7 +260,7 @@ class SnapshotFetcher:
         self._out_of_order.clear()
 
     def _accept_chunk(self, node_id: str, chunk: SnapshotChunk) -> bool:
-        """Whether the chunk belongs to the snapshot that is being fetched. The first chunk decides which that is."""
+        """Return whether the chunk belongs to the snapshot being fetched. The first chunk selects the snapshot."""
         info = SnapshotInfo(chunk.index, chunk.term, chunk.total_bytes, chunk.checksum, chunk.kind)
         if self._info is not None:
             return info == self._info
@@ -279,7 +279,7 @@ class SnapshotFetcher:
         self._info = info
         self._requested_offset = self._incoming.offset
         if not self._requested_offset:
-            self._requested_offset = len(chunk.data)    # of which this first chunk is the beginning
+            self._requested_offset = len(chunk.data)    # this first chunk starts the snapshot
         return True
 
     def _write_chunk(self, chunk: SnapshotChunk) -> None:
@@ -304,7 +304,7 @@ class SnapshotFetcher:
             self._fill_window()
 
     def _handle_write_error(self, error: OSError) -> None:
-        """If the disk is full, `tick` tries again later, and goes on from here. Any other error stops the node."""
+        """Record a full disk, so that `tick` resumes later. Re-raise any other error, which stops the node."""
         if not is_disk_full(error):
             raise error
         self._silent_ticks = 0
@@ -313,7 +313,7 @@ class SnapshotFetcher:
     def _finished(self, error: BaseException | None) -> None:
         info = self._info
         if not self._finishing or info is None:
-            return                      # it was cancelled meanwhile
+            return                      # the fetch was cancelled meanwhile
         self._finishing = False
         if error is None:
             self.problem = ""
@@ -323,7 +323,7 @@ class SnapshotFetcher:
         self.problem = str(error)
         self._reset()
         if isinstance(error, StoreFull):
-            self._silent_ticks = 0      # `tick` asks again after a while; what is here stays
+            self._silent_ticks = 0      # `tick` retries later; the received bytes are kept
         elif isinstance(error, SnapshotRefused):
             self._next_source()
         else:

@@ -1,7 +1,7 @@
-"""A node's status at one moment, in plain values. Everything that is shown about a node is read from it.
+"""A point-in-time view of a node as plain values. It is the source of everything that is reported about a node.
 
-Health, metrics, the console, `/cluster/status` and the node's log lines are made from it. It is made when somebody
-looks, never for a client's read or write.
+Health checks, metrics, the console, `/cluster/status` and log lines all use it. It is built on demand, never for a
+client's read or write.
 """
 
 from __future__ import annotations
@@ -29,39 +29,39 @@ from fastkv.storage.interfaces import LogStore
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeStatus:
-    """One node, as it knows itself and the others. Indexes are those of entries in the log."""
+    """A node's view of itself and its peers. Indexes refer to the Raft log."""
 
     node_id: str
     role: int
-    """One of `fastkv.raft`: FOLLOWER, LEADER, …"""
+    """A role from `fastkv.raft`: FOLLOWER, LEADER, …"""
     term: int
     leader: str
-    """Who leads, as far as is known here; empty while nobody does."""
+    """The ID of the known leader; empty if there is none."""
     election_reason: str
-    """Why this node last became the leader: a word of `fastkv.node.eligibility`."""
+    """Why this node last became the leader; see `eligibility.reason_name`."""
     membership: Membership
-    """The one in force, committed or not."""
+    """The membership in effect, committed or not."""
     newest_version: int
-    """The newest version of the protocol that this node speaks."""
+    """The newest protocol version that this node supports."""
     cluster_version: int
-    """The version of the protocol that the cluster speaks."""
+    """The cluster's protocol version."""
     peers: Mapping[str, PeerStatus]
-    """The last status of each peer that was heard from lately."""
+    """The latest status of each peer that has sent one recently."""
     status_age_ms: Mapping[str, int]
-    """How long ago each of them was heard from."""
+    """The time since each of those statuses was received."""
     lags: Mapping[str, int]
-    """On the leader: how many committed entries each member lacks, as far as is known. Empty on other nodes."""
+    """On the leader, the number of committed entries that each member is known to lack. Empty on other nodes."""
 
     base_index: int
-    """The log begins behind this one."""
+    """The last compacted index."""
     last_index: int
     durable_index: int
-    """The log is on this node's disk up to here."""
+    """The last index that is durable on this node."""
     commit_index: int
     applied_index: int
     log_bytes: int
     log_has_space: bool
-    """Whether the disk has room for everything that clients may send in one turn."""
+    """Whether the disk has space for all writes that clients may send in one event-loop iteration."""
 
     revision: int
     keys: int
@@ -69,48 +69,48 @@ class NodeStatus:
     store_keeps_up: bool
     """Whether checkpoints are written as fast as the state changes."""
     store_away: str
-    """Why checkpoints do not reach PostgreSQL; empty while they do, or have no need to."""
+    """Why checkpoints do not reach PostgreSQL; empty if they do, or if PostgreSQL is not used."""
     views_open: int
     """Consistent views that scans hold open."""
 
     time_known: bool
-    """Whether this node knows the cluster's time. While the leader does not, nothing ends."""
+    """Whether this node knows cluster time. Nothing expires while the leader does not know it."""
     leases: int
     keys_expiring: int
-    """Keys that end, at a time of their own or with a lease."""
+    """Keys that have a TTL or a lease."""
     keys_expired: int
-    """Keys that this node has seen end because their time was over."""
+    """Keys whose expiry this node has applied."""
     watchers: int
     watchers_dropped: int
-    """Watches that were ended because nobody read what they were told."""
+    """Watches that were terminated because their client did not read the events."""
     history_bytes: int
     oldest_revision: int
-    """The past is known from this revision on: for reads as of then, and for watches that begin behind it."""
+    """The oldest revision that a historical read can use, or that a watch can resume after."""
 
     proposals_pending: int
-    """Writes that are neither applied nor given up."""
+    """Writes that are neither applied nor failed."""
     proposals_failed: int
-    """Writes that were refused, or given up without knowing what became of them."""
+    """Writes that were rejected, or that failed with an unknown outcome."""
     refuses_writes: bool
 
     snapshots_installed: int
     snapshot_bytes_sent: int
     snapshot_bytes_received: int
     fetch_progress: Mapping[str, int] | None
-    """`bytes` received and `total_bytes` of the snapshot that is being fetched. None while there is none."""
+    """The received `bytes` and `total_bytes` of the snapshot being fetched, or None."""
 
     alarm: str
-    """Why this node serves nothing: its state differs from the others'. Empty if all is well, as are the next ones."""
+    """Why this node serves nothing, such as diverged state. This and the following fields are empty if healthy."""
     refusal: str
-    """Why other nodes refuse links from this one, while it has no leader."""
+    """Why peers reject this node's connections, while it has no leader."""
     identity_warnings: tuple[str, ...]
-    """For each member whose id another machine may use: what to do about it."""
+    """Advice about each member whose ID another node may be using."""
     fetch_problem: str
-    """What went wrong last with the snapshot that is being fetched."""
+    """The last error of the snapshot fetch in progress."""
 
 
 class StatusBuilder:
-    """Makes the status of one node from its parts."""
+    """Builds a `NodeStatus` from a node's components."""
 
     def __init__(
         self,
@@ -148,7 +148,7 @@ class StatusBuilder:
         self._installer = installer
 
     def build(self, now: int) -> NodeStatus:
-        """The status at tick `now`."""
+        """Return the status at tick `now`."""
         raft, machine, log, fetch = self._raft, self._machine, self._log, self._fetch
         leases, history = machine.table.leases, machine.table.history
         peers = self._gossip.recent_statuses(now)
@@ -202,10 +202,9 @@ class StatusBuilder:
         )
 
     def _lags(self) -> dict[str, int]:
-        """How many committed entries each member lacks. Only the leader can tell.
+        """Return the number of committed entries that each member lacks. Only the leader can compute this.
 
-        Another node knows the indexes of two members from different moments: entries from in between would look like a
-        lag.
+        Other nodes learn two members' indexes at different moments, so the entries in between would look like lag.
         """
         raft = self._raft
         if raft.role != LEADER:

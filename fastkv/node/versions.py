@@ -1,11 +1,11 @@
-"""Which version of the protocol a cluster speaks, and when it goes on to the next.
+"""Tracks and raises the cluster's protocol version.
 
-Each node says in its status which version it speaks at most. The leader takes the lowest of all members. If that is
-above the cluster's version, the leader proposes it as an entry, and the membership carries it from then on: so it is in
-every log, store and snapshot, and never falls. What came with a version (a kind of entry, a field of one) is used only
-once that entry is committed: then every member knows it.
+Each node reports its newest supported version in its status. If the minimum over all members exceeds the cluster's
+version, the leader proposes it in a membership entry. The version is thus in every log, store and snapshot, and never
+decreases. A version's features, such as a new entry kind or field, are used only after that entry is committed, when
+every member is known to support them.
 
-A member that is not heard from may be of any release, so nothing is raised while one is away.
+An unreachable member may run any release, so the version is not raised while a member is down.
 """
 
 from __future__ import annotations
@@ -20,13 +20,13 @@ from fastkv.version import __version__
 
 
 class HasAppliedMembership(Protocol):
-    """Something that knows the committed membership."""
+    """An object that has the committed membership."""
 
     applied: Membership
 
 
 def check_version_supported(membership: Membership, newest: int, where: str) -> None:
-    """Raise NewerVersion if a membership is of a cluster that speaks a newer protocol than this node may."""
+    """Raise NewerVersion if the membership's protocol version is newer than `newest`."""
     if membership.version > newest:
         raise NewerVersion(
             f"{where} belongs to a cluster that uses protocol version {membership.version}, but this node (fastkv "
@@ -36,7 +36,7 @@ def check_version_supported(membership: Membership, newest: int, where: str) -> 
 
 
 class VersionTracker:
-    """The protocol versions that one node and its cluster speak."""
+    """The protocol versions of one node and of its cluster."""
 
     def __init__(self, parameters: NodeParameters, raft: Raft, gossip: Gossip, members: HasAppliedMembership) -> None:
         self._parameters = parameters
@@ -46,24 +46,24 @@ class VersionTracker:
 
     @property
     def newest(self) -> int:
-        """The newest version that this node speaks."""
+        """The newest version that this node supports."""
         return self._parameters.protocol_version
 
     @property
     def cluster(self) -> int:
-        """The version that the cluster speaks. Entries that need a later one must not be proposed or forwarded."""
+        """The cluster's committed version. Entries that need a later one must not be proposed or forwarded."""
         return self._members.applied.version
 
     @property
     def in_log(self) -> int:
-        """The version in this node's log, which may not be committed yet and so be above `cluster`.
+        """The version in this node's log, which may be uncommitted and therefore above `cluster`.
 
-        0 on a node that has not joined a cluster yet: it does not know.
+        It is 0 on a node that has not joined a cluster yet.
         """
         return self._raft.membership.version if self._raft.membership else 0
 
     def maybe_raise_version(self, now: int) -> None:
-        """As the leader: raise the cluster's version to what all members speak. Called every few ticks."""
+        """Propose the newest version that all members support, if this node is the leader. Called every few ticks."""
         raft, newest = self._raft, self.newest
         if raft.role != LEADER or raft.membership.version >= newest or raft.history.index > raft.commit_index:
             return
@@ -76,4 +76,4 @@ class VersionTracker:
             try:
                 raft.change(RaiseVersion(newest))
             except ChangeRefused:
-                return              # it is tried again soon
+                return              # retried on a later call

@@ -1,8 +1,8 @@
-"""Watches: who is told of which changes, from which revision on.
+"""Watches: delivery of key changes to watchers, starting after a given revision.
 
-A watch first catches up with the changes that the node has kept, a piece at a time. Then it hears of new ones as they
-are applied, together with everybody who has the same interest. All changes of a revision come together. Nobody waits
-for a watcher: one that does not read what it gets is ended, with the revision to go on behind.
+A watch first catches up from the node's history, one chunk at a time. It is then *synced*, and receives new changes as
+they are applied, in a group with all watches that have the same filter. The changes of one revision are delivered
+together. A slow watcher never blocks the node: its watch is terminated, with the revision after which to resume.
 """
 
 from __future__ import annotations
@@ -17,42 +17,42 @@ from fastkv._core.state.watch_index import WatchGroup, WatchIndex
 from fastkv.kv.state_machine import StateMachine
 
 CATCH_UP_CHUNK_BYTES = 256 << 10
-"""So much of the past is looked through for a watch at a time."""
+"""The bytes of history that are scanned for one watch at a time."""
 CATCH_UP_CHUNKS_PER_PUMP = 16
-"""So many pieces are looked through in one turn, for all watches together: it takes a few milliseconds."""
+"""The maximum chunks that are scanned in one pump, over all watches. They take a few milliseconds."""
 
 WatchCallback = Callable[[int, int, bytes], None]
-"""`notify(status, revision, events)`: OK with all changes up to a revision; anything else ends the watch."""
+"""`notify(status, revision, events)`. OK delivers all changes up to `revision`; any other status ends the watch."""
 
 
 class WatchFilter(NamedTuple):
-    """What a watcher wants to hear of: the changes of a key, or of [start, end) where there is an `end`."""
+    """The changes that a watch selects: those of key `start`, or of the range [start, end) if `end` is set."""
 
     start: bytes
     end: bytes | None = None
     with_prev: bool = False
-    """Whether each change comes with the record that there was before."""
+    """Whether each event includes the previous record."""
     causes: int = 1 << Cause.CHANGED | 1 << Cause.DELETED | 1 << Cause.EXPIRED
 
 
 @dataclass(slots=True, eq=False)
 class Watch:
-    """One watcher."""
+    """One open watch."""
 
     watch_filter: WatchFilter
     notify: WatchCallback
     unread: Callable[[], int]
-    """How many bytes of what it was told it has not taken yet."""
+    """Returns the number of delivered bytes that the client has not read yet."""
     delivered_revision: int
-    """While it catches up: it has heard of everything up to this revision."""
+    """While catching up, the revision up to which all events were delivered."""
     notified_tick: int
-    """The tick at which it was last told something."""
+    """The tick of the last notification."""
 
 
 class WatchRegistry:
-    """All watches of a node. `limit` of them, each with at most `unread_limit` bytes that it has not read.
+    """A node's watches: at most `limit`, each with at most `unread_limit` unread bytes.
 
-    A node that has known no leader for `leader_wait_ticks` ends them: others may go on, and take them over.
+    After `leader_wait_ticks` without a leader, the node closes all watches so that they can resume on other nodes.
     """
 
     def __init__(
@@ -68,22 +68,25 @@ class WatchRegistry:
         self._catching_up: dict[Watch, None] = {}
         self._all: set[Watch] = set()
         self._synced_revision = machine.revision
-        """Those who have caught up have heard of everything up to this revision."""
+        """The synced watches have received all events up to this revision."""
         self._now = self._leader_seen_at = 0
         self.has_backlog = False
-        """Whether there is more to tell at once: call `advance` again."""
+        """Whether more events can be delivered immediately, so that `advance` should be called again."""
         self.dropped_count = 0
-        """Watches that were ended because nobody read what they got."""
+        """The number of watches that were terminated because their client did not read the events."""
 
     def __len__(self) -> int:
         return len(self._all)
 
-    # -- one watch ---------------------------------------------------------------------------------------------------
+    # -- single watches ------------------------------------------------------------------------------------------------
 
     def open(
         self, watch_filter: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int]
     ) -> Watch | None:
-        """Watch from now, or from the changes behind a revision. It is told where it begins, or why it does not."""
+        """Open a watch after revision `after`, or from now if it is None. Return None on failure.
+
+        `notify` first receives the start revision, or the error.
+        """
         revision, compacted = self._machine.revision, self._machine.table.history.compacted
         begin = revision if after is None else after
         if len(self._all) >= self._limit:
@@ -101,7 +104,7 @@ class WatchRegistry:
         return None
 
     def cancel(self, watch: Watch) -> None:
-        """Tell this one nothing more. Ending twice is harmless."""
+        """Remove a watch without notifying it. Cancelling twice is harmless."""
         if watch not in self._all:
             return
         self._all.remove(watch)
@@ -115,17 +118,17 @@ class WatchRegistry:
             del self._groups[watch.watch_filter]
 
     def _terminate(self, watch: Watch, status: int = Status.WATCH_ENDED, revision: int | None = None) -> None:
-        """End it with a revision: by default the one to go on behind."""
+        """End a watch and send it `status` with `revision`, by default the revision after which to resume."""
         if watch in self._all:
             if revision is None:
                 revision = watch.delivered_revision if watch in self._catching_up else self._synced_revision
             self.cancel(watch)
             watch.notify(status, revision, b"")
 
-    # -- all of them -------------------------------------------------------------------------------------------------
+    # -- delivery ------------------------------------------------------------------------------------------------------
 
     def advance(self) -> None:
-        """Tell everybody what has been applied since the last time."""
+        """Deliver the changes that were applied since the last call."""
         revision = self._machine.table.revision
         if revision != self._synced_revision:
             if self._groups:
@@ -142,7 +145,7 @@ class WatchRegistry:
 
     def _notify(self, watch: Watch, revision: int, events: bytes) -> None:
         if watch not in self._all:
-            return                  # what another one was told has ended it
+            return                  # an earlier notification's callback cancelled this watch
         if watch.unread() > self._unread_limit:
             self.dropped_count += 1
             self._terminate(watch)
@@ -151,10 +154,10 @@ class WatchRegistry:
         watch.notify(Status.OK, revision, events)
 
     def _catch_up_all(self) -> None:
-        """One after the other, so that whoever was away for a moment only is not held up by all the others."""
+        """Catch up the watches one at a time, so that a watch with a short backlog is not slowed by all others."""
         chunks = CATCH_UP_CHUNKS_PER_PUMP
         for watch in list(self._catching_up):
-            while watch in self._catching_up and watch.unread() <= CATCH_UP_CHUNK_BYTES:     # else it reads that first
+            while watch in self._catching_up and watch.unread() <= CATCH_UP_CHUNK_BYTES:  # let the client drain first
                 if not chunks:
                     self.has_backlog = True
                     return
@@ -162,7 +165,7 @@ class WatchRegistry:
         self.has_backlog = False
 
     def _catch_up(self, watch: Watch) -> bool:
-        """Tell it the next piece, if there is one: else it has caught up, or what it needs is forgotten."""
+        """Deliver the next chunk of history. Return False if the watch is now synced, or its history is compacted."""
         history, watch_filter = self._machine.table.history, watch.watch_filter
         if watch.delivered_revision < history.compacted:
             self._terminate(watch, Status.COMPACTED, history.compacted)
@@ -189,25 +192,25 @@ class WatchRegistry:
         group.watches[watch] = None
 
     def tick(self, passed: int = 1, *, has_leader: bool = True) -> None:
-        """Time has passed: tell those who have heard nothing for long up to where there is nothing for them."""
+        """Advance the clock, and send progress notifications to idle watches."""
         before = self._now
         self._now += passed
         if has_leader:
             self._leader_seen_at = self._now
         elif before < self._leader_seen_at + self._leader_wait_ticks <= self._now:
             self.close()
-        interval = max(1, self._progress_ticks // 2)       # so that nobody hears nothing for longer than `progress_ticks`
+        interval = max(1, self._progress_ticks // 2)       # so that no watch is silent for longer than `progress_ticks`
         if self._now // interval != before // interval:
             for watch in list(self._all):
                 if self._now - watch.notified_tick >= interval and watch not in self._catching_up:
                     self._notify(watch, self._synced_revision, b"")
 
     def restart(self) -> None:
-        """A snapshot has taken the place of the state: what has changed in between is not known here."""
+        """Close all watches after a snapshot has replaced the state, because the changes in between are unknown."""
         self.close()
         self._synced_revision = self._machine.revision
 
     def close(self) -> None:
-        """End all watches: they can go on at another node."""
+        """Terminate all watches. Clients can resume them on another node."""
         for watch in list(self._all):
             self._terminate(watch)

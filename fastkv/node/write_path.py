@@ -1,9 +1,9 @@
-"""How a write goes through a node: it is proposed here, forwarded to the leader, or kept until there is one.
+"""The write path: a batch is proposed locally, forwarded to the leader, or queued until there is a leader.
 
-A write is also kept while this node's store is behind: checkpoints come in bursts, and a short wait at a busy moment is
-better than a refusal. A write that waits for too long, or for which there is no room to wait, is refused as OVERLOADED.
+A write is also queued while this node's store is lagging: checkpoints come in bursts, and a short wait is better than a
+rejection. A write that waits too long, or does not fit the queue, fails with OVERLOADED.
 
-`writes` has the answers that are owed to clients; this file decides where a batch goes, and brings back its results.
+This module routes batches and their results. `pending_writes` tracks the batches that await a result.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from fastkv.wire.peer import encode_forward
 
 
 class WritePath:
-    """Every write that this node has taken and not yet answered."""
+    """All writes that this node has accepted and not yet responded to."""
 
     def __init__(
         self,
@@ -57,26 +57,26 @@ class WritePath:
         self._waiting_bytes = 0
         self._results = WriteBuffer()
         self.version = 0
-        """The version of the protocol that the cluster speaks."""
+        """The cluster's protocol version."""
         self.failed = 0
-        """Writes that were refused, or given up without knowing what became of them."""
+        """The number of writes that were rejected, or that failed with an unknown outcome."""
 
     def __len__(self) -> int:
-        """Batches that are neither applied nor given up."""
+        """Return the number of batches that are neither applied nor failed."""
         return len(self._proposals) + len(self._forwards) + len(self._waiting)
 
     @property
     def pending(self) -> int:
-        """Writes that are neither applied nor given up."""
+        """The number of writes that are neither applied nor failed."""
         waiting = sum(waiting.batch.count for waiting in self._waiting)
         return self._proposals.entries(self._raft.applied_index) + self._forwards.entries + waiting
 
-    # -- out ---------------------------------------------------------------------------------------------------------
+    # -- routing -------------------------------------------------------------------------------------------------------
 
     def submit(self, batch: EntryBatch, waiters: Waiters, now: int, version: int = 0) -> None:
-        """Take the writes of one turn from this node's clients. They wait until the cluster speaks `version`."""
+        """Accept a batch from local clients. It waits until the cluster reaches protocol `version`."""
         if self._waiting and self._raft.leader and not self._machine.over_limit:
-            self._route_waiting()       # they came first
+            self._route_waiting()       # queued batches go first
         arrived = self._new_waiting_batch(batch, waiters, now)
         arrived.version, arrived.stamp = version, self._guard.stamp
         self._route(arrived)
@@ -86,7 +86,7 @@ class WritePath:
         return WaitingBatch(batch, waiters, now + parameters.leader_wait_ticks, now + parameters.request_timeout_ticks)
 
     def _route(self, waiting: WaitingBatch) -> None:
-        """Propose the batch here, forward it to the leader, or keep it until one of these is possible."""
+        """Propose the batch, forward it to the leader, or queue it until one of these is possible."""
         raft, behind = self._raft, self._machine.over_limit
         is_leader = raft.role == LEADER and not raft.transferee
         full = self._waiting_bytes + self._forwards.nbytes + waiting.batch.nbytes > self._parameters.waiting_limit_bytes
@@ -140,7 +140,7 @@ class WritePath:
     def handle_forward(
         self, node_id: str, forward_id: int, batch: EntryBatch, now: int, refuse: int, stamp: int = 0
     ) -> None:
-        """A batch that another node forwards to us as the leader; `refuse` is the status to refuse it with, or OK."""
+        """Handle a batch forwarded by another node. If `refuse` is not OK, reject the batch with that status."""
         receiver = RemoteReceiver(node_id, forward_id, self._send_forward_reply, missing=batch.count)
         if refuse != Status.OK:
             self._fail(batch, receiver, refuse)
@@ -152,10 +152,10 @@ class WritePath:
     def _send_forward_reply(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
         self._transport.send(node_id, encode_frame(Opcode.FORWARD_REPLY, 0, status, forward_id, results))
 
-    # -- back --------------------------------------------------------------------------------------------------------
+    # -- results -------------------------------------------------------------------------------------------------------
 
     def handle_forward_reply(self, node_id: str, forward_id: int, status: int, results: bytes) -> None:
-        """The leader's answer to a batch that was forwarded to it."""
+        """Handle the leader's reply to a forwarded batch."""
         if status == Status.OK:
             self._forwards.deliver(node_id, forward_id, results)
             return
@@ -166,7 +166,7 @@ class WritePath:
             self.failed += forwarded.batch.count - forwarded.answered
             forwarded.waiters.fail(status, forwarded.answered)
         elif status in (Status.NOT_LEADER, Status.SHUTTING_DOWN):
-            # Refused before it was appended, so provably not done: try whoever leads next, within the same deadlines.
+            # Rejected before it was appended, so provably not done: retry with the next leader and the same deadlines.
             again = WaitingBatch(forwarded.batch, forwarded.waiters, forwarded.leader_deadline, forwarded.deadline)
             again.stamp = forwarded.stamp
             self._enqueue(again)
@@ -174,9 +174,9 @@ class WritePath:
             self._fail(forwarded.batch, forwarded.waiters, status)
 
     def apply(self, segment: Segment) -> bool:
-        """Apply a committed run of entries, and route the results of those that somebody here waits for.
+        """Apply a committed segment, and deliver the results of the entries that this node proposed.
 
-        False where the state machine waits for its disk: then the rest is applied by another call.
+        Returns False if the state machine is waiting for its disk. A later call then applies the rest.
         """
         machine = self._machine
         index, last = max(segment.first_index, machine.applied_index + 1), segment.last_index
@@ -192,13 +192,13 @@ class WritePath:
                 index = applied + 1
             if machine.ticket:
                 break
-        self._proposals.next_from(index)        # drop the answered ones: a stop need not wait for them
+        self._proposals.next_from(index)        # drop completed proposals, so a shutdown need not wait for them
         return index > last
 
-    # -- when things change ------------------------------------------------------------------------------------------
+    # -- failures and timeouts -----------------------------------------------------------------------------------------
 
     def leadership_changed(self) -> None:
-        """Fail the writes that a former leader was to answer, and send the waiting ones to the new leader."""
+        """Fail the writes that depend on a former leader, and route the queued ones to the new leader."""
         raft = self._raft
         if raft.role == LEADER:
             self._guard.on_become_leader()
@@ -209,7 +209,7 @@ class WritePath:
             self._route_waiting()
 
     def peer_lost(self, node_id: str) -> None:
-        """The link to a node broke: fail the writes forwarded to it, because its answers may not come."""
+        """Fail the writes forwarded to a node whose link broke, because its replies may never arrive."""
         self.failed += self._forwards.fail_matching(lambda forwarded: forwarded.leader == node_id)
 
     def _route_waiting(self) -> None:
@@ -219,20 +219,20 @@ class WritePath:
             self._route(batch)
 
     def expire(self, now: int) -> None:
-        """Called each tick: end what is past its deadline, and try again with what waits."""
+        """Fail the writes that have timed out, and retry the queued ones. Called each tick."""
         self.failed += self._proposals.expire(now, self._raft.applied_index)
         leader = self._raft.leader
-        # A node that is not the leader as far as is known here may still answer. It has as long as a write waits for a
+        # A node that no longer appears to be the leader may still reply. It gets as long as a write may wait for a
         # leader.
         self.failed += self._forwards.fail_matching(
             lambda forwarded: forwarded.deadline <= now
             or (forwarded.leader != leader and forwarded.leader_deadline <= now)
         )
         if self._waiting and leader:
-            self._route_waiting()       # what they wait for may have come since: a link, the version, the time
+            self._route_waiting()       # a link, the protocol version or cluster time may now be available
         if self._waiting:
             behind = self._machine.over_limit
-            # Half as long for a store that is behind: clients ask elsewhere after a while, and it would be no better.
+            # Wait half as long if the store is lagging: otherwise clients would try another node, which would not help.
             until = now + self._parameters.leader_wait_ticks // 2 if behind else now
             status = Status.OVERLOADED if behind else Status.NO_LEADER
             for waiting in self._waiting:
@@ -243,13 +243,13 @@ class WritePath:
             self._waiting_bytes = sum(w.batch.nbytes for w in self._waiting)
 
     def refuse_waiting(self, status: int) -> None:
-        """This node refuses all writes, whoever leads: refuse the waiting ones too."""
+        """Fail all queued writes with `status`."""
         waiting, self._waiting, self._waiting_bytes = self._waiting, deque(), 0
         for each in waiting:
             self._fail(each.batch, each.waiters, status)
 
     def stop(self) -> None:
-        """The node stops: answer everybody."""
+        """Fail all pending writes at shutdown."""
         self._proposals.fail_all(self._raft.applied_index, Status.OUTCOME_UNKNOWN)
         self._forwards.fail_matching(lambda forwarded: True)
         self.refuse_waiting(Status.SHUTTING_DOWN)
