@@ -16,7 +16,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 MAX_REMOVED_DISKS = 64
-"""The number of removed members' disk IDs to keep, so that a returning member can be told why it is rejected."""
+"""The number of removed members' disk IDs to keep, so that a returning member learns why it is rejected."""
 MAX_MEMBERS = 64
 
 
