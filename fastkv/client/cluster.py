@@ -393,26 +393,26 @@ class Cluster:
         """Ask the current node for the leader's address and switch to it, until the current node is the leader."""
         backoff = Backoff(self._rng, cap_s=_LEADER_SEARCH_CAP_S)
         while True:
-            asked = self._current
-            if asked is None or not asked.usable:
+            current = self._current
+            if current is None or not current.usable:
                 return  # the next connection starts its own search
             # An unreachable leader is not an error: the current node keeps forwarding.
             with contextlib.suppress(OSError, ConnectionLostError, DeadlinePassedError, FastKVError):
-                await self._move_to_leader(asked)
+                await self._move_to_leader(current)
             if self._on_leader:
                 return
             await asyncio.sleep(backoff.next_s())
 
-    async def _move_to_leader(self, asked: Connection) -> None:
+    async def _move_to_leader(self, current: Connection) -> None:
         deadline = asyncio.get_running_loop().time() + self._settings.connect_timeout_s
-        reply = await asked.request(Opcode.STATUS, b"", deadline)
+        reply = await current.request(Opcode.STATUS, b"", deadline)
         leader_id, leader, nodes = _parse_status(reply)
         self._learned = nodes
-        if leader is None or asked is not self._current:
+        if leader is None or current is not self._current:
             return
-        if leader_id == asked.hello.node_id:
+        if leader_id == current.hello.node_id:
             self._on_leader = True
-            self._leader_address = asked.address
+            self._leader_address = current.address
             return
         connection = await self._open(leader)
         if connection.hello.leader_id == connection.hello.node_id:

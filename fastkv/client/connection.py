@@ -456,7 +456,7 @@ class Connection(asyncio.BufferedProtocol):
             return
         pending = self._pending.get(request_id)
         if self._batches and pending is None:
-            pending = next((asked for batch, asked in self._batches if batch.covers(request_id)), None)
+            pending = next((request for batch, request in self._batches if batch.covers(request_id)), None)
         if pending is None:
             if not 0 < request_id <= self._last_id:
                 raise ProtocolError(f"{self.address} answered request {request_id}, which was never sent")

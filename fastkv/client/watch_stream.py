@@ -173,7 +173,7 @@ class ChangeFeed:
 
     async def _try_other_nodes(self, refused: Reply) -> Reply | None:
         """Stream from another node until the current one can continue. Return the rejection if all nodes reject."""
-        asked = {refused.connection.hello.node_id}
+        tried = {refused.connection.hello.node_id}
         until = revision_of(refused) if refused.status == Status.COMPACTED else None
         deadline = self._cluster.deadline(None)
         backoff = Backoff(random.Random())
@@ -188,8 +188,8 @@ class ChangeFeed:
                     silent = True
                     continue
                 try:
-                    if connection.hello.node_id not in asked:
-                        asked.add(connection.hello.node_id)
+                    if connection.hello.node_id not in tried:
+                        tried.add(connection.hello.node_id)
                         answer = await self._listen(connection, until)
                         if answer is None or answer.status not in _NODE_SPECIFIC_STATUSES:
                             return answer

@@ -238,10 +238,10 @@ async def test_increments_of_many_at_once_are_all_counted() -> None:
         assert sorted(await asyncio.gather(*(kv.incr("n") for _ in range(20)))) == list(range(1, 21))
         assert await kv.incr("n", -30) == -10
         await kv.put("text", "x")
-        with pytest.raises(fastkv.NotANumber, match="something else"):
+        with pytest.raises(fastkv.NotANumber, match="not a 64-bit integer"):
             await kv.incr("text")
         await kv.put("most", str(2**63 - 1))
-        with pytest.raises(fastkv.NotANumber, match="64 bits"):
+        with pytest.raises(fastkv.NotANumber, match="would overflow"):
             await kv.incr("most")
 
 
