@@ -15,9 +15,9 @@ from mkdocs.structure.files import File, Files
 ROOT = Path(__file__).resolve().parent.parent
 COPIES = "repository"
 NAMED_FENCE = re.compile(r"^```\w+ [\w-]+$", re.MULTILINE)
-LISTED = (ROOT / "README.md").read_text().partition("\n## Pages\n")[2].partition("\n## ")[0]
-"""What the README says under *Pages*: the list of all, which is the navigation, and stands on the site's first page."""
-LIST_IS_HERE = re.compile(r"^.*\(\.\./README\.md#pages\).*$", re.MULTILINE)
+LISTED = (ROOT / "README.md").read_text().partition("\n## Documentation\n")[2].partition("\n## ")[0]
+"""The README's *Documentation* section, which becomes the navigation and the content of the site's first page."""
+LIST_IS_HERE = re.compile(r"^.*\(\.\./README\.md#documentation\).*$", re.MULTILINE)
 LINK = re.compile(r"\]\((\.\./[^)#\s]+)(#[^)\s]*)?\)")
 
 
@@ -68,7 +68,7 @@ def on_page_markdown(markdown: str, page: Any, config: Any, files: Files) -> str
     markdown = NAMED_FENCE.sub(r"```text", markdown)
     if page.file.src_uri == "index.md":
         markdown = LIST_IS_HERE.sub(lambda _: LISTED.replace("](docs/", "](").replace("\n### ", "\n## "), markdown)
-    markdown = markdown.replace("](../README.md#pages)", "](index.md)")
+    markdown = markdown.replace("](../README.md#documentation)", "](index.md)")
 
     def moved(match: re.Match[str]) -> str:
         path = _beside(page.file.src_uri, match[1])

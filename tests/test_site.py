@@ -55,7 +55,7 @@ def test_the_readme_lists_every_page_and_the_site_has_it_in_its_navigation(tmp_p
     groups = {title: pages for group in nav[1:] for title, pages in group.items()}
     assert len(groups["Decisions"]) > 20
     assert "Further" not in groups, "a page without a row in README.md"
-    assert {"Quickstart": "quickstart.md"} in groups["To begin"]
+    assert {"Quickstart": "quickstart.md"} in groups["Getting started"]
 
 
 def test_the_first_page_of_the_site_shows_that_list_and_others_link_to_it() -> None:
@@ -71,5 +71,5 @@ def test_the_first_page_of_the_site_shows_that_list_and_others_link_to_it() -> N
 
     assert "| [Quickstart](quickstart.md) |" in shown("index.md")
     assert "| [Security](security.md) |" in shown("index.md")
-    assert "README.md#pages" not in shown("index.md")
+    assert "README.md#documentation" not in shown("index.md")
     assert "[All pages](index.md)" in shown("quickstart.md")
