@@ -30,21 +30,21 @@ def parse(arguments: Sequence[str]) -> tuple[argparse.Namespace, list[str]]:
     """The command line: what is for us, and what is for `fastkv bench`."""
     parser = argparse.ArgumentParser(
         prog="scripts/benchmark.sh",
-        description="Carry out N operations against the cluster that runs (FASTKV_ENDPOINTS, or the default ports), or "
-        "against three nodes of its own where none does, and say how fast they were.",
-        epilog="Everything else is passed on: see `fastkv bench --help`. "
+        description="Run N operations against the running cluster (FASTKV_ENDPOINTS, or the default ports) and report "
+        "throughput and latency. If no cluster is running, start a temporary one with three nodes.",
+        epilog="Other options are passed through: see `fastkv bench --help`. "
         "Example: scripts/benchmark.sh mixed 100000 --connections 64",
         allow_abbrev=False,
     )
     parser.add_argument("mode", choices=MODES, help="mixed: half reads, half writes")
-    parser.add_argument("count", metavar="N", type=_count, help="how many operations")
+    parser.add_argument("count", metavar="N", type=_count, help="number of operations")
     return parser.parse_known_args(arguments)
 
 
 def _count(text: str) -> int:
     number = int(text) if text.isascii() and text.isdigit() else 0
     if number < 1:
-        raise argparse.ArgumentTypeError(f"N is a whole number above 0, not {text!r}")
+        raise argparse.ArgumentTypeError(f"must be a positive integer, not {text!r}")
     return number
 
 
@@ -63,15 +63,15 @@ def main(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
         leader_address(named or DEFAULT_ENDPOINTS, PROBE_TIMEOUT_S)
     except Unavailable as error:
         if named:
-            print(f"the cluster at FASTKV_ENDPOINTS ({named}) cannot be used: {error}", file=sys.stderr)
+            print(f"cannot reach the cluster at FASTKV_ENDPOINTS ({named}): {error}", file=sys.stderr)
             return Exit.UNREACHABLE
         return _run_on_temporary_cluster(options, rest)
     return subprocess.run(command(options.mode, options.count, named or DEFAULT_ENDPOINTS, rest)).returncode
 
 
 def _run_on_temporary_cluster(options: argparse.Namespace, rest: Sequence[str]) -> int:
-    print("no cluster runs here: starting three nodes for the time being", file=sys.stderr)
-    with running("own", DATA_DIR) as nodes:
+    print("no running cluster found: starting three nodes for this run", file=sys.stderr)
+    with running("temporary", DATA_DIR) as nodes:
         return subprocess.run(command(options.mode, options.count, nodes.endpoints, rest)).returncode
 
 

@@ -20,15 +20,15 @@ if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
 Row = dict[str, Any]
-COLOURS = {"fastkv": "#0b7a75", "etcd": "#8a5cd1", "redis": "#c8501e", "floor": "#888888"}
-COLOURS |= {"fastkv-resp": "#7fc4c0", "floor-resp": "#bbbbbb"}
+COLOURS = {"fastkv": "#0b7a75", "etcd": "#8a5cd1", "redis": "#c8501e", "baseline": "#888888"}
+COLOURS |= {"fastkv-resp": "#7fc4c0", "baseline-resp": "#bbbbbb"}
 LINES = ("#0b7a75", "#c8501e", "#8a5cd1", "#444444")
 CURVES = {
     "keys": "keys in the store",
-    "values": "bytes of a value",
+    "values": "value size, bytes",
     "connections": "connections",
     "nodes": "nodes",
-    "delay": "ms between nodes, each way",
+    "delay": "one-way delay between nodes, ms",
 }
 
 
@@ -58,11 +58,11 @@ def save(fig: Figure, path: Path) -> None:
 
 def throughput(rows: Sequence[Row]) -> Figure:
     """Operations a second of each rival under each load, with the range of the rounds."""
-    loads, systems = _names(rows, "load"), _names(rows, "rival")
+    loads, systems = _names(rows, "load"), _names(rows, "system")
     fig, (panel,) = figure(1.5 + 1.1 * len(loads), 3.6)
     width = 0.8 / len(systems)
     for position, system in enumerate(systems):
-        own = {row["load"]: row for row in rows if row["rival"] == system}
+        own = {row["load"]: row for row in rows if row["system"] == system}
         at = [i for i, load in enumerate(loads) if load in own]
         found = [own[loads[i]] for i in at]
         heights = [row["throughput"] for row in found]
@@ -75,24 +75,23 @@ def throughput(rows: Sequence[Row]) -> Figure:
         )  # fmt: skip
     panel.set_yscale("log")
     panel.set_xticks(range(len(loads)), loads, rotation=20, ha="right")
-    panel.set_ylabel("operations a second")
+    panel.set_ylabel("operations per second")
     panel.legend(frameon=False, ncols=len(systems))
     return fig
 
 
 def latency(rows: Sequence[Row]) -> Figure:
     """p50, p99 and p99.9 of each rival, a panel for each load."""
-    loads, systems = _names(rows, "load"), _names(rows, "rival")
+    loads, systems = _names(rows, "load"), _names(rows, "system")
     fig, panels = figure(1.2 + 1.9 * len(loads), 3.0, len(loads))
     for panel, load in zip(panels, loads, strict=True):
         for system in systems:
-            row = next((row for row in rows if (row["load"], row["rival"]) == (load, system)), None)
+            row = next((row for row in rows if (row["load"], row["system"]) == (load, system)), None)
             if row is not None:
                 values = [row["p50_us"], row["p99_us"], row["p999_us"]]
                 names = [name for name, value in zip(("p50", "p99", "p99.9"), values, strict=True) if value is not None]
-                panel.plot(
-                    names, [value for value in values if value is not None], "o-", label=system, color=COLOURS.get(system)
-                )
+                reported = [value for value in values if value is not None]
+                panel.plot(names, reported, "o-", label=system, color=COLOURS.get(system))
         panel.set_yscale("log")
         panel.set_title(load, fontsize=9)
     panels[0].set_ylabel("µs")
@@ -105,8 +104,8 @@ def throughput_latency(rows: Sequence[Row]) -> Figure:
     operations = _names([{"operation": row["load"].partition("-c")[0]} for row in rows], "operation")
     fig, panels = figure(1 + 3.4 * len(operations), 3.4, len(operations))
     for panel, operation in zip(panels, operations, strict=True):
-        for system in _names(rows, "rival"):
-            own = [r for r in rows if r["rival"] == system and r["load"].partition("-c")[0] == operation]
+        for system in _names(rows, "system"):
+            own = [r for r in rows if r["system"] == system and r["load"].partition("-c")[0] == operation]
             own.sort(key=lambda row: float(row["throughput"]))
             if own:
                 panel.plot(
@@ -116,7 +115,7 @@ def throughput_latency(rows: Sequence[Row]) -> Figure:
         panel.set_xscale("log")
         panel.set_yscale("log")
         panel.set_title(operation, fontsize=9)
-        panel.set_xlabel("operations a second")
+        panel.set_xlabel("operations per second")
     panels[0].set_ylabel("p99, µs")
     panels[0].legend(frameon=False)
     return fig
@@ -145,7 +144,7 @@ def scaling(points: Sequence[Row]) -> Figure:
             panel.set_ylim(bottom=0)
         panel.set_xlabel(CURVES.get(curve, curve))
         panel.legend(frameon=False, fontsize=7)
-    panels[0].set_ylabel("operations a second")
+    panels[0].set_ylabel("operations per second")
     return fig
 
 
@@ -157,15 +156,15 @@ def _names(rows: Sequence[Row], key: str) -> list[str]:
 def main(arguments: Sequence[str]) -> int:
     """Write the charts for the files that were given."""
     parser = argparse.ArgumentParser(prog="python -m bench.charts", description=__doc__)
-    parser.add_argument("--rivals", type=Path, help="what `python -m bench.compare --output` wrote")
-    parser.add_argument("--growth", type=Path, help="what `python -m bench.cluster.scaling --output` wrote")
-    parser.add_argument("--output", type=Path, required=True, help="a directory")
+    parser.add_argument("--compare", type=Path, help="JSON file from `python -m bench.compare --output`")
+    parser.add_argument("--scaling", type=Path, help="JSON file from `python -m bench.cluster.scaling --output`")
+    parser.add_argument("--output", type=Path, required=True, help="output directory")
     options = parser.parse_args(arguments)
-    if not options.systems and not options.scaling:
-        parser.error("--rivals or --growth is needed")
+    if not options.compare and not options.scaling:
+        parser.error("--compare or --scaling is required")
     options.output.mkdir(parents=True, exist_ok=True)
-    if options.systems:
-        rows = json.loads(options.systems.read_text())["rows"]
+    if options.compare:
+        rows = json.loads(options.compare.read_text())["rows"]
         save(throughput(rows), options.output / "throughput.svg")
         save(latency(rows), options.output / "latency.svg")
         save(throughput_latency(rows), options.output / "throughput-latency.svg")

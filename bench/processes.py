@@ -80,7 +80,8 @@ class Servers:
             ended = [name for name, process in self._processes.items() if process.poll() is not None]
             if ended or time.monotonic() > deadline:
                 logs = "\n".join(f"--- {name}\n{self.output(name)[-1500:]}" for name in self._processes)
-                raise TimeoutError(f"{', '.join(ended) or 'the servers'}: not ready\n{logs}")
+                problem = f"{', '.join(ended)} exited" if ended else f"timed out after {timeout_s:g} s"
+                raise TimeoutError(f"servers not ready: {problem}\n{logs}")
             time.sleep(every_s)
         return found
 

@@ -1,14 +1,14 @@
-/* client PORT REQUEST_BYTES CONNECTIONS SECONDS: each connection sends a request, waits for the answer, and so on.
+/* client PORT REQUEST_BYTES CONNECTIONS SECONDS: a closed-loop client, one request in flight per connection.
  *
- * Prints the count of answers, the seconds, its own processor seconds, and p50, p99 and p99.9 in microseconds. */
+ * Prints the number of responses, the elapsed seconds, its own CPU seconds, and p50, p99 and p99.9 in microseconds. */
 
 #include <time.h>
 
 #include "baseline.h"
 
 enum { SLOWEST_US = 1000000 };
-static uint32_t took[SLOWEST_US + 1];       /* how many answers took so many microseconds */
-static long answers;
+static uint32_t took[SLOWEST_US + 1];       /* histogram of latencies in microseconds */
+static long responses;
 
 static double seconds_of(clockid_t clock) {
     struct timespec now;
@@ -18,7 +18,7 @@ static double seconds_of(clockid_t clock) {
 
 static int quantile_us(double share) {
     int us = 0;
-    for (long faster = took[0]; faster < share * answers;)
+    for (long faster = took[0]; faster < share * responses;)
         faster += took[++us];
     return us;
 }
@@ -29,7 +29,7 @@ int main(int count, char **arguments) {
         return 2;
     int request_bytes = atoi(arguments[2]), connections = atoi(arguments[3]);
     if (request_bytes > REQUEST_LIMIT || connections > CONNECTIONS) {
-        fprintf(stderr, "at most %d connections, and %d bytes in a request\n", CONNECTIONS, REQUEST_LIMIT);
+        fprintf(stderr, "the limits are %d connections and %d bytes per request\n", CONNECTIONS, REQUEST_LIMIT);
         return 2;
     }
     memset(request, 'v', sizeof request);
@@ -37,30 +37,30 @@ int main(int count, char **arguments) {
     for (int i = 0; i < connections; i++)
         watch(poller, sockets[i] = connect_to(arguments[1]), i);
 
-    double asked[CONNECTIONS], began = seconds_of(CLOCK_MONOTONIC), now = began, until = began + atof(arguments[4]);
+    double sent_at[CONNECTIONS], began = seconds_of(CLOCK_MONOTONIC), now = began, until = began + atof(arguments[4]);
     for (int i = 0; i < connections; i++) {
-        asked[i] = began;
+        sent_at[i] = began;
         must(write(sockets[i], request, request_bytes));
     }
     for (int in_flight = connections; in_flight;) {
         struct epoll_event events[CONNECTIONS];
         for (int event = 0, ready = epoll_wait(poller, events, CONNECTIONS, -1); event < ready; event++) {
             int i = events[event].data.fd;
-            char answer[sizeof ANSWER];
-            if (must(read(sockets[i], answer, sizeof answer)) != sizeof answer)
+            char response[sizeof RESPONSE];
+            if (must(read(sockets[i], response, sizeof response)) != sizeof response)
                 return 1;
             now = seconds_of(CLOCK_MONOTONIC);
-            long us = (now - asked[i]) * 1e6;
+            long us = (now - sent_at[i]) * 1e6;
             took[us < SLOWEST_US ? us : SLOWEST_US]++;
-            answers++;
-            asked[i] = now;
+            responses++;
+            sent_at[i] = now;
             if (now < until)
                 must(write(sockets[i], request, request_bytes));
             else
                 in_flight--;
         }
     }
-    printf("%ld %f %f %d %d %d\n", answers, now - began, seconds_of(CLOCK_PROCESS_CPUTIME_ID), quantile_us(0.5),
+    printf("%ld %f %f %d %d %d\n", responses, now - began, seconds_of(CLOCK_PROCESS_CPUTIME_ID), quantile_us(0.5),
            quantile_us(0.99), quantile_us(0.999));
     return 0;
 }

@@ -1,4 +1,4 @@
-/* follower PORT LOG: takes all that has arrived, syncs it, and acknowledges it. */
+/* follower PORT LOG: reads all available data, syncs it and acknowledges it. */
 
 #include "baseline.h"
 

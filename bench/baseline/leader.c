@@ -1,6 +1,6 @@
-/* leader PORT LOG REQUEST_BYTES FOLLOWER_PORT FOLLOWER_PORT: answers a request once two of three disks have it.
+/* leader PORT LOG REQUEST_BYTES FOLLOWER_PORT FOLLOWER_PORT: responds once a request is durable on two of three nodes.
  *
- * The requests of one turn are a batch, which goes to both followers and to the thread that writes this node's log. */
+ * The requests of one event-loop iteration form a batch, which goes to both followers and to the local log thread. */
 
 #include <pthread.h>
 #include <sys/eventfd.h>
@@ -10,17 +10,17 @@
 static size_t request_bytes;
 static int log_fd, synced_fd;
 
-/* What the loop has for the log's thread. */
+/* Data queued by the event loop for the log thread. */
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static pthread_cond_t changed = PTHREAD_COND_INITIALIZER;
 static char queued[BATCH_LIMIT];
 static size_t queued_bytes;
 
-/* Who waits for an answer, in the order of the log. */
+/* Clients waiting for a response, in log order. */
 static int waiting[CONNECTIONS];
-static uint64_t taken, answered;
+static uint64_t received, responded;
 
-/* The log's thread. It adds what it has synced to the counter `synced_fd`. */
+/* Run the log thread, which adds the number of bytes synced to the eventfd `synced_fd`. */
 static void *write_log(void *unused) {
     static char batch[BATCH_LIMIT];
     for (uint64_t position = 0, count;; position += count) {
@@ -54,20 +54,20 @@ static uint64_t read_number(int fd) {
     return number;
 }
 
-/* Read a client's request into the batch. Returns its size; 0 if the client has left, or has sent something else. */
-static size_t take_request(int client, char *into) {
+/* Read a client's request into the batch. Returns its size, or 0 on disconnect or a request of the wrong size. */
+static size_t read_request(int client, char *into) {
     if (must(read(client, into, request_bytes)) != (long)request_bytes)
         return must(close(client));
-    waiting[taken++ % CONNECTIONS] = client;
+    waiting[received++ % CONNECTIONS] = client;
     return request_bytes;
 }
 
-static void answer_committed(const uint64_t durable[3]) {
-    for (; answered < taken; answered++) {
-        uint64_t end = (answered + 1) * request_bytes;
+static void respond_to_committed(const uint64_t durable[3]) {
+    for (; responded < received; responded++) {
+        uint64_t end = (responded + 1) * request_bytes;
         if ((durable[0] >= end) + (durable[1] >= end) + (durable[2] >= end) < 2)
             return;
-        must(write(waiting[answered % CONNECTIONS], ANSWER, sizeof ANSWER));
+        must(write(waiting[responded % CONNECTIONS], RESPONSE, sizeof RESPONSE));
     }
 }
 
@@ -86,7 +86,7 @@ int main(int count, char **arguments) {
     pthread_t thread;
     must(-pthread_create(&thread, NULL, write_log, NULL));
 
-    for (uint64_t durable[3] = {0};; answer_committed(durable)) {
+    for (uint64_t durable[3] = {0};; respond_to_committed(durable)) {
         struct epoll_event events[CONNECTIONS];
         size_t batch_bytes = 0;
         for (int i = 0, ready = epoll_wait(poller, events, CONNECTIONS, -1); i < ready; i++) {
@@ -99,7 +99,7 @@ int main(int count, char **arguments) {
             } else if (fd == synced_fd) {
                 durable[2] += read_number(fd);
             } else {
-                batch_bytes += take_request(fd, batch + batch_bytes);
+                batch_bytes += read_request(fd, batch + batch_bytes);
             }
         }
         if (batch_bytes) {

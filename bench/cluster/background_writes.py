@@ -62,7 +62,7 @@ def table(what: str, rounds: Generator[Round]) -> list[Round]:
             print(each, flush=True)
     speed = statistics.median(each.megabytes_per_second for each in found)
     ratio = statistics.median(each.p99_ratio for each in found)
-    print(f"medians: {speed:.0f} MB/s, p99 of the writes meanwhile {ratio:.2f} x undisturbed")
+    print(f"medians: {speed:.0f} MB/s, p99 of concurrent writes {ratio:.2f} x undisturbed")
     return found
 
 
@@ -78,7 +78,7 @@ class WriteLoad:
     def _run(self, endpoint: str) -> None:
         self._result = runner.run(
             endpoint, Workload({"put": 1}, keys=WRITTEN_KEYS), connections=CONNECTIONS, count=runner.UNLIMITED_COUNT,
-            max_seconds=MAX_SECONDS, on_progress=lambda answers: self._stopping,
+            max_seconds=MAX_SECONDS, on_progress=lambda done: self._stopping,
         )  # fmt: skip
 
     def stop(self) -> dict[str, Any]:

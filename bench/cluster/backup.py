@@ -35,8 +35,8 @@ def main() -> int:
     parser = common.make_parser("backup", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=512)
-    parser.add_argument("--quiet-seconds", type=float, default=10.0, help="of undisturbed writes in each round")
-    parser.add_argument("--settle-seconds", type=float, default=30.0, help="of writes behind the fill, not measured")
+    parser.add_argument("--quiet-seconds", type=float, default=10.0, help="duration of undisturbed writes per round")
+    parser.add_argument("--settle-seconds", type=float, default=30.0, help="duration of warm-up writes after the fill")
     options = parser.parse_args()
     with (
         common.record_results(options) as results,

@@ -55,20 +55,20 @@ def main() -> int:
     parser = common.make_parser("client", __doc__, rounds=3)
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000)
-    parser.add_argument("--seconds", type=float, default=3.0, help="of put and get (default: %(default)s)")
-    parser.add_argument("--beside", type=Path, help="another checkout, whose client is measured in turn")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of put and get (default: %(default)s)")
+    parser.add_argument("--against", type=Path, help="another checkout whose client is measured for comparison")
     options = parser.parse_args()
     loads = options.loads.split(",")
     if unknown := set(loads) - set(LOADS):
-        parser.error(f"there is no load {', '.join(sorted(unknown))}")
+        parser.error(f"unknown load {', '.join(sorted(unknown))}: choose from {', '.join(LOADS)}")
     runs = []
     with common.record_results(options) as results, running("client", options.data_dir) as nodes:
         nodes.fill(options.keys)
         for load in loads * options.rounds:
-            for client in filter(None, (options.beside, CHECKOUT)):
+            for client in filter(None, (options.against, CHECKOUT)):
                 runs.append(measure(nodes, client.resolve(), load, options))
         results["rounds"] = runs
-    print(table(runs, beside=options.beside is not None))
+    print(table(runs, compared=options.against is not None))
     return 0
 
 
@@ -98,9 +98,9 @@ def count_lines(command: list[str], environ: dict[str, str]) -> int:
     return int(counted)
 
 
-def table(runs: list[Run], *, beside: bool) -> str:
+def table(runs: list[Run], *, compared: bool) -> str:
     """The medians of all rounds and, with another client beside, the median of the ratios."""
-    head = ["load", "ops/s", "lowest", "highest", "client µs/op", *(["÷ other", "µs ÷ other"] if beside else [])]
+    head = ["load", "ops/s", "lowest", "highest", "client µs/op", *(["÷ other", "µs ÷ other"] if compared else [])]
     lines = [f"| {' | '.join(head)} |", "|---|" + "---:|" * (len(head) - 1)]
     for load in dict.fromkeys(run.load for run in runs):
         own = [run for run in runs if run.load == load and run.client == "this"]
@@ -109,7 +109,7 @@ def table(runs: list[Run], *, beside: bool) -> str:
             load, f"{statistics.median(speeds):,.0f}", f"{min(speeds):,.0f}", f"{max(speeds):,.0f}",
             f"{statistics.median(run.cpu_us for run in own):.1f}",
         ]  # fmt: skip
-        if beside:
+        if compared:
             pairs = list(zip(own, (run for run in runs if run.load == load and run.client == "other"), strict=True))
             row.append(f"{statistics.median(new.throughput / old.throughput for new, old in pairs):.2f}")
             row.append(f"{statistics.median(new.cpu_us / old.cpu_us for new, old in pairs):.2f}")

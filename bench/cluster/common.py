@@ -21,15 +21,15 @@ def make_parser(name: str, about: str | None, *, rounds: int = 0) -> argparse.Ar
     )
     if rounds:
         parser.add_argument("--rounds", type=int, default=rounds, help="(default: %(default)s)")
-    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
-    parser.add_argument("--output", type=Path, help="write everything that was measured as JSON")
+    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="directory on the disk to measure")
+    parser.add_argument("--output", type=Path, help="write all measurements to this JSON file")
     return parser
 
 
 def add_postgres_option(parser: argparse.ArgumentParser) -> None:
     """Add --postgres, for programs whose nodes may keep their stores there."""
     parser.add_argument(
-        "--postgres", metavar="DSN", help="keep the nodes' stores in this database: postgresql://USER:PASSWORD@HOST/NAME"
+        "--postgres", metavar="DSN", help="store the nodes' data in this database: postgresql://USER:PASSWORD@HOST/NAME"
     )
 
 

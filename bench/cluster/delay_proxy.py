@@ -18,7 +18,7 @@ from fastkv.chaos.proxy import Links, Rule, precise_loop
 def main() -> int:
     """Until SIGTERM."""
     parser = argparse.ArgumentParser(prog="python -m bench.cluster.delay_proxy", description=__doc__)
-    parser.add_argument("--delay-ms", type=float, required=True, help="one way, between any two nodes")
+    parser.add_argument("--delay-ms", type=float, required=True, help="one-way delay between any two nodes")
     parser.add_argument("nodes", nargs="+", type=_node, metavar="NODE=PORT:PORT")
     options = parser.parse_args()
     with asyncio.Runner(loop_factory=precise_loop) as runner:

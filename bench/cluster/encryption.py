@@ -31,17 +31,17 @@ from fastkv.net.ca import SHARED_CERT_NAME, CertificateAuthority
 from fastkv.net.certificates import WILDCARD_NODE
 
 KEYS = 100_000
-PASSWORD = "of the benchmark"
+PASSWORD = "benchmark password"
 FILES = {"ca": "ca.crt", "cert": f"{SHARED_CERT_NAME}.crt", "key": f"{SHARED_CERT_NAME}.key"}
 LOADS = ("get", "put")
-KINDS = ("open", "linked", "signed in", "encrypted")
-RATIOS = (("signed in", "linked"), ("encrypted", "open"))
+KINDS = ("open", "peer TLS", "authenticated", "encrypted")
+RATIOS = (("authenticated", "peer TLS"), ("encrypted", "open"))
 
 
 def main() -> int:
     """A line for each load."""
     parser = common.make_parser("encryption", __doc__, rounds=12)
-    parser.add_argument("--seconds", type=float, default=0.3, help="of each load (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=0.3, help="duration of each load (default: %(default)s)")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS, help="(default: both)")
     options = parser.parse_args()
     with common.record_results(options) as results, ExitStack() as stack:
@@ -56,15 +56,15 @@ def main() -> int:
         credentials = encode_credentials("admin", PASSWORD, "")
         client_options: dict[str, Mapping[str, Any]] = {
             "open": {},
-            "linked": {},
-            "signed in": {"credentials": credentials},
+            "peer TLS": {},
+            "authenticated": {"credentials": credentials},
             "encrypted": {"credentials": credentials, "tls": LoadTls(f"{directory}/ca.crt")},
         }
         clear = stack.enter_context(running("open", options.data_dir))
-        closed = stack.enter_context(running("closed", options.data_dir, settings=settings, credentials=credentials))
-        linked = stack.enter_context(running("linked", options.data_dir, settings={"tls": settings["tls"]}))
-        clusters = {"open": clear, "linked": linked, "signed in": closed, "encrypted": closed}
-        for kind in ("open", "linked", "signed in"):
+        secured = stack.enter_context(running("secured", options.data_dir, settings=settings, credentials=credentials))
+        peer_tls = stack.enter_context(running("peer-tls", options.data_dir, settings={"tls": settings["tls"]}))
+        clusters = {"open": clear, "peer TLS": peer_tls, "authenticated": secured, "encrypted": secured}
+        for kind in ("open", "peer TLS", "authenticated"):
             runner.fill(clusters[kind].leader_address(), keys=KEYS, **client_options[kind])
         found: dict[str, dict[str, list[float]]] = {}
         results["throughput"] = found

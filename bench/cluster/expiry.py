@@ -50,7 +50,7 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
     with fastkv.connect(nodes.endpoints) as kv:
         for first in range(0, keys, BATCH_KEYS):
             numbers = range(first, min(first + BATCH_KEYS, keys))
-            kv.put_many({f"ending-{number:09}": "v" * 128 for number in numbers}, ttl=due - time.monotonic())
+            kv.put_many({f"expire-{number:09}": "v" * 128 for number in numbers}, ttl=due - time.monotonic())
     writes = WriteLoad(nodes.leader_address())
     time.sleep(max(0.1, due - time.monotonic() - 0.2))
     quiet, changes = writes.stop(), nodes.metric(leader, LEADER_CHANGES)
@@ -67,19 +67,19 @@ def measure(nodes: Nodes, keys: int, quiet_s: float) -> Round:
 def main() -> int:
     """A line for each round, and the median ratio."""
     parser = common.make_parser("expiry", __doc__, rounds=3)
-    parser.add_argument("--keys", type=int, default=1_000_000, help="that end (default: %(default)s)")
-    parser.add_argument("--quiet-seconds", type=float, default=5.0, help="writes before that (default: %(default)s)")
+    parser.add_argument("--keys", type=int, default=1_000_000, help="keys that expire (default: %(default)s)")
+    parser.add_argument("--quiet-seconds", type=float, default=5.0, help="duration of writes before the expiry")
     options = parser.parse_args()
     found = []
     with common.record_results(options) as results, running("expiry", options.data_dir) as nodes:
-        print("| s until all are gone | p99 µs before | meanwhile | ratio | max µs | changes of leaders |")
+        print("| s to expire all | p99 µs before | during | ratio | max µs | leader changes |")
         print("|---:" * 6 + "|")
         for _ in range(options.rounds):
             found.append(measure(nodes, options.keys, options.quiet_seconds))
             print(found[-1], flush=True)
         results["rounds"] = found
     ratio = statistics.median(each.busy_p99_us / each.quiet_p99_us for each in found)
-    print(f"median: p99 of the writes meanwhile {ratio:.2f} x undisturbed")
+    print(f"median: p99 of concurrent writes {ratio:.2f} x undisturbed")
     return 0
 
 

@@ -28,7 +28,7 @@ def puts(nodes: Nodes, seconds: float, seed: int) -> float:
 def main() -> int:
     """The ratio of each pair, and their median."""
     parser = common.make_parser("history", __doc__, rounds=15)
-    parser.add_argument("--seconds", type=float, default=1.0, help="of each load (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=1.0, help="duration of each load (default: %(default)s)")
     options = parser.parse_args()
     ratios = []
     with (

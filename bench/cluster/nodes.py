@@ -92,7 +92,7 @@ class Nodes:
             self.leader_address(), keys=keys, value_bytes=value_bytes, connections=connections, depth=depth
         )
         if found["ok"] != keys:
-            raise RuntimeError(f"the fill failed: {found}")
+            raise RuntimeError(f"failed to store the initial keys: {found}")
 
     def start_one(self, name: str, *, join: bool = False) -> None:
         """Start a node; with `join` it waits to be added, where its data directory is empty."""

@@ -42,12 +42,12 @@ class Result:
 def main() -> int:
     """Measure, and print a line for each load."""
     parser = common.make_parser("releases", __doc__, rounds=10)
-    parser.add_argument("other", type=Path, help="the other checkout, with its compiled modules beside their sources")
-    parser.add_argument("--seconds", type=float, default=2.0, help="of each load in each round (default: %(default)s)")
+    parser.add_argument("other", type=Path, help="the other checkout, with its extension modules built in place")
+    parser.add_argument("--seconds", type=float, default=2.0, help="duration of each load (default: %(default)s)")
     parser.add_argument("--loads", default=",".join(LOADS), help="(default: %(default)s)")
     parser.add_argument(
         "--settings", type=json.loads, default={}, metavar="JSON",
-        help="of this checkout's nodes, to leave out what the other knows nothing of: '{\"history\": {\"bytes\": 0}}'",
+        help="settings for this checkout, e.g. to disable a feature the other lacks: '{\"history\": {\"bytes\": 0}}'",
     )  # fmt: skip
     common.add_postgres_option(parser)
     options = parser.parse_args()

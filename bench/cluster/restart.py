@@ -42,7 +42,7 @@ def main() -> int:
     parser = common.make_parser("restart", __doc__, rounds=3)
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--value-bytes", type=int, default=128)
-    parser.add_argument("--overwrites", type=int, default=1_000_000, help="after the fill, so that the log is full")
+    parser.add_argument("--overwrites", type=int, default=1_000_000, help="writes after the fill, to grow the log")
     common.add_postgres_option(parser)
     options = parser.parse_args()
     rounds = []
@@ -84,11 +84,11 @@ def measure(nodes: Nodes, options: argparse.Namespace, *, killed: bool) -> Round
     nodes.start_one(name)
     while not is_ready(nodes, name):
         if time.monotonic() - began > TIMEOUT_S:
-            raise TimeoutError(f"{name} was not ready in {TIMEOUT_S} s")
+            raise TimeoutError(f"{name} was not ready after {TIMEOUT_S} s")
         time.sleep(POLL_S)
     ready_s = time.monotonic() - began
     if "value" not in (response := nodes.request(name, "GET", f"/kv/{PROBE}")):
-        raise RuntimeError(f"{name} is ready, and does not read: {response}")
+        raise RuntimeError(f"{name} is ready, but a read failed: {response}")
     return Round(killed, wal_mb, ready_s, time.monotonic() - began)
 
 

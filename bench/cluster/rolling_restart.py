@@ -42,7 +42,7 @@ def main() -> int:
     """The table of all rounds; 1 where a write failed."""
     parser = common.make_parser("rolling_restart", __doc__, rounds=5)
     parser.add_argument("--writers", type=int, default=64)
-    parser.add_argument("--no-sessions", action="store_true", help="writers without a session for exactly-once retries")
+    parser.add_argument("--no-sessions", action="store_true", help="disable sessions (exactly-once retries)")
     options = parser.parse_args()
     with common.record_results(options) as results, running("rolling-restart", options.data_dir) as nodes:
         rounds = results["rounds"] = uvloop.run(measure_all(nodes, options))
@@ -76,7 +76,7 @@ async def measure(nodes: Nodes, writers: Writers) -> Round:
     for name in [*(name for name in nodes.names if name != leader), leader]:
         status = await loop.run_in_executor(None, nodes.servers.terminate, name)
         if status:
-            raise RuntimeError(f"{name} ended with status {status}")
+            raise RuntimeError(f"{name} exited with status {status}")
         nodes.start_one(name)
         await loop.run_in_executor(None, nodes.wait_for_leader)
         await asyncio.sleep(SETTLE_S)

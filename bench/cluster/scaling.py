@@ -103,13 +103,15 @@ def curve(name: str, sizes: Sequence[int] = KEYS) -> Iterator[tuple[float, Clust
         loads = (Load("put", 1, 1), Load("put", 64, 16), Load("put", 64, 128), Load("get", 64, 16))
         yield from ((delay_ms, ClusterSpec(delay_ms=delay_ms), loads) for delay_ms in (0.0, 0.5, 5.0, 50.0))
     else:
-        raise ValueError(name)
+        raise ValueError(f"unknown curve {name!r}")
 
 
 CURVES = ("keys", "values", "connections", "nodes", "delay")
 
 
-def measure(name: str, x: float, spec: ClusterSpec, loads: tuple[Load, ...], seconds: float, parent: Path) -> list[Point]:
+def measure(
+    name: str, x: float, spec: ClusterSpec, loads: tuple[Load, ...], seconds: float, parent: Path
+) -> list[Point]:
     """One cluster, and what its loads came to. RuntimeError where it could not be filled, or nothing was done."""
     points = []
     settings = {**(spec.settings or {}), **(RELAXED_TIMEOUTS if spec.delay_ms >= FAR_MS else {})}
@@ -139,7 +141,7 @@ def _load(name: str, x: float, spec: ClusterSpec, each: Load, seconds: float, no
             max_seconds=seconds,
         )  # fmt: skip
     if not result["ok"] or (filled and result["missing"]):
-        raise RuntimeError(f"{each} on {spec}: {result}")
+        raise RuntimeError(f"{each} failed on {spec}: {result}")
     spent = {server: now - before[server] for server, now in nodes.servers.cpu_seconds().items() if server != "links"}
     resident_bytes = max(nodes.servers.resident_bytes().values())
     latency = result["latency_us"]
@@ -169,7 +171,7 @@ def idle_connection_bytes(parent: Path, connections: int = 9000) -> float:
 def table(points: list[Point]) -> str:
     """Markdown."""
     lines = [
-        "| curve | | load | ops/s | p50 µs | p99 µs | p99.9 µs | server µs/op | MB a node | tool CPU | failed "
+        "| curve | | load | ops/s | p50 µs | p99 µs | p99.9 µs | server µs/op | MB/node | tool CPU | failed "
         "| leader changes |",
         "|---|---:|---|" + "---:|" * 9,
     ]
@@ -185,9 +187,9 @@ def table(points: list[Point]) -> str:
 def main() -> int:
     """The table of all curves; 1 where a point could not be measured."""
     parser = common.make_parser("scaling", __doc__)
-    parser.add_argument("--curves", default=",".join(CURVES), help="of %(default)s, and idle")
-    parser.add_argument("--seconds", type=float, default=5.0, help="of each load (default: %(default)s)")
-    parser.add_argument("--keys", default=",".join(map(str, KEYS)), help="the points of that curve: %(default)s")
+    parser.add_argument("--curves", default=",".join(CURVES), help="any of %(default)s and idle")
+    parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: %(default)s)")
+    parser.add_argument("--keys", default=",".join(map(str, KEYS)), help="points of the keys curve: %(default)s")
     common.add_postgres_option(parser)
     options = parser.parse_args()
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -198,7 +200,7 @@ def main() -> int:
         for name in options.curves.split(","):
             if name == "idle":
                 results["idle_connection_bytes"] = idle_connection_bytes(options.data_dir)
-                print(f"an idle connection takes {results['idle_connection_bytes']:,.0f} bytes", file=sys.stderr)
+                print(f"an idle connection uses {results['idle_connection_bytes']:,.0f} bytes", file=sys.stderr)
                 continue
             for x, spec, loads in curve(name, [int(keys) for keys in options.keys.split(",")]):
                 stored = replace(spec, settings=common.storage_settings(options))

@@ -76,7 +76,7 @@ def puts() -> Workload:
 def measure_by_minute(load: Load, directory: Path, minutes: float) -> dict[str, Any]:
     """Measure a load on a cluster of its own, minute by minute."""
     found = []
-    print("| minute | ops/s | p50 µs | p99 µs | max µs | changes | unknown | refused | syncs > 100 ms | MB a node |")
+    print("| minute | ops/s | p50 µs | p99 µs | max µs | changes | unknown | refused | syncs > 100 ms | MB/node |")
     print("|---:" * 10 + "|")
     with running("stability", directory) as nodes:
         if load.filled:
@@ -149,7 +149,7 @@ def checkpoints(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
 
 def overload(directory: Path, options: argparse.Namespace) -> dict[str, Any]:
     """Peak, and then five times as much."""
-    print("| | due/s | done/s | refused/s | unsent/s | p99 µs | MB a node before | after |")
+    print("| | offered/s | done/s | refused/s | unsent/s | p99 µs | MB/node before | after |")
     print("|---|" + "---:|" * 7)
     found = []
     for _ in range(options.rounds):
@@ -202,11 +202,11 @@ def main() -> int:
     """The table of what was asked for."""
     parser = common.make_parser("stability", __doc__, rounds=3)
     parser.add_argument("what", choices=(*LOADS, "checkpoints", "overload"))
-    parser.add_argument("--minutes", type=float, default=10, help="of a closed load (default: %(default)g)")
-    parser.add_argument("--seconds", type=float, default=15.0, help="of each of the others (default: %(default)s)")
-    parser.add_argument("--value-bytes", type=int, help="of a closed load (default: its own)")
-    parser.add_argument("--rate", type=float, help="puts a second for checkpoints (default: half of the peak)")
-    parser.add_argument("--factor", type=float, default=5.0, help="of overload (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, default=10, help="closed-loop duration (default: %(default)g)")
+    parser.add_argument("--seconds", type=float, default=15.0, help="duration of other runs (default: %(default)s)")
+    parser.add_argument("--value-bytes", type=int, help="value size of a closed-loop load (default: per load)")
+    parser.add_argument("--rate", type=float, help="puts per second for checkpoints (default: half of the peak)")
+    parser.add_argument("--factor", type=float, default=5.0, help="overload factor (default: %(default)s)")
     options = parser.parse_args()
     others: dict[str, Callable[[Path, argparse.Namespace], dict[str, Any]]] = {
         "checkpoints": checkpoints, "overload": overload,

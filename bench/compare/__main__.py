@@ -22,7 +22,9 @@ from bench.compare.redis import Redis
 from bench.compare.system import BenchmarkError, Measurement, System
 from bench.processes import Servers
 
-SYSTEMS: dict[str, type[System]] = {system.name: system for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp)}
+SYSTEMS: dict[str, type[System]] = {
+    system.name: system for system in (Etcd, Redis, Baseline, BaselineResp, FastKV, FastKVResp)
+}
 BUSY = 0.25
 """The load average for each core above which something else is running."""
 DEFAULT_LOADS = (
@@ -34,27 +36,29 @@ DEFAULT_LOADS = (
 def parse(arguments: list[str]) -> argparse.Namespace:
     """The command line, checked."""
     parser = argparse.ArgumentParser(prog="python -m bench.compare", description=__doc__)
-    parser.add_argument("--rivals", default="etcd,redis,fastkv", help=f"of {', '.join(SYSTEMS)} (default: %(default)s)")
-    parser.add_argument("--floor", action="store_true", help="and the floor, for puts with one in flight")
-    parser.add_argument("--loads", default=DEFAULT_LOADS, help="as put-c64x16, http-get-c64 (default: %(default)s)")
+    parser.add_argument(
+        "--systems", default="etcd,redis,fastkv", help=f"any of {', '.join(SYSTEMS)} (default: %(default)s)"
+    )
+    parser.add_argument("--baseline", action="store_true", help="also run the C baseline, for unpipelined puts")
+    parser.add_argument("--loads", default=DEFAULT_LOADS, help="e.g. put-c64x16, http-get-c64 (default: %(default)s)")
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=5.0, help="of each load in each round (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=5.0, help="duration of each load (default: %(default)s)")
     parser.add_argument("--keys", type=int, default=100_000)
     parser.add_argument("--value-bytes", type=int, default=128)
-    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
-    parser.add_argument("--output", type=Path, help="write everything that was measured as JSON")
+    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="directory on the disk to measure")
+    parser.add_argument("--output", type=Path, help="write all measurements to this JSON file")
     options = parser.parse_args(arguments)
     if options.baseline and Baseline.name not in options.systems.split(","):
         options.systems += f",{Baseline.name}"
     unknown = set(options.systems.split(",")) - set(SYSTEMS)
     if unknown:
-        parser.error(f"--rivals knows {', '.join(SYSTEMS)}, not {', '.join(sorted(unknown))}")
+        parser.error(f"unknown system {', '.join(sorted(unknown))}: choose from {', '.join(SYSTEMS)}")
     try:
         options.loads = [Load.parse(text) for text in options.loads.split(",")]
     except ValueError as error:
         parser.error(str(error))
     if min(options.rounds, options.seconds, options.keys, options.value_bytes) <= 0:
-        parser.error("--rounds, --seconds, --keys and --value-bytes are above 0")
+        parser.error("--rounds, --seconds, --keys and --value-bytes must be positive")
     return options
 
 
@@ -62,9 +66,9 @@ def missing(systems: list[System], loads: list[Load]) -> list[str]:
     """What has to be installed first; nothing is installed here."""
     found = [f"{system.name}: {what}" for system in systems if (what := system.missing())]
     if any(system.name == "etcd" for system in systems) and not all(load.over_http for load in loads):
-        found += [f"the load tool for gRPC: {what}"] if (what := h2load.missing()) else []
+        found += [f"gRPC load generator: {what}"] if (what := h2load.missing()) else []
     if any(load.over_http for load in loads):
-        found += [f"the load tool for HTTP: {what}"] if (what := wrk.missing()) else []
+        found += [f"HTTP load generator: {what}"] if (what := wrk.missing()) else []
     return found
 
 
@@ -87,13 +91,13 @@ def main(arguments: list[str]) -> int:
     systems = [SYSTEMS[name]() for name in options.systems.split(",")]
     not_installed = missing(systems, options.loads)
     if not_installed:
-        print("missing, and not installed by this program:", *not_installed, sep="\n  ", file=sys.stderr)
+        print("missing dependencies:", *not_installed, sep="\n  ", file=sys.stderr)
         return 2
     data = Data(options.keys, options.value_bytes)
     options.data_dir.mkdir(parents=True, exist_ok=True)
     about = machine.describe(options.data_dir)
     if about["load_average_before"] > BUSY * about["cores"]:
-        print(f"this machine is busy (load {about['load_average_before']:.1f}): ratios will suffer", file=sys.stderr)
+        print(f"load average is {about['load_average_before']:.1f}: results will be noisy", file=sys.stderr)
     versions = {system.name: system.version() for system in systems}
     rounds: list[dict[str, dict[str, Any]]] = []
     measured: dict[str, dict[str, list[Measurement]]] = {system.name: {} for system in systems}

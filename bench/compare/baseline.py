@@ -18,7 +18,7 @@ SOURCES = Path(__file__).parents[1] / "baseline"
 class Baseline:
     """A leader and two followers on 127.0.0.1. They keep no keys, hold no elections and check nothing."""
 
-    name = "floor"
+    name = "baseline"
 
     def missing(self) -> str | None:
         return None if shutil.which("cc") else "a C compiler (Debian: gcc)"
@@ -54,15 +54,16 @@ class Baseline:
 
     def run(self, load: Load, data: Data, seconds: float) -> Measurement:
         cpu = self._servers.cpu_seconds()
-        output = _output_of(self._directory / "client", self._port, self._request_bytes(data), load.connections, seconds)
-        answers, took_s, tool_s, p50_us, p99_us, p999_us = map(float, output.split())
+        client = self._directory / "client"
+        output = _output_of(client, self._port, self._request_bytes(data), load.connections, seconds)
+        responses, took_s, tool_s, p50_us, p99_us, p999_us = map(float, output.split())
         return Measurement(
-            throughput=answers / took_s,
+            throughput=responses / took_s,
             p50_us=p50_us,
             p99_us=p99_us,
             p999_us=p999_us,
             failed=0,
-            operations=int(answers),
+            operations=int(responses),
             seconds=took_s,
             tool_cpu_seconds=tool_s,
             server_cpu_seconds={name: now - cpu[name] for name, now in self._servers.cpu_seconds().items()},
@@ -72,7 +73,7 @@ class Baseline:
 class BaselineResp(Baseline):
     """The same under redis-benchmark, which needs its share of the processors."""
 
-    name = "floor-resp"
+    name = "baseline-resp"
 
     def missing(self) -> str | None:
         return super().missing() or redis_benchmark.missing()
@@ -87,5 +88,5 @@ class BaselineResp(Baseline):
 def _output_of(*command: object) -> str:
     done = subprocess.run([str(part) for part in command], capture_output=True, text=True)
     if done.returncode:
-        raise BenchmarkError(f"{command[0]} ended with status {done.returncode}: {done.stderr.strip()}")
+        raise BenchmarkError(f"{command[0]} exited with status {done.returncode}: {done.stderr.strip()}")
     return done.stdout

@@ -99,7 +99,7 @@ class Etcd:
             keys = (encoded(data.key(i)) for i in range(start, min(start + FILL_BATCH, data.keys)))
             puts = [{"requestPut": {"key": key, "value": value}} for key in keys]
             if not post(self._leader, "/v3/kv/txn", {"success": puts}).get("succeeded"):
-                raise BenchmarkError("etcd refused the fill")
+                raise BenchmarkError("etcd failed to store the initial keys")
 
     def supports(self, load: Load) -> bool:
         return True
@@ -154,9 +154,9 @@ class Etcd:
     def _check(self, load: Load, data: Data, succeeded: int, response_bytes: int, writes: int) -> None:
         """A gRPC error hides in a trailer behind HTTP's 200, so look at what really happened."""
         if load.reads and response_bytes < succeeded * data.value_bytes:
-            raise BenchmarkError("etcd answered reads without their values")
+            raise BenchmarkError("etcd responded to reads without their values")
         if not load.reads and writes < succeeded:
-            raise BenchmarkError(f"etcd did {writes} writes where {succeeded} were counted")
+            raise BenchmarkError(f"etcd applied {writes} writes, but the load generator counted {succeeded}")
 
 
 def _call(load: Load, data: Data) -> tuple[str, bytes]:

@@ -43,7 +43,7 @@ class FastKV:
         leader = self._nodes.wait_for_leader()
         result = runner.fill(self._nodes.address(leader), keys=data.keys, value_bytes=data.value_bytes)
         if result["ok"] != data.keys:
-            raise BenchmarkError(f"fastkv refused the fill: {result}")
+            raise BenchmarkError(f"fastkv failed to store the initial keys: {result}")
 
     def leader(self) -> str:
         """The name of the leader's process."""
@@ -77,7 +77,7 @@ class FastKV:
             max_seconds=seconds,
         )
         if result["missing"] or result["forwarded"] or result["lost"] or result["unanswered"] or not result["ok"]:
-            raise BenchmarkError(f"fastkv did not do what it was asked: {result}")
+            raise BenchmarkError(f"fastkv had missing keys, or forwarded, lost or failed requests: {result}")
         latency = result["latency_us"]
         return Measurement(
             throughput=result["throughput"],
@@ -99,5 +99,5 @@ class FastKV:
         result = wrk.run(url, load, seconds, self._directory, method=method, body=body)
         server_cpu = {name: now - cpu[name] for name, now in self._servers.cpu_seconds().items()}
         if load.reads and result.response_bytes < result.succeeded * data.value_bytes:
-            raise BenchmarkError("fastkv answered reads without their values")
+            raise BenchmarkError("fastkv responded to reads without their values")
         return result.measurement(server_cpu)

@@ -41,7 +41,7 @@ class Result:
     def percentile_us(self, percent: float) -> float:
         """BenchmarkError where no request was logged."""
         if not self.latencies_us:
-            raise BenchmarkError("h2load logged no request")
+            raise BenchmarkError("h2load logged no requests")
         return self.latencies_us[min(len(self.latencies_us) - 1, int(percent / 100 * len(self.latencies_us)))]
 
 

@@ -29,10 +29,10 @@ class Load:
         """ValueError where the text is no load."""
         match = _LOAD.fullmatch(text)
         if match is None:
-            raise ValueError(f"a load is written put-c64x16, get-c1 or http-put-c64, not {text!r}")
+            raise ValueError(f"invalid load {text!r}: expected a name such as put-c64x16, get-c1 or http-put-c64")
         load = cls(cast(Operation, match[1]), int(match[2]), int(match[3] or 1))
         if not (0 < load.connections <= 4096 and 0 < load.depth <= 1024):
-            raise ValueError(f"{text}: from 1 to 4096 connections, with 1 to 1024 requests in flight on each")
+            raise ValueError(f"invalid load {text!r}: use 1 to 4096 connections with 1 to 1024 requests in flight each")
         return load
 
     def __str__(self) -> str:

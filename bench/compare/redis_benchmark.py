@@ -28,14 +28,14 @@ def fill(port: int, data: Data) -> None:
         for count, commands in _set_batches(data):
             client.sendall(commands)
             expected = b"+OK\r\n" * count
-            answered = b""
-            while len(answered) < len(expected):
+            received = b""
+            while len(received) < len(expected):
                 part = client.recv(1 << 16)
                 if not part:
                     break
-                answered += part
-            if answered != expected:
-                raise BenchmarkError(f"the fill was refused: {answered[:100]!r}")
+                received += part
+            if received != expected:
+                raise BenchmarkError(f"failed to store the initial keys: {received[:100]!r}")
 
 
 def run(port: int, servers: Servers, load: Load, data: Data, seconds: float) -> Measurement:

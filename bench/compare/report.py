@@ -70,7 +70,7 @@ def _row(load: str, system: str, rounds: Sequence[Measurement], own: Sequence[Me
     )
 
 
-HEADINGS = ("load", "rival", "ops/s", "lowest", "highest", "p50 µs", "p99 µs", "p99.9 µs", "server µs/op", "tool CPU")
+HEADINGS = ("load", "system", "ops/s", "lowest", "highest", "p50 µs", "p99 µs", "p99.9 µs", "server µs/op", "tool CPU")
 RATIO_HEADINGS = ("fastkv ÷", "p99 ÷", "failed")
 
 

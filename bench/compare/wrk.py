@@ -67,7 +67,7 @@ def missing() -> str | None:
 def run(url: str, load: Load, seconds: float, directory: Path, *, method: str, body: str = "") -> Result:
     """Load `url` for so many seconds. BenchmarkError where wrk fails, or nothing was answered."""
     if load.depth != 1:
-        raise BenchmarkError(f"{load}: HTTP has one request in flight on each connection")
+        raise BenchmarkError(f"{load}: HTTP supports only one request in flight per connection")
     script = directory / "wrk.lua"
     script.write_text(_SCRIPT % {"method": _lua(method), "body": _lua(body)})
     command = ["wrk", "--threads=1", f"--connections={load.connections}", f"--duration={max(1, round(seconds))}s"]
@@ -82,7 +82,7 @@ def run(url: str, load: Load, seconds: float, directory: Path, *, method: str, b
     output = json.loads(lines[-1])
     succeeded = output["requests"] - output["failed"]
     if succeeded <= 0:
-        raise BenchmarkError(f"{url}: no request succeeded of {output['requests']}")
+        raise BenchmarkError(f"{url}: no request succeeded out of {output['requests']}")
     return Result(
         throughput=succeeded / (output["duration_us"] / 1e6),
         succeeded=succeeded,

@@ -106,11 +106,11 @@ def main() -> int:
     parser.prog = "python -m bench.features"
     parser.add_argument("--features", default=",".join(FEATURES), help="(default: %(default)s)")
     parser.add_argument("--stores", default=",".join(STORES), help="(default: %(default)s)")
-    parser.add_argument("--seconds", type=float, default=4.0, help="of each load (default: %(default)s)")
+    parser.add_argument("--seconds", type=float, default=4.0, help="duration of each load (default: %(default)s)")
     options = parser.parse_args()
     features, stores = _known(parser, options.features, FEATURES), _known(parser, options.stores, STORES)
     if not_installed := [f"{name}: {what}" for name in stores if (what := STORES[name]().missing())]:
-        print("missing, and not installed by this program:", *not_installed, sep="\n  ", file=sys.stderr)
+        print("missing dependencies:", *not_installed, sep="\n  ", file=sys.stderr)
         return 2
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))        # a watcher is a connection
@@ -131,7 +131,7 @@ def main() -> int:
 def _known(parser: argparse.ArgumentParser, text: str, known: Mapping[str, object]) -> list[str]:
     names = text.split(",")
     if unknown := set(names) - set(known):
-        parser.error(f"there is no {', '.join(sorted(unknown))}, only {', '.join(known)}")
+        parser.error(f"unknown name {', '.join(sorted(unknown))}: choose from {', '.join(known)}")
     return names
 
 

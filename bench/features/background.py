@@ -126,7 +126,7 @@ class Watchers(ThreadedLoad):
         while silent:
             received = self._receive(EVENT_TIMEOUT_S)
             if not received:
-                raise BenchmarkError(f"{len(silent)} of {self.count} watchers of {self.store.name} hear nothing")
+                raise BenchmarkError(f"{len(silent)} of {self.count} watchers of {self.store.name} received no event")
             silent -= received
         return super().__enter__()
 
@@ -154,6 +154,6 @@ class Watchers(ThreadedLoad):
             watcher = key.fileobj
             assert isinstance(watcher, socket.socket)
             if not watcher.recv(1 << 16):
-                raise BenchmarkError(f"{self.store.name} has closed a watcher's connection")
+                raise BenchmarkError(f"{self.store.name} closed a watcher's connection")
             received.add(watcher)
         return received

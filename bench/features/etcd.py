@@ -25,7 +25,7 @@ class EtcdStore(Etcd):
     features = frozenset({"watchers", "many-watchers", "leases"})
 
     def missing(self) -> str | None:
-        return super().missing() or (None if importlib.util.find_spec("h2") else "h2 (PyPI), for leases of etcd")
+        return super().missing() or (None if importlib.util.find_spec("h2") else "h2 (PyPI), for etcd leases")
 
     @cached_property
     def _stream(self) -> Stream:
@@ -57,7 +57,7 @@ class EtcdStore(Etcd):
         post(self._leader, "/v3/kv/put", {"key": encoded(f"{prefix}{number % 100}"), "value": encoded(str(number))})
 
     def store(self, numbers: range, value: str, ttl_s: int | None) -> None:
-        raise NotImplementedError("a key of etcd has no time to live of its own")
+        raise NotImplementedError("etcd has no per-key TTL")
 
     def grant(self, count: int, ttl_s: int) -> Sequence[int]:
         body = self._directory / "grant.body"
@@ -72,4 +72,4 @@ class EtcdStore(Etcd):
     def keep_alive(self, leases: Sequence[int]) -> None:
         responses = self._stream.request([number_field(1, lease) for lease in leases])
         if not all(response.endswith(self._response_suffix) for response in responses):
-            raise BenchmarkError("a lease of etcd has ended")
+            raise BenchmarkError("an etcd lease has expired")

@@ -67,8 +67,9 @@ class FastKVStore(FastKV):
         self._lease(LeaseOp.KEEP_ALIVE, leases)
 
     def _lease(self, op: LeaseOp, leases: Sequence[int], ttl_ms: int = 0) -> list[bytes]:
-        terms = (encode_lease_argument(op, lease, ttl_ms) for lease in leases)
-        return _request(self._connection, [(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", term)) for term in terms])
+        arguments = (encode_lease_argument(op, lease, ttl_ms) for lease in leases)
+        requests = [(Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", argument)) for argument in arguments]
+        return _request(self._connection, requests)
 
 
 def _request(connection: socket.socket, requests: Sequence[tuple[Opcode, bytes]]) -> list[bytes]:
@@ -82,6 +83,6 @@ def _request(connection: socket.socket, requests: Sequence[tuple[Opcode, bytes]]
             raise BenchmarkError("fastkv closed the connection")
         for _, _, status, request_id, body in reader.feed(received):
             if status != Status.OK:
-                raise BenchmarkError(f"fastkv answered {Status(status).name}")
+                raise BenchmarkError(f"fastkv request failed with {Status(status).name}")
             responses[request_id] = body
     return [responses[at] for at in range(len(requests))]

@@ -45,7 +45,7 @@ class Stream:
         received = self._socket.recv(1 << 16)
         events = self._http.receive_data(received)
         if not received or any(isinstance(event, (ConnectionTerminated, StreamEnded, StreamReset)) for event in events):
-            raise BenchmarkError("the stream has ended")
+            raise BenchmarkError("the gRPC stream was closed")
         for event in events:
             if isinstance(event, DataReceived):
                 self._buffer += event.data

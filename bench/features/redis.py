@@ -63,7 +63,7 @@ def _request(connection: socket.socket, words: Sequence[str], expected: bytes) -
     connection.sendall(_command(*words))
     response = _received(connection)
     if not response.startswith(expected):
-        raise BenchmarkError(f"redis answered {' '.join(words)} with {response[:100]!r}")
+        raise BenchmarkError(f"redis replied to {' '.join(words)} with {response[:100]!r}")
 
 
 def _received(connection: socket.socket) -> bytes:

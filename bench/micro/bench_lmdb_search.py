@@ -22,7 +22,10 @@ LOOKUPS = 1000
 def search(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LmdbSearch]:
     """In the file of a store with every key."""
     directory: Path = tmp_path_factory.mktemp("store")
-    with TableState().table.view(MemoryView({})) as view, lmdb.open(str(directory), map_size=1 << 28, max_dbs=1) as store:
+    with (
+        TableState().table.view(MemoryView({})) as view,
+        lmdb.open(str(directory), map_size=1 << 28, max_dbs=1) as store,
+    ):
         data = store.open_db(b"data")
         with store.begin(write=True) as transaction, transaction.cursor(data) as cursor:
             cursor.putmulti(view.items(), append=True)

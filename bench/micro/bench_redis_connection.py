@@ -26,7 +26,7 @@ class Owner:
         """The benchmark is over."""
 
     def command(self, connection: RedisConnection, arguments: object) -> None:
-        raise AssertionError(f"{arguments} is not plain")
+        raise AssertionError(f"{arguments} is not a fast-path command")
 
     def encode_error(self, status: int, text: bytes) -> bytes:
         raise AssertionError(text)

@@ -31,6 +31,6 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     """Nanoseconds for an operation, in the order in which they were measured."""
     rows = config.stash[ROWS]
     if rows:
-        terminalreporter.section("nanoseconds for an operation")
+        terminalreporter.section("nanoseconds per operation")
         for line in table(rows):
             terminalreporter.write_line(line)

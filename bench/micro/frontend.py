@@ -42,7 +42,7 @@ class SocketTransport(asyncio.Transport):
         """There is no such buffer."""
 
     def write(self, data: bytes | bytearray | memoryview[Any]) -> None:
-        raise AssertionError(f"the kernel did not take {len(data)} bytes of answers: measure with fewer")
+        raise AssertionError(f"the socket buffer has no space for {len(data)} bytes: use fewer requests")
 
     def is_closing(self) -> bool:
         return False
@@ -103,10 +103,10 @@ class Frontend:
         """The door is closing."""
 
     def hello(self, connection: BinaryConnection, request_id: int, body: bytes) -> None:
-        raise AssertionError("these clients say no HELLO")
+        raise AssertionError("unexpected HELLO")
 
     def request(self, connection: BinaryConnection, opcode: int, request_id: int, body: bytes) -> None:
-        raise AssertionError(f"nobody asks for {opcode:#x}")
+        raise AssertionError(f"unexpected opcode {opcode:#x}")
 
     def peer_frame(self, node_id: str, opcode: int, code: int, request_id: int, body: bytes) -> None:
         self.peer_frames += 1

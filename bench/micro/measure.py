@@ -63,7 +63,7 @@ class Measure:
 
 def table(rows: Iterable[Row]) -> list[str]:
     """The lines of the table, aligned."""
-    header = ("", "operations a call", "ns/operation (min)", "(median)", "operations/s")
+    header = ("", "operations/call", "ns/operation (min)", "(median)", "operations/s")
     cells = [
         (row.name, f"{row.operations:,}", f"{row.min_ns:,.1f}", f"{row.median_ns:,.1f}",
          f"{row.operations_per_second:,.0f}")

@@ -31,11 +31,11 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         "python -m bench.profile", description=profile.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--rivals", default=",".join(SYSTEMS), help="(default: %(default)s)")
+    parser.add_argument("--systems", default=",".join(SYSTEMS), help="(default: %(default)s)")
     parser.add_argument("--loads", default="put-c1,put-c64,get-c1", help="(default: %(default)s)")
-    parser.add_argument("--seconds", type=float, default=3.0, help="of each run (default: %(default)s)")
-    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="on the disk that is to be measured")
-    parser.add_argument("--idle", action="store_true", help="first the account of a heartbeat, without any load")
+    parser.add_argument("--seconds", type=float, default=3.0, help="duration of each run (default: %(default)s)")
+    parser.add_argument("--data-dir", type=Path, default=Path("data/bench"), help="directory on the disk to measure")
+    parser.add_argument("--idle", action="store_true", help="first profile the heartbeats of an idle cluster")
     options = parser.parse_args()
     try:
         loads = [Load.parse(text) for text in options.loads.split(",")]
@@ -43,9 +43,9 @@ def main() -> int:
     except ValueError as error:
         parser.error(str(error))
     except KeyError as error:
-        parser.error(f"--rivals knows {', '.join(SYSTEMS)}, not {error}")
+        parser.error(f"unknown system {error}: choose from {', '.join(SYSTEMS)}")
     if not shutil.which("perf"):
-        parser.error("missing, and not installed by this program: perf (Debian: linux-perf)")
+        parser.error("missing dependency: perf (Debian: linux-perf)")
     options.data_dir.mkdir(parents=True, exist_ok=True)
     for system in systems:
         with tempfile.TemporaryDirectory(dir=options.data_dir.resolve()) as made, Servers(Path(made)) as servers:
@@ -90,26 +90,27 @@ def show(
         own = [call for call in calls if call.pid == pid]
         syncs = [call.ended_us - call.began_us for call in own if call.kind == "sync"]
         locks = [call.ended_us - call.began_us for call in own if call.kind == "lock" and call.on_loop]
+        total = samples[pid].total()
         return {
-            "processor, µs": each["ran"],
-            **{f"… {part}": each["ran"] * samples[pid][part] / max(samples[pid].total(), 1) for part in perf.COMPONENTS},
+            "CPU, µs": each["ran"],
+            **{f"… {part}": each["ran"] * samples[pid][part] / max(total, 1) for part in perf.COMPONENTS},
             "system calls": len(own) / traced.operations,
             "wake-ups": each["wake-ups"],
             "syncs": len(syncs) / traced.operations,
-            "waiting for the disk, µs": sum(syncs) / traced.operations,
-            "the loop waits for a processor, µs": each.get("loop queued", 0),
-            "threads wait for a processor, µs": each.get("threads queued", 0),
-            "the loop wakes threads or waits for their locks, µs": sum(locks) / traced.operations,
+            "disk wait, µs": sum(syncs) / traced.operations,
+            "run-queue wait of the event loop, µs": each.get("loop queued", 0),
+            "run-queue wait of other threads, µs": each.get("threads queued", 0),
+            "futex calls of the event loop, µs": sum(locks) / traced.operations,
         }
 
     columns = [column(pid) for pid in sorted(counts, key=lambda pid: (pid != leader, -counts[pid]["ran"]))]
-    print(f"\n{system.name}, {load}: {measured.throughput:,.0f} a second", end=", ")
+    print(f"\n{system.name}, {load}: {measured.throughput:,.0f} ops/s", end=", ")
     print(f"p50 {measured.p50_us:,.0f} µs, p99 {measured.p99_us:,.0f} µs\n")
-    print("| for one request | leader | follower | follower |\n|---|---:|---:|---:|")
+    print("| per request | leader | follower | follower |\n|---|---:|---:|---:|")
     for name in columns[0]:
         print(f"| {name} |", *(f"{each[name]:,.2f} |" for each in columns))
     if load == "put-c1":
-        print(f"\n| its way, traced: {traced.p50_us:,.0f} µs | µs |\n|---|---:|")
+        print(f"\n| critical path, traced: {traced.p50_us:,.0f} µs | µs |\n|---|---:|")
         for stage, took_us in zip(critical_path.STAGES, critical_path.stage_times_us(calls, leader), strict=True):
             print(f"| {stage} | {took_us:,.0f} |")
 

@@ -10,14 +10,14 @@ from statistics import median
 from bench.profile.perf import Call
 
 STAGES = (
-    "the leader reads the request, and proposes it",
-    "it is sent, and a follower wakes up",
-    "the follower reads it, and hands it to the disk",
+    "the leader reads and proposes the request",
+    "the entry is sent and a follower wakes up",
+    "the follower reads the entry and submits the write",
     "the disk writes and syncs",
     "the follower acknowledges",
-    "that is sent, and the leader wakes up",
-    "the leader waits for a second disk, and applies",
-    "the answer is sent, and the next request",
+    "the acknowledgement is sent and the leader wakes up",
+    "the leader waits for a majority and applies the entry",
+    "the response is sent and the next request arrives",
 )
 
 

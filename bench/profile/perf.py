@@ -15,8 +15,8 @@ from bench.compare.system import BenchmarkError
 Result = TypeVar("Result")
 
 COMPONENTS = {
-    "kernel": r"\[kernel", "Cython core": r"/_core/", "compiled turn": r"__mypyc",
-    "Python's runtime": r"python[\d.]*(\.so[\d.]*)?\)", "libc, uvloop": "",
+    "kernel": r"\[kernel", "Cython core": r"/_core/", "mypyc modules": r"__mypyc",
+    "Python runtime": r"python[\d.]*(\.so[\d.]*)?\)", "libc, uvloop": "",
 }  # fmt: skip
 """Whose code a file has: the first of these that its name matches."""
 KINDS = {
@@ -51,7 +51,7 @@ def record(events: list[str], pids: Iterable[int], into: Path, work: Callable[[]
         assert perf.stdout is not None
         perf.stdin.write(b"enable\n")
         if b"ack" not in perf.stdout.readline():
-            raise BenchmarkError(f"perf cannot record: {perf.communicate()[1].decode()}")
+            raise BenchmarkError(f"perf record failed: {perf.communicate()[1].decode()}")
         try:
             return work()
         finally:
@@ -63,7 +63,7 @@ def script_lines(recorded: Path, fields: str) -> list[str]:
     """A line for each event, with these fields."""
     done = subprocess.run(["perf", "script", "-i", recorded, "-F", fields], capture_output=True, encoding="latin-1")
     if done.returncode:
-        raise BenchmarkError(f"perf cannot read what it has recorded: {done.stderr}")
+        raise BenchmarkError(f"perf script failed: {done.stderr}")
     return done.stdout.splitlines()
 
 

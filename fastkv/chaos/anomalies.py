@@ -44,16 +44,16 @@ def classify(window: Window, history: Iterable[Operation]) -> Anomaly:
     for check in (_check_values, _check_counters, _check_updates, _check_revisions, _check_older_state):
         for anomaly in check(shown, ops):
             return anomaly
-    return Anomaly(AnomalyKind.OTHER, "no order of these operations explains their answers")
+    return Anomaly(AnomalyKind.OTHER, "no order of these operations explains their responses")
 
 
 def revision_anomaly(first: Operation, second: Operation) -> Anomaly:
     """The violation that `revisions.contradiction` found."""
     if first.revision == second.revision:
-        return Anomaly(AnomalyKind.REVISIONS, f"revision {first.revision} was given twice")
+        return Anomaly(AnomalyKind.REVISIONS, f"revision {first.revision} was assigned twice")
     return Anomaly(
         AnomalyKind.REVISIONS,
-        f"revision {first.revision} was there before the second operation was called, which got {second.revision}",
+        f"revision {first.revision} existed before the call of an operation that got revision {second.revision}",
     )
 
 
@@ -77,16 +77,16 @@ def _check_values(shown: Sequence[Operation], ops: Sequence[Operation]) -> Itera
         wrote = [writer for writer in writers(value, ops) if writer.called <= op.returned]
         done = [writer for writer in wrote if not writer.failed]
         if not wrote:
-            yield Anomaly(AnomalyKind.UNWRITTEN_VALUE, f"nobody had written {value!r} when it was read")
+            yield Anomaly(AnomalyKind.UNWRITTEN_VALUE, f"{value!r} was read before any client had written it")
         elif not done:
-            yield Anomaly(AnomalyKind.FAILED_WRITE_APPLIED, f"the write of {value!r} had been answered as not done, and was read")
+            yield Anomaly(AnomalyKind.FAILED_WRITE_APPLIED, f"{value!r} was read, but its write had failed")
         elif not any(writer.open or writer.revision == op.revision for writer in done):
             revisions = " and ".join(str(writer.revision) for writer in done)
-            yield Anomaly(AnomalyKind.DUPLICATE_APPLY, f"{value!r} was written at revision {revisions}, and read at {op.revision}")
+            reason = f"{value!r} was written at revision {revisions} but read at revision {op.revision}"
+            yield Anomaly(AnomalyKind.DUPLICATE_APPLY, reason)
         elif len(done) == 1 and seen.setdefault(value, op.revision) != op.revision:
-            yield Anomaly(
-                AnomalyKind.DUPLICATE_APPLY, f"{value!r}, written once, was read at revisions {seen[value]} and {op.revision}"
-            )
+            reason = f"{value!r} was written once but read at revisions {seen[value]} and {op.revision}"
+            yield Anomaly(AnomalyKind.DUPLICATE_APPLY, reason)
 
 
 def _check_counters(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
@@ -104,7 +104,7 @@ def _check_counters(shown: Sequence[Operation], ops: Sequence[Operation]) -> Ite
             if other.called <= op.returned and isinstance(other.argument, int)
         )
         if increments and int(count) > requested:
-            yield Anomaly(AnomalyKind.DUPLICATE_APPLY, f"it counts {count}, and {requested} had been asked for at most")
+            yield Anomaly(AnomalyKind.DUPLICATE_APPLY, f"the counter is {count}, but increments total only {requested}")
 
 
 def _check_updates(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
@@ -115,15 +115,14 @@ def _check_updates(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iter
             if other is op or other.open:
                 continue
             if other in accepted and other.expected == op.expected != 0:
-                yield Anomaly(AnomalyKind.LOST_UPDATE, f"two cas were accepted at revision {op.expected}")
+                yield Anomaly(AnomalyKind.LOST_UPDATE, f"two cas operations succeeded at revision {op.expected}")
             elif other.returned < op.called and op.expected < other.revision < op.revision:
-                yield Anomaly(
-                    AnomalyKind.LOST_UPDATE, f"a cas was accepted at revision {op.expected}, after {other.revision} was there"
-                )
+                reason = f"a cas succeeded at revision {op.expected} after the key had reached {other.revision}"
+                yield Anomaly(AnomalyKind.LOST_UPDATE, reason)
     deleted = any(op.f == "del" for op in ops)
     for first, second in pairwise([op for op in shown if op.f == "incr" and not deleted]):
         if first.outcome == second.outcome and first.argument == second.argument:
-            yield Anomaly(AnomalyKind.LOST_UPDATE, f"two increments came to {first.outcome}: one is lost")
+            yield Anomaly(AnomalyKind.LOST_UPDATE, f"two increments returned {first.outcome}: one was lost")
 
 
 def _check_revisions(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
@@ -139,7 +138,7 @@ def _check_revisions(shown: Sequence[Operation], ops: Sequence[Operation]) -> It
                 # Whoever gave it again did not know of the write that had it.
                 lost = first.returned < second.called and wrote
                 kind = AnomalyKind.LOST_WRITE if lost else AnomalyKind.REVISIONS
-                yield Anomaly(kind, f"revision {second.revision} was given when {first.revision} was there already")
+                yield Anomaly(kind, f"revision {second.revision} was assigned when {first.revision} already existed")
 
 
 def _check_older_state(shown: Sequence[Operation], ops: Sequence[Operation]) -> Iterator[Anomaly]:
@@ -157,16 +156,16 @@ def _check_older_state(shown: Sequence[Operation], ops: Sequence[Operation]) -> 
 
 def _classify_older_state(early: Operation, late: Operation, ops: Sequence[Operation]) -> Anomaly:
     """`late` saw an older state than `early`, which had returned before."""
-    reason = f"revision {early.revision} was there, and a later {late.f} was shown "
-    reason += f"revision {late.revision}" if late.revision > 0 else "that there is no key"
+    reason = f"revision {early.revision} existed, but a later {late.f} saw "
+    reason += f"revision {late.revision}" if late.revision > 0 else "no key"
     after = [op for op in ops if op.called > late.returned and not op.open and not op.failed and op.revision >= 0]
     if any(_observed_revision(op) == early.revision for op in after):
         return Anomaly(AnomalyKind.STALE_READ, f"{reason}; {early.revision} was seen again afterwards")
     acknowledged = _acknowledged(early.revision, ops)
     if after and all(_observed_revision(op) < early.revision for op in after):
         if acknowledged:
-            return Anomaly(AnomalyKind.LOST_WRITE, f"{reason}; nobody has seen {early.revision} again")
-        return Anomaly(AnomalyKind.DIRTY_READ, f"{reason}; nobody has seen {early.revision} again, nor was it acknowledged")
+            return Anomaly(AnomalyKind.LOST_WRITE, f"{reason}; {early.revision} was never seen again")
+        return Anomaly(AnomalyKind.DIRTY_READ, f"{reason}; {early.revision} was neither acknowledged nor seen again")
     return Anomaly(AnomalyKind.STALE_OR_LOST, reason)
 
 

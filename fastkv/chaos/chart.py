@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from matplotlib.axes import Axes
 
 OUTCOMES = {"ok": "#0b7a75", "failed": "#e0a030", "unknown": "#c8501e"}
-LATENCIES = {"p50_ms": ("median", "#0b7a75"), "p99_ms": ("p99", "#8a5cd1"), "max_ms": ("slowest", "#bbbbbb")}
+LATENCIES = {"p50_ms": ("median", "#0b7a75"), "p99_ms": ("p99", "#8a5cd1"), "max_ms": ("max", "#bbbbbb")}
 BANDS = {
     "kill": "#d62728", "pause": "#ff9f1c", "rolling": "#7f7fd5", "replace": "#7f7fd5", "slow": "#b0a060",
     "lossy": "#b0a060", "half": "#b0a060",
@@ -29,7 +29,7 @@ def draw(timeline: dict[str, Any], path: Path) -> None:
     try:
         import matplotlib
     except ImportError:
-        missing = "no chart: matplotlib is not installed; pip install 'fastkv-raft[chaos]' brings it"
+        missing = "cannot draw the chart: matplotlib is not installed; run pip install 'fastkv-raft[chaos]'"
         raise PrerequisiteError(missing) from None
     matplotlib.use("agg")
     from matplotlib import pyplot
@@ -72,7 +72,7 @@ def _operations(panel: Axes, buckets: list[dict[str, Any]]) -> None:
     t = [bucket["t"] for bucket in buckets]
     for outcome, colour in OUTCOMES.items():
         panel.plot(t, [bucket[f"{outcome}_per_s"] for bucket in buckets], color=colour, linewidth=1, label=outcome)
-    panel.set_ylabel("operations a second")
+    panel.set_ylabel("operations per second")
     panel.legend(frameon=False, ncols=3, fontsize=7, loc="lower right", bbox_to_anchor=(1.0, 1.0))
 
 

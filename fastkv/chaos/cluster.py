@@ -71,7 +71,7 @@ async def eventually(
         if answer:
             return answer
         if time.monotonic() > deadline:
-            raise ClusterError(f"not within {timeout_s:.0f} s: {what}; see {logs}")
+            raise ClusterError(f"timed out after {timeout_s:.0f} s waiting for {what}; see {logs}")
         await asyncio.sleep(POLL_INTERVAL_S)
 
 
@@ -89,7 +89,6 @@ class Node:
         self.paused = False
         self._network = network
         self._config = directory / f"{name}.yaml"
-        self._door = HttpClient(self.address.http)
 
     @property
     def pid(self) -> int | None:
@@ -138,7 +137,7 @@ class Node:
         async def status() -> tuple[int] | None:
             return None if process.poll() is None else (process.returncode,)
 
-        what = f"{self.name} to end"
+        what = f"{self.name} to exit"
         return (await eventually(status, timeout_s=STOP_TIMEOUT_S, what=what, logs=self.log_path))[0]
 
     def wipe(self) -> None:
@@ -230,12 +229,14 @@ class Cluster:
             if not node.exit_expected and node.process is not None and node.process.poll() is not None:
                 node.exit_expected = True
                 self.unexpected_exits.append(
-                    f"{node.name} ended by itself with status {node.process.returncode}; see {node.log_path}"
+                    f"{node.name} exited unexpectedly with status {node.process.returncode}; see {node.log_path}"
                 )
 
     # -- who leads -----------------------------------------------------------------------------------------------------
 
-    async def statuses(self, names: Sequence[str] | None = None, *, timeout_s: float = 1.0) -> dict[str, dict[str, Any]]:
+    async def statuses(
+        self, names: Sequence[str] | None = None, *, timeout_s: float = 1.0
+    ) -> dict[str, dict[str, Any]]:
         """`GET /cluster/status` of each node that answers."""
         nodes = [self.nodes[name] for name in (names or self.names)]
         responses = await asyncio.gather(*(node.request("/cluster/status", timeout_s=timeout_s) for node in nodes))
@@ -261,7 +262,7 @@ class Cluster:
             leader = leaders.pop() if len(leaders) == 1 and len(reported) == len(wanted) else ""
             return leader if leader in wanted and reported[leader]["is_leader"] else None
 
-        return await eventually(agreed, timeout_s=timeout_s, what="one leader that all know", logs=self.directory)
+        return await eventually(agreed, timeout_s=timeout_s, what="an agreed leader", logs=self.directory)
 
     # -- who belongs to it ---------------------------------------------------------------------------------------------
 
@@ -307,8 +308,8 @@ class Cluster:
         async def is_live() -> bool:
             return (await self.nodes[name].request("/livez"))[0] == 200
 
-        await eventually(is_live, timeout_s=START_TIMEOUT_S, what=f"{name} to answer", logs=self.directory)
-        await eventually(added, timeout_s=START_TIMEOUT_S, what=f"{name} to vote", logs=self.directory)
+        await eventually(is_live, timeout_s=START_TIMEOUT_S, what=f"{name} to respond", logs=self.directory)
+        await eventually(added, timeout_s=START_TIMEOUT_S, what=f"{name} to become a voter", logs=self.directory)
 
 
 def _die_with_parent() -> None:

@@ -44,7 +44,7 @@ async def check_convergence(cluster: Cluster, acknowledged: Mapping[str, str]) -
     try:
         found.leader = await cluster.wait_for_leader(timeout_s=CONVERGE_TIMEOUT_S)
         found.settled_s = time.monotonic() - began
-        what = "a listing of all nodes during which no key changes"
+        what = "a scan of all nodes during which no key changes"
         contents, found.divergence = await eventually(
             lambda: _compare_nodes(cluster), timeout_s=CONVERGE_TIMEOUT_S, what=what, logs=cluster.directory
         )
@@ -66,7 +66,7 @@ async def _compare_nodes(cluster: Cluster) -> tuple[dict[str, Content], list[str
         try:
             contents[name] = await _content(address.raft)
         except FastKVError as error:
-            differing.append(f"{name} cannot be read: {error}")
+            differing.append(f"cannot scan {name}: {error}")
     after = await _equal_indexes(cluster)
     if not differing and any(after[name]["revision"] != state["revision"] for name, state in before.items()):
         return None
@@ -82,7 +82,7 @@ async def _equal_indexes(cluster: Cluster) -> dict[str, dict[str, Any]]:
         indexes = {state.get("applied_index") for state in states.values()}
         return states if len(indexes) == 1 and None not in indexes else None
 
-    what = "all nodes at the same entry"
+    what = "all nodes to reach the same applied index"
     return await eventually(equal, timeout_s=CONVERGE_TIMEOUT_S, what=what, logs=cluster.directory)
 
 
@@ -101,10 +101,10 @@ def compare_states(states: Mapping[str, Mapping[str, Any]]) -> list[str]:
     hashes = {name: state["state_hash"] for name, state in states.items()}
     if len(set(hashes.values())) > 1:
         at = next(iter(states.values()))["applied_index"]
-        differing.append(f"at entry {at} the state hashes differ: " + ", ".join(f"{n} {h}" for n, h in hashes.items()))
+        differing.append(f"state hashes differ at index {at}: " + ", ".join(f"{n} {h}" for n, h in hashes.items()))
     for name, state in states.items():
         if not state["checks"]["state"]:
-            differing.append(f"{name} serves nothing: {'; '.join(state['problems'])}")
+            differing.append(f"{name} failed its state check: {'; '.join(state['problems'])}")
     return differing
 
 
@@ -127,7 +127,7 @@ def lost(acknowledged: Mapping[str, str], content: Content) -> list[str]:
     for key, token in acknowledged.items():
         held = content.get(key)
         if held is None:
-            found.append(f"{key!r} is not there")
+            found.append(f"{key!r} is missing")
         elif held[0] != token:
-            found.append(f"{key!r} holds {held[0]!r}, not {token!r}")
+            found.append(f"{key!r} has the value {held[0]!r}, expected {token!r}")
     return found

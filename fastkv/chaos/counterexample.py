@@ -154,7 +154,7 @@ def _seen(ops: Iterable[Operation]) -> dict[int, set[str | None]]:
 
 def _may_have_left(before: Sequence[Operation], value: str | None, revision: int) -> bool:
     return any(
-        op.f not in ("del", "end")
+        op.f not in ("del", "expire")
         and (op.open or op.revision == revision)
         and (op.f == "incr" or value in (UNKNOWN_STATE.value, text(op.argument)))
         for op in before

@@ -27,7 +27,7 @@ def split_ttl(op: Operation, ttl_ms: int) -> list[Operation]:
     if op.failed:
         return [put]
     called = op.called + max(0, ttl_ms - ROUNDING_MS) * NS_PER_MS
-    return [put, Operation(op.client, op.key, "end", called, FOREVER, op.argument, node=op.node, op_id=op.op_id)]
+    return [put, Operation(op.client, op.key, "expire", called, FOREVER, op.argument, node=op.node, op_id=op.op_id)]
 
 
 def split_txn(op: Operation, request: Mapping[str, str | None], read: Mapping[str, Any]) -> list[Operation]:

@@ -152,7 +152,7 @@ async def rolling_restart(context: FaultContext, step: FaultStep) -> str:
     for node in context.cluster.nodes.values():
         status = await node.stop()
         if status != 0:
-            context.cluster.unexpected_exits.append(f"{node.name} was asked to stop, and ended with status {status}")
+            context.cluster.unexpected_exits.append(f"{node.name} exited with status {status} after SIGTERM")
         node.start()
         await context.leader()
     return "all, one by one"
@@ -244,7 +244,8 @@ async def split(context: FaultContext, step: FaultStep) -> str:
     start = int(step.first * len(names))
     rotated = [*names[start:], *names[:start]]
     minority = rotated[: (len(names) - 1) // 2]
-    await context.apply_rules(_between(minority, [name for name in names if name not in minority], BLOCKED), step.hold_s)
+    majority = [name for name in names if name not in minority]
+    await context.apply_rules(_between(minority, majority, BLOCKED), step.hold_s)
     return " and ".join(sorted(minority))
 
 

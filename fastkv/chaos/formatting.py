@@ -44,7 +44,7 @@ def format_request(op: Operation) -> str:
         "cas": f"cas {op.argument!r} if at {op.expected}",
         "del": "del",
         "incr": f"incr {op.argument}",
-        "end": f"the time of {op.argument!r} is over",
+        "expire": f"expire {op.argument!r}",
     }[op.f]
 
 

@@ -67,7 +67,7 @@ class HistoryError(FastKVError):
 
 def _check_function(f: str) -> None:
     if f not in FUNCTIONS:
-        raise ValueError(f"'f' cannot be {f!r}; it is one of {', '.join(FUNCTIONS)}")
+        raise ValueError(f"invalid 'f': {f!r}; expected one of {', '.join(FUNCTIONS)}")
 
 
 def _check_input(f: str, value: object) -> None:
@@ -78,18 +78,18 @@ def _check_input(f: str, value: object) -> None:
     else:
         fits = type(value) is INPUTS[f]
     if not fits:
-        raise ValueError(f"'in' of a {f} cannot be {value!r}")
+        raise ValueError(f"invalid 'in' for {f}: {value!r}")
 
 
 def _check_output(f: str, out: object, revision: int | None) -> None:
     if type(out) not in OUTPUTS[f] or (f in ("put", "ttl") and out is not True):
-        raise ValueError(f"'out' of a {f} cannot be {out!r}")
+        raise ValueError(f"invalid 'out' for {f}: {out!r}")
     if isinstance(out, dict):
         for read in out.values():
             if not isinstance(read, list) or [type(part) for part in read] not in ([str, int], [NONE, int]):
-                raise ValueError(f"a txn cannot have read {read!r}")
+                raise ValueError(f"invalid read result for txn: {read!r}; expected [value, revision]")
     if revision is None and f != "del":
-        raise ValueError(f"the answer to a {f} has a 'rev'")
+        raise ValueError(f"missing 'rev' in the response to {f}")
 
 
 class Recorder:
@@ -153,7 +153,7 @@ class Recorder:
     ) -> str:
         with self._lock:
             if op_id not in self._open:
-                raise ValueError(f"operation {op_id} was never begun, or has its answer")
+                raise ValueError(f"operation {op_id} was never invoked or is already complete")
             client, f, key = self._open[op_id]
             if ev == "ok":
                 _check_output(f, out, rev)
@@ -191,15 +191,15 @@ def _parse_line(line: bytes) -> dict[str, Any]:
         if not line.endswith(b"\n"):
             raise ValueError("the file ends in the middle of this line, as after a crash; remove it to check the rest"
                              ) from None
-        raise ValueError(f"no JSON: {error}") from None
+        raise ValueError(f"invalid JSON: {error}") from None
     if not isinstance(fields, dict):
         raise ValueError("not a JSON object")
     if fields.keys() != FIELD_SET:
         missing, unknown = sorted(FIELD_SET - fields.keys()), sorted(fields.keys() - FIELD_SET)
-        raise ValueError(f"no field {missing[0]!r}" if missing else f"no field is called {unknown[0]!r}")
+        raise ValueError(f"missing field {missing[0]!r}" if missing else f"unknown field {unknown[0]!r}")
     for name, types in TYPES.items():
         if type(fields[name]) not in types:
-            raise ValueError(f"{name!r} cannot be {fields[name]!r}")
+            raise ValueError(f"invalid {name!r}: {fields[name]!r}")
     if (fields["rev"] or 0) < 0 or (fields["term"] or 0) < 0:
         raise ValueError("'rev' and 'term' cannot be negative")
     return fields
@@ -237,7 +237,7 @@ class _Reader:
         """ValueError where a line cannot follow on those before."""
         client, t, ev = line["client"], line["t"], line["ev"]
         if t < self._times.get(client, t):
-            raise ValueError(f"time goes back: client {client!r} was at {self._times[client]} already")
+            raise ValueError(f"time goes backwards: client {client!r} was already at {self._times[client]}")
         self._times[client] = t
         _check_function(line["f"])
         if ev == "invoke":
@@ -245,16 +245,16 @@ class _Reader:
         elif ev in COMPLETIONS:
             self._complete(line)
         else:
-            raise ValueError(f"'ev' cannot be {ev!r}; it is one of invoke, {', '.join(COMPLETIONS)}")
+            raise ValueError(f"invalid 'ev': {ev!r}; expected one of invoke, {', '.join(COMPLETIONS)}")
 
     def _invoke(self, line: dict[str, Any]) -> None:
         client, op_id, f, value = line["client"], line["op_id"], line["f"], line["in"]
         if op_id in self.operations:
-            raise ValueError(f"there was an operation {op_id} already")
+            raise ValueError(f"duplicate op_id {op_id}")
         if client in self._in_flight:
-            raise ValueError(f"client {client!r} has operation {self._in_flight[client]} under way")
+            raise ValueError(f"client {client!r} already has operation {self._in_flight[client]} in flight")
         if client in self._retired:
-            raise ValueError(f"client {client!r} goes on after an operation of unknown outcome; it needs a new name")
+            raise ValueError(f"client {client!r} continues after an unknown outcome; it needs a new name")
         _check_input(f, value)
         expected, argument = value if f == "cas" else (0, value)
         if f == "ttl":
@@ -270,11 +270,11 @@ class _Reader:
         op_id, ev = line["op_id"], line["ev"]
         op = self.operations.get(op_id)
         if op is None:
-            raise ValueError(f"an answer to operation {op_id}, which was never invoked")
+            raise ValueError(f"response to operation {op_id}, which was never invoked")
         if (line["client"], line["f"], line["key"]) != (op.client, op.f, op.key):
-            raise ValueError(f"operation {op_id} was a {op.f} of {op.key!r} by client {op.client!r}")
+            raise ValueError(f"mismatched response: operation {op_id} was a {op.f} of {op.key!r} by {op.client!r}")
         if self._in_flight.get(op.client) != op_id:
-            raise ValueError(f"a second answer to operation {op_id}")
+            raise ValueError(f"duplicate response to operation {op_id}")
         del self._in_flight[op.client]
         op.node = line["node"] or op.node
         op.term = line["term"]
@@ -284,7 +284,7 @@ class _Reader:
             if op.f == "txn":
                 self._read[op_id], out = out, True
                 if mismatched := self._inputs[op_id].keys() ^ self._read[op_id].keys() ^ _puts(self._inputs[op_id]):
-                    raise ValueError(f"the txn has read, or not read, {sorted(mismatched)[0]!r}")
+                    raise ValueError(f"missing or unexpected txn read result for key {sorted(mismatched)[0]!r}")
             op.returned, op.outcome = line["t"], out
             op.revision = UNSEEN if revision is None else revision
         elif ev == "fail":

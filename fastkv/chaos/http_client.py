@@ -26,7 +26,7 @@ class Response(NamedTuple):
         """The body as an object. ValueError where it is none."""
         parsed = orjson.loads(self.body)
         if not isinstance(parsed, dict):
-            raise ValueError("no JSON object")
+            raise ValueError("the response body is not a JSON object")
         return parsed
 
 

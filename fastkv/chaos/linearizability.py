@@ -80,4 +80,4 @@ def _checked(ops: list[Operation], max_steps: int | None) -> KeyResult:
         verdict = Search(ops).run(steps)
     except Ambiguous as reason:
         return KeyResult(Verdict.UNKNOWN, len(ops), str(reason))
-    return KeyResult(verdict, len(ops), f"no answer in {steps} steps" if verdict is Verdict.UNKNOWN else "")
+    return KeyResult(verdict, len(ops), f"undecided after {steps} steps" if verdict is Verdict.UNKNOWN else "")

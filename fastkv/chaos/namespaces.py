@@ -43,10 +43,10 @@ def check() -> None:
     missing = sorted({package for tool, package in TOOLS.items() if shutil.which(tool) is None})
     if missing:
         raise PrerequisiteError(
-            f"--network namespaces needs {' and '.join(missing)}: sudo apt-get install {' '.join(missing)}"
+            f"--network namespaces requires {' and '.join(missing)}: sudo apt-get install {' '.join(missing)}"
         )
     if os.geteuid() != 0:
-        raise PrerequisiteError("--network namespaces needs root: start it with sudo, or take --network proxies")
+        raise PrerequisiteError("--network namespaces requires root: run it with sudo, or use --network proxies")
 
 
 def enter() -> None:
@@ -55,7 +55,7 @@ def enter() -> None:
     if libc.unshare(CLONE_NEWNET) != 0:
         reason = os.strerror(ctypes.get_errno())
         raise PrerequisiteError(
-            f"no network namespace can be made here ({reason}): a container needs --privileged; or take proxies"
+            f"cannot create a network namespace ({reason}): a container needs --privileged; or use --network proxies"
         )
     _run("ip", "link", "set", "lo", "up")
 
@@ -67,7 +67,8 @@ class NamespaceNetwork:
 
     def __init__(self, names: Sequence[str]) -> None:
         self.addresses = {
-            name: NodeAddress(f"10.0.0.{10 + number}", RAFT_PORT, HTTP_PORT, RAFT_PORT) for number, name in enumerate(names)
+            name: NodeAddress(f"10.0.0.{10 + number}", RAFT_PORT, HTTP_PORT, RAFT_PORT)
+            for number, name in enumerate(names)
         }
         self._holders: dict[str, subprocess.Popen[bytes]] = {}
         self._ruled: set[str] = set()
@@ -166,5 +167,5 @@ def _hold() -> subprocess.Popen[bytes]:
 def _run(*command: str, text: str = "") -> None:
     done = subprocess.run(command, input=text.encode(), capture_output=True, check=False)
     if done.returncode != 0:
-        reason = done.stderr.decode(errors="replace").strip() or f"status {done.returncode}"
+        reason = done.stderr.decode(errors="replace").strip() or f"exit status {done.returncode}"
         raise PrerequisiteError(f"`{' '.join(command)}` failed: {reason.splitlines()[0]}")

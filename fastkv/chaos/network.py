@@ -82,7 +82,8 @@ class ProxyNetwork:
         self.addresses = {
             name: NodeAddress("127.0.0.1", *ports[3 * number : 3 * number + 3]) for number, name in enumerate(names)
         }
-        self.links = Links({n: (address.advertised_port, address.raft_port) for n, address in self.addresses.items()}, seed=seed)
+        routes = {name: (address.advertised_port, address.raft_port) for name, address in self.addresses.items()}
+        self.links = Links(routes, seed=seed)
         self._ruled: set[tuple[str, str]] = set()
 
     async def start(self) -> None:

@@ -53,7 +53,7 @@ def free_ports(count: int) -> list[int]:
             _blocks.insert(0, claimed)
             if (ports := claimed.allocate(count)) is not None:
                 return ports
-    raise OSError(errno.EADDRINUSE, f"no {count} free ports between {LOWEST} and {_first_ephemeral()}")
+    raise OSError(errno.EADDRINUSE, f"cannot find {count} free ports between {LOWEST} and {_first_ephemeral()}")
 
 
 def _claim_block() -> _Block | None:

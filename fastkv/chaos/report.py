@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from fastkv.chaos import anomalies as finding
+from fastkv.chaos import anomalies
 from fastkv.chaos.anomalies import Anomaly
 from fastkv.chaos.counterexample import Window, smallest_window
 from fastkv.chaos.formatting import operation_lines, window_lines
@@ -40,13 +40,13 @@ class Report:
 
     def lines(self) -> list[str]:
         """All of it, for a person."""
-        counts = f"{self.operations:,} operations on {self.keys:,} keys: {self.answered:,} answered, "
-        counts += f"{self.failed:,} not done, {self.open:,} of unknown outcome"
+        counts = f"{self.operations:,} operations on {self.keys:,} keys: {self.answered:,} completed, "
+        counts += f"{self.failed:,} not done, {self.open:,} with unknown outcome"
         where = "" if self.key is None else f" on key {self.key!r}"
         if self.linearizable:
             return [counts, "linearizable: yes"]
         if self.verdict is Verdict.UNKNOWN:
-            return [counts, f"linearizable: not known, which is no pass{where}: {self.reason}"]
+            return [counts, f"linearizable: unknown (not a pass){where}: {self.reason}"]
         assert self.anomaly is not None
         summary = [f"linearizable: NO: {self.anomaly.kind.value}{where}: {self.reason}"]
         return [counts, *summary, *(f"  {line}" for line in self.window_lines)]
@@ -72,10 +72,10 @@ def _explain(history: Sequence[Operation], result: Result, begin: int) -> tuple[
     if result.contradiction is not None:
         shown = [f"key {op.key!r}: {line}" for op, line in zip(
             result.contradiction, operation_lines(result.contradiction, begin=begin), strict=True)]  # fmt: skip
-        return finding.revision_anomaly(*result.contradiction), shown
+        return anomalies.revision_anomaly(*result.contradiction), shown
     ops = [op for op in history if op.key == result.key]
     window = smallest_window(ops)
-    found = finding.classify(window, ops)
+    found = anomalies.classify(window, ops)
     return found, [*window_lines(window, begin=begin), *_written_before(window, ops, begin)]
 
 
@@ -83,6 +83,6 @@ def _written_before(window: Window, ops: Sequence[Operation], begin: int) -> lis
     """The writes that the window's reads saw, unless they are in the window themselves."""
     shown = {(op.client, op.called) for op in window.operations}
     read = {text(op.outcome) for op in window.operations if op.f == "get"} - {None}
-    wrote = [op for value in sorted(filter(None, read)) for op in finding.writers(value, ops)]
+    wrote = [op for value in sorted(filter(None, read)) for op in anomalies.writers(value, ops)]
     wrote = [op for op in wrote if (op.client, op.called) not in shown]
-    return ["what was read was written by:", *operation_lines(wrote, begin=begin)] if wrote else []
+    return ["the values read were written by:", *operation_lines(wrote, begin=begin)] if wrote else []

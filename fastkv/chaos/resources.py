@@ -85,7 +85,7 @@ def growth(samples: Iterable[ResourceSample], seconds: float) -> tuple[list[str]
     for node, own in sorted(of_node.items()):
         early, late = _quarter(own, seconds, 1), _quarter(own, seconds, 3)
         if min(len(early), len(late)) < MIN_SAMPLES:
-            too_few.append(f"{node} was looked at {len(own)} times only")
+            too_few.append(f"{node} has only {len(own)} resource samples")
             continue
         for name, limit in GROWTH_LIMITS.items():
             before = statistics.median(getattr(one, name) for one in early)

@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from fastkv.chaos import report as verdict
 from fastkv.chaos.chart import draw
 from fastkv.chaos.cluster import Cluster, ClusterError
 from fastkv.chaos.convergence import check_convergence
@@ -26,6 +25,7 @@ from fastkv.chaos.namespaces import NamespaceNetwork
 from fastkv.chaos.network import Network, PrerequisiteError, ProxyNetwork
 from fastkv.chaos.operations import Operation
 from fastkv.chaos.progress import Progress
+from fastkv.chaos.report import check_history
 from fastkv.chaos.run_checker import RunResult, check_run, missing_coverage
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, RunRecord
 from fastkv.chaos.scenarios import MODES, schedule
@@ -81,7 +81,7 @@ async def run(plan: RunPlan, progress: Progress) -> RunResult:
     finally:
         cluster.kill_all()
         await network.close()
-    progress.update("searching the history for what cannot be")
+    progress.update("checking the history for linearizability")
     history = read_history(plan.directory / HISTORY)
     record.linearizable, record.explanation = check_linearizability(history)
     record.changes_told, record.past_reads = len(watch_log.changes), watch_log.past_reads
@@ -100,13 +100,13 @@ async def _stop_all(cluster: Cluster, record: RunRecord) -> None:
             record.unexpected_exits.append(str(error))
         else:
             if status != 0:
-                text = f"{node.name} was asked to stop, and ended with status {status}; see {node.log_path}"
+                text = f"{node.name} exited with status {status} after SIGTERM; see {node.log_path}"
                 record.unexpected_exits.append(text)
 
 
 def check_linearizability(history: Sequence[Operation]) -> tuple[bool | None, str]:
     """Whether a history is linearizable, None where nobody can tell; and what shows that it is not."""
-    report = verdict.check_history(history)
+    report = check_history(history)
     known = {Verdict.LINEARIZABLE: True, Verdict.VIOLATION: False}.get(report.verdict)
     return known, "" if known else "\n".join(report.lines())
 
@@ -153,7 +153,7 @@ class _Run:
         try:
             await self._run_faults()
             record.seconds = self._now()
-            self._progress.update("waiting for the last answers")
+            self._progress.update("waiting for in-flight operations")
             await self._workload.stop()
         except BaseException:
             await self._workload.abort()
@@ -161,7 +161,7 @@ class _Run:
         finally:
             await self._monitor.stop()
         self._record_observations()
-        self._progress.update("looking whether all nodes agree")
+        self._progress.update("checking that all nodes have converged")
         record.convergence = await check_convergence(cluster, self._workload.once)
         if not record.convergence.divergence:
             await self._workload.read_back(cluster.endpoints)
@@ -224,8 +224,8 @@ class _Run:
         counts = withheld > 0 or not fault.needs_traffic
         injected = InjectedFault(step.kind, who, began, self._now(), withheld, counts)
         self._record.injected.append(injected)
-        without = "" if counts else ", which met no traffic"
-        self._progress.log(f"{injected.began:7.1f} s  {injected.kind} ({who}), {injected.ended - injected.began:.1f} s{without}")
+        note = "" if counts else ", no traffic affected"
+        self._progress.log(f"{began:7.1f} s  {step.kind} ({who}), {injected.ended - began:.1f} s{note}")
 
     def _show_progress(self) -> None:
         counted = self._workload.outcomes

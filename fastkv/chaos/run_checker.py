@@ -82,8 +82,8 @@ def check_run(record: RunRecord) -> RunResult:
     """Judge a run."""
     grown, undersampled = growth(record.resources, record.seconds)
     violations = [
-        *(f"acknowledged, and lost: {text}" for text in record.convergence.lost),
-        *(f"the nodes differ: {text}" for text in record.convergence.divergence),
+        *(f"acknowledged write lost: {text}" for text in record.convergence.lost),
+        *(f"nodes diverged: {text}" for text in record.convergence.divergence),
         *record.watch_violations,
         *record.unexpected_exits,
         *record.errors,
@@ -93,7 +93,7 @@ def check_run(record: RunRecord) -> RunResult:
         violations.insert(0, "the history is not linearizable")
     missing = [*missing_coverage(record), *undersampled]
     if record.linearizable is None:
-        missing.append("the history was not checked to its end")
+        missing.append("the linearizability check was inconclusive")
     outcome = FAIL if violations else NOT_ENOUGH if missing else PASS
     return RunResult(outcome, _figures(record), violations, missing, record.explanation)
 
@@ -104,13 +104,13 @@ def missing_coverage(record: RunRecord) -> list[str]:
     counted = Counter(injected.kind for injected in record.injected if injected.counts)
     least = max(MIN_FAULTS, int(record.seconds / SECONDS_PER_FAULT))
     if counted.total() < least:
-        missing.append(f"{counted.total()} faults were taken, and {least} are the least")
-    missing += [f"there was no {kind}" for kind in MODES[record.mode].required if not counted[kind]]
+        missing.append(f"{counted.total()} faults were injected; the minimum is {least}")
+    missing += [f"no {kind} fault was injected" for kind in MODES[record.mode].required if not counted[kind]]
     if record.overlapping < MIN_OVERLAPPING:
-        missing.append(f"{record.overlapping} operations overlapped on a key, and {MIN_OVERLAPPING} are the least")
+        missing.append(f"{record.overlapping} operations overlapped on a key; the minimum is {MIN_OVERLAPPING}")
     if record.convergence.acknowledged < MIN_ACKNOWLEDGED and not record.convergence.lost:
-        missing.append(f"{record.convergence.acknowledged} keys were written once and acknowledged, "
-                       f"and {MIN_ACKNOWLEDGED} are the least")  # fmt: skip
+        missing.append(f"{record.convergence.acknowledged} write-once keys were acknowledged; "
+                       f"the minimum is {MIN_ACKNOWLEDGED}")  # fmt: skip
     return missing
 
 

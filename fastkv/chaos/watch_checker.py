@@ -50,18 +50,18 @@ class WatchLog:
         if revision > span.last:
             span.last, span.keys = revision, set()
         if revision < span.last or revision == span.after or key in span.keys:
-            self.errors.append(f"{span.watcher} was told of {key!r} at revision {revision} again, or too late")
+            self.errors.append(f"{span.watcher} received {key!r} at revision {revision} twice or out of order")
             return
         span.keys.add(key)
         span.count += 1
         if (first := self.changes.setdefault((revision, key), value)) != value:
-            self.errors.append(f"watchers were told {first!r} and {value!r} of {key!r} at revision {revision}")
+            self.errors.append(f"watchers received both {first!r} and {value!r} for {key!r} at revision {revision}")
 
     def record_read(self, revision: int, key: str, value: str | None) -> None:
         """Note what a read as of the revision of a change has found."""
         self.past_reads += 1
         if (delivered := self.changes[revision, key]) != value:
-            self.errors.append(f"{key!r} as of revision {revision} was read as {value!r}, and told as {delivered!r}")
+            self.errors.append(f"{key!r} at revision {revision} was read as {value!r} but watched as {delivered!r}")
 
     def violations(self, history: Sequence[Operation]) -> list[str]:
         """The first few of each kind."""
@@ -81,7 +81,7 @@ class WatchLog:
         for op in writes:
             watched = any(one.after < op.revision <= one.last for one in self._spans)
             if watched and self.changes.get((op.revision, op.key), False) != op.argument:
-                yield f"no watcher was told of the {op.f} of {op.key!r} at revision {op.revision}"
+                yield f"no watcher received the {op.f} of {op.key!r} at revision {op.revision}"
 
     def _not_written(self, writes: list[Operation]) -> Iterator[str]:
         """A value is written once, so it has one revision, also if its writer has not heard which."""
@@ -92,4 +92,4 @@ class WatchLog:
             if (key, value) in revisions and revisions[key, value] < 0:
                 revisions[key, value] = revision
             if revisions.get((key, value)) != revision:
-                yield f"watchers were told {value!r} of {key!r} at revision {revision}, which nobody wrote then"
+                yield f"watchers received {value!r} for {key!r} at revision {revision}, but no write matches"

@@ -47,7 +47,7 @@ class Watchers:
         async with AsyncClient(self._endpoints, timeout=CATCH_UP_S) as kv:
             await kv.put(LAST_KEY, "")
         _, lagging = await asyncio.wait(self._following, timeout=CATCH_UP_S)
-        self._watch_log.errors += [f"{self._following[task]} never heard of the last write" for task in lagging]
+        self._watch_log.errors += [f"{self._following[task]} never received the last write" for task in lagging]
 
     async def stop(self) -> None:
         """End all of it. An error that no watch and no read may end with counts against the cluster."""
@@ -59,7 +59,7 @@ class Watchers:
             await kv.close()
         for outcome in outcomes:
             if isinstance(outcome, FastKVError):
-                self._watch_log.errors.append(f"a watch or a read of the past ended with {outcome.code}: {outcome}")
+                self._watch_log.errors.append(f"a watch or historical read failed with {outcome.code}: {outcome}")
             elif isinstance(outcome, Exception):
                 raise outcome
 
@@ -68,7 +68,7 @@ class Watchers:
         while True:
             try:
                 async with kv.watch(prefix=HOT_PREFIX) as watch:
-                    assert watch.revision is not None, "the watch has begun"
+                    assert watch.revision is not None, "the watch has started"
                     span = self._watch_log.begin(name, watch.revision)
                     if not await kv.get(LAST_KEY):
                         async for change in watch:

@@ -103,7 +103,7 @@ class Search:
         # A read without an answer says nothing, and what was not done changes nothing.
         self.ops = ops = sorted((o for o in ops if not o.failed and (o.f != "get" or not o.open)), key=_when)
         if len({op.key for op in ops}) > 1:
-            raise ValueError("operations of several keys")
+            raise ValueError("all operations must be on the same key")
         self._start = start
         self._answered = [i for i, op in enumerate(ops) if not op.open]
         self._unordered = {i for i in self._answered if _has_written(ops[i]) and ops[i].revision == UNSEEN}
@@ -115,7 +115,7 @@ class Search:
         self._counter = any(op.f == "incr" for op in ops)
         self._shrinks = any(int(ops[i].argument or 0) < 0 for i in self._open["incr"])
         if self._counter and (self._open["put"] or self._open["cas"]):
-            raise Ambiguous("a put or cas of unknown outcome on a counter")
+            raise Ambiguous("a counter has a put or cas with an unknown outcome")
         self._bit = {i: 1 << n for n, i in enumerate(i for found in self._open.values() for i in found)}
         self.writes = self._order()
         self._seen = {write.value for write in self.writes if write.op == OPEN_WRITE and write.value is not None}
@@ -227,7 +227,7 @@ class Search:
         ops, state, pending = self.ops, node.state, node.pending
         write = self.writes[node.done] if node.done < len(self.writes) else None
         choices: list[SearchNode] = []
-        if state.value is not None and self._open["end"] and self._needs_missing_key(node, limit, write):
+        if state.value is not None and self._open["expire"] and self._needs_missing_key(node, limit, write):
             choices += self._expired(node, limit)
         if state.value is not None:
             unordered = [i for i in pending if i in self._unordered]
@@ -286,7 +286,7 @@ class Search:
         """The key is gone because its time was over: that of its value, or of one that an open write has stored."""
         ops, state = self.ops, node.state
         found: list[SearchNode] = []
-        for i in self._available("end", node.taken, limit):
+        for i in self._available("expire", node.taken, limit):
             if ops[i].argument == state.value:
                 return [*found, self._take(node, i, MISSING, 0)]
             for f in ("cas", "put"):

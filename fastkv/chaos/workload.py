@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from fastkv.chaos.client_adapters import ClientAdapter, HttpAdapter, LibraryAdapter, Read
 from fastkv.chaos.cluster import Cluster
-from fastkv.chaos.history import Recorder
+from fastkv.chaos.history import Output, Recorder
 from fastkv.chaos.scenarios import WorkloadSpec
 from fastkv.client.results import ConsistencyName
 from fastkv.errors import FastKVError, NotDone, PreconditionFailed
@@ -48,9 +48,9 @@ def token_of(value: str | None) -> str | None:
         return None
     token = value.partition(" ")[0]
     try:
-        return token if pad_token(token) == value else f"damaged: {value}"
+        return token if pad_token(token) == value else f"corrupt: {value}"
     except ValueError:
-        return f"damaged: {value}"
+        return f"corrupt: {value}"
 
 
 class OperationSample(NamedTuple):
@@ -150,7 +150,9 @@ class Workload:
                 client = await self._hot(client, adapter, f, keys, token, rng)
             await asyncio.sleep(rng.uniform(0, 2 * self._pause_s))
 
-    async def _hot(self, client: str, adapter: ClientAdapter, f: str, keys: list[str], token: str, rng: random.Random) -> str:
+    async def _hot(
+        self, client: str, adapter: ClientAdapter, f: str, keys: list[str], token: str, rng: random.Random
+    ) -> str:
         key = keys[0]
         self.hot.update(keys)
         self.overlapping += self._busy[key] > 0
@@ -208,9 +210,8 @@ class Workload:
 
         async def call() -> None:
             revision, read = await adapter.transact({key: token and pad_token(token) for key, token in tokens.items()})
-            self._recorder.ok(
-                op, {key: [token_of(one.value), one.revision] for key, one in read.items()}, rev=revision, node=adapter.node
-            )
+            out: Output = {key: [token_of(one.value), one.revision] for key, one in read.items()}
+            self._recorder.ok(op, out, rev=revision, node=adapter.node)
 
         return await self._recorded(client, adapter, "txn", op, call)
 
@@ -227,7 +228,9 @@ class Workload:
 
         return await self._recorded(client, adapter, "del", op, call)
 
-    async def _recorded(self, client: str, adapter: ClientAdapter, f: str, op: int, call: Callable[[], Awaitable[None]]) -> str:
+    async def _recorded(
+        self, client: str, adapter: ClientAdapter, f: str, op: int, call: Callable[[], Awaitable[None]]
+    ) -> str:
         began, outcome = time.monotonic(), "ok"
         try:
             await call()
@@ -245,8 +248,10 @@ class Workload:
 def _adapters(cluster: Cluster, spec: WorkloadSpec, seed: int) -> list[tuple[ClientAdapter, random.Random]]:
     """A door and a random generator for each client."""
     addresses = cluster.network.addresses
-    adapters: list[ClientAdapter] = [LibraryAdapter("all", cluster.endpoints, None) for _ in range(spec.cluster_clients)]
-    adapters += [LibraryAdapter(name, addresses[name].raft, name) for name in addresses for _ in range(spec.pinned_clients)]
+    adapters: list[ClientAdapter] = []
+    adapters += [LibraryAdapter("all", cluster.endpoints, None) for _ in range(spec.cluster_clients)]
+    for name, address in addresses.items():
+        adapters += [LibraryAdapter(name, address.raft, name) for _ in range(spec.pinned_clients)]
     http_addresses = [address.http for address in addresses.values()]
-    adapters += [HttpAdapter(http_addresses, random.Random(f"web {seed} {number}")) for number in range(spec.http_clients)]
+    adapters += [HttpAdapter(http_addresses, random.Random(f"web {seed} {n}")) for n in range(spec.http_clients)]
     return [(adapter, random.Random(f"client {seed} {number}")) for number, adapter in enumerate(adapters)]

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.e2e
-def test_what_was_answered_is_in_two_logs(tmp_path):
+def test_acknowledged_writes_are_in_two_logs(tmp_path):
     baseline, data = Baseline(), Data(keys=1, value_bytes=128)
     with Servers(tmp_path) as servers:
         baseline.start(tmp_path, servers)
@@ -23,7 +23,7 @@ def test_what_was_answered_is_in_two_logs(tmp_path):
 
 
 @pytest.mark.e2e
-def test_redis_own_tool_can_be_its_client(tmp_path):
+def test_redis_benchmark_can_be_the_client(tmp_path):
     baseline, data = BaselineResp(), Data(keys=1, value_bytes=128)
     with Servers(tmp_path) as servers:
         baseline.start(tmp_path, servers)

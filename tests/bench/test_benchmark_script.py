@@ -33,7 +33,7 @@ def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
 
 @pytest.mark.e2e
 @pytest.mark.parametrize("mode", program.MODES)
-def test_against_the_cluster_that_runs(running: Nodes, mode: str) -> None:
+def test_uses_the_running_cluster(running: Nodes, mode: str) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "bench", mode, "2000", "--keys", "300", "--json"],
         env={**os.environ, "FASTKV_ENDPOINTS": running.endpoints},
@@ -47,7 +47,7 @@ def test_against_the_cluster_that_runs(running: Nodes, mode: str) -> None:
 
 
 @pytest.mark.e2e
-def test_against_a_cluster_of_its_own_where_none_runs(
+def test_starts_a_temporary_cluster_if_none_is_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     def nobody(endpoints: str, timeout_s: float) -> None:
@@ -63,7 +63,7 @@ def test_against_a_cluster_of_its_own_where_none_runs(
     assert list((tmp_path / "data").iterdir()) == []
 
 
-def test_a_cluster_that_was_named_has_to_answer(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unreachable_explicit_endpoints_are_an_error(capsys: pytest.CaptureFixture[str]) -> None:
     (port,) = free_ports(1)
     assert program.main(["writes", "10"], {"FASTKV_ENDPOINTS": f"127.0.0.1:{port}"}) == 4
     assert f"127.0.0.1:{port}" in capsys.readouterr().err
@@ -73,7 +73,7 @@ def test_a_cluster_that_was_named_has_to_answer(capsys: pytest.CaptureFixture[st
     "wrong", [[], ["writes"], ["scans", "10"], ["reads", "0"], ["reads", "-5"], ["reads", "1.5"], ["mixed", "many"]],
     ids=" ".join,
 )  # fmt: skip
-def test_wrong_usage_is_told(wrong: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_arguments_print_usage(wrong: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         program.main(wrong, {})
     assert ended.value.code == 2

@@ -32,26 +32,26 @@ def measured(program: str, directory: Path, *arguments: str) -> dict[str, Any]:
     return dict(found)
 
 
-def test_every_node_is_restarted_and_no_write_fails(tmp_path: Path) -> None:
+def test_rolling_restart_fails_no_write(tmp_path: Path) -> None:
     found = measured("rolling_restart", tmp_path, "--writers", "4")
     assert found["failed"] == 0
     assert len(found["gaps_ms"]) == 3
     assert 0 < found["longest_gap_ms"] == max(found["gaps_ms"])
 
 
-def test_a_node_that_lost_everything_catches_up(tmp_path: Path) -> None:
+def test_wiped_node_catches_up(tmp_path: Path) -> None:
     found = measured("catch_up", tmp_path, "--keys", "3000", "--value-bytes", "100", "--quiet-seconds", "0.3")
     assert found["seconds"] > 0
     assert found["quiet_throughput"] > 0
     assert found["busy_throughput"] > 0
 
 
-def test_the_figures_of_a_round() -> None:
+def test_round_statistics() -> None:
     found = Round(600, 6, 1000, 1500, 10, 10)
     assert (found.megabytes_per_second, found.p99_ratio) == (100, 1.5)
 
 
-def test_a_point_of_a_curve(tmp_path: Path) -> None:
+def test_scaling_point(tmp_path: Path) -> None:
     loads = (scaling.Load("put", 2, 2), scaling.Load("get", 1, 1))
     points = scaling.measure("nodes", 1, scaling.ClusterSpec(nodes=1, keys=500), loads, 0.3, tmp_path)
     assert [(point.x, point.load) for point in points] == [(1, "put c2x2"), (1, "get c1")]
@@ -60,33 +60,33 @@ def test_a_point_of_a_curve(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_nodes_may_be_far_apart(tmp_path: Path) -> None:
+def test_delay_between_nodes_increases_latency(tmp_path: Path) -> None:
     far = scaling.ClusterSpec(keys=100, delay_ms=10)
     (point,) = scaling.measure("delay", 10, far, (scaling.Load("put", 1, 1),), 0.5, tmp_path)
     assert point.p50_us >= 20_000       # there and back
 
 
 @pytest.mark.parametrize("name", scaling.CURVES)
-def test_the_curves_are_what_a_generator_can_do(name: str) -> None:
+def test_curves_stay_within_memory_limits(name: str) -> None:
     for _, spec, loads in scaling.curve(name):
         for each in loads:
             assert each.connections * each.depth * (spec.value_bytes + 64) <= 1 << 30
             assert spec.keys * spec.value_bytes <= 2 << 30
 
 
-def test_idle_nodes_are_measured_beside_bare_loops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_idle_nodes_are_compared_with_bare_loops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(idle, "SETTLE_S", 0)
     found = dict(islice(idle.measure_all(tmp_path, 0.1), 3))
     assert {cluster: len(shares) for cluster, shares in found.items()} == {"3 nodes": 3, "1 nodes": 1, "bare loops": 3}
     assert all("the leader" in shares for shares in found.values())
 
 
-def test_idle_connections_are_counted(tmp_path: Path) -> None:
+def test_idle_connection_memory(tmp_path: Path) -> None:
     assert scaling.idle_connection_bytes(tmp_path, connections=200) < 1 << 20
 
 
 @pytest.mark.parametrize("what", ["checkpoints", "overload"])
-def test_steadiness_is_measured(tmp_path: Path, what: str) -> None:
+def test_checkpoint_and_overload_benchmarks(tmp_path: Path, what: str) -> None:
     output = tmp_path / "result.json"
     done = subprocess.run(
         [sys.executable, "-m", "bench.cluster.stability", what, "--rounds", "1", "--seconds", "2", "--rate", "2000",
@@ -103,7 +103,7 @@ def test_steadiness_is_measured(tmp_path: Path, what: str) -> None:
         assert results["goodput"] > 0
 
 
-def test_a_load_is_measured_minute_by_minute(tmp_path: Path) -> None:
+def test_load_is_measured_by_minute(tmp_path: Path) -> None:
     few = replace(stability.LOADS["documents"], keys=20)
     found = stability.measure_by_minute(few, tmp_path, minutes=0.02)
     (minute,) = found["minutes"]
@@ -113,14 +113,14 @@ def test_a_load_is_measured_minute_by_minute(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_killed_leader_costs_no_write(tmp_path: Path) -> None:
+def test_failover_fails_no_write(tmp_path: Path) -> None:
     found = measured("failover", tmp_path, "--writers", "4")
     assert found["failed"] == 0
     assert found["gap_ms"] > 0
     assert found["quiet_gap_ms"] > 0
 
 
-def test_nodes_come_back(tmp_path: Path) -> None:
+def test_restart_benchmark(tmp_path: Path) -> None:
     output = tmp_path / "result.json"
     done = subprocess.run(
         [sys.executable, "-m", "bench.cluster.restart", "--keys", "2000", "--overwrites", "1000", "--rounds", "1",
@@ -133,7 +133,7 @@ def test_nodes_come_back(tmp_path: Path) -> None:
     assert all(found["ready_s"] > 0 for found in rounds)
 
 
-def test_nodes_find_the_password_of_postgres_from_their_own_directory(
+def test_postgres_password_file_has_an_absolute_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

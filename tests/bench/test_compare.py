@@ -35,18 +35,18 @@ ROOT = Path(__file__).parents[2]
         ("txn-c64x16", Load("txn", 64, 16)),
     ],
 )
-def test_a_load_is_read_and_written(text: str, expected: Load) -> None:
+def test_load_name_round_trips(text: str, expected: Load) -> None:
     assert Load.parse(text) == expected
     assert str(expected) == text
 
 
 @pytest.mark.parametrize("text", ["", "put", "scan-c1", "put-c0", "put-c1x0", "put-c1x99999", "put-c1x1x1", "xput-c1"])
-def test_what_is_no_load_is_refused(text: str) -> None:
+def test_invalid_load_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match=r"load|connections"):
         Load.parse(text)
 
 
-def test_the_rivals_store_keys_and_values_of_one_size() -> None:
+def test_all_systems_use_the_same_key_and_value_sizes() -> None:
     data = Data(2500, 128)
     assert len(data.key(7)) == 16
     batches = list(_set_batches(data))
@@ -54,7 +54,7 @@ def test_the_rivals_store_keys_and_values_of_one_size() -> None:
     assert batches[0][1].startswith(b"*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000000\r\n$128\r\n" + b"v" * 128 + b"\r\n")
 
 
-def test_a_grpc_body_is_framed_protobuf() -> None:
+def test_grpc_body_is_framed_protobuf() -> None:
     message = field(1, b"k") + field(2, b"v" * 200) + number_field(3, 300)
     assert message == b"\x0a\x01k" + b"\x12\xc8\x01" + b"v" * 200 + b"\x18\xac\x02"
     assert framed(message) == b"\0" + struct.pack(">I", len(message)) + message
@@ -77,13 +77,13 @@ def scripted(monkeypatch: pytest.MonkeyPatch, output: str, log: str = "", code: 
         for argument in command:
             if argument.startswith("--log-file="):
                 Path(argument.partition("=")[2]).write_text(log)
-        return subprocess.CompletedProcess(command, code, output, "its complaint")
+        return subprocess.CompletedProcess(command, code, output, "error output")
 
     monkeypatch.setattr(subprocess, "run", run)
     return commands
 
 
-def test_h2load_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_h2load_command_and_output(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     log = "".join(f"1700000000\t200\t{took}\n" for took in range(1000, 0, -1))
     commands = scripted(monkeypatch, H2LOAD_OUTPUT, log)
     result = h2load.run(
@@ -94,19 +94,19 @@ def test_h2load_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_pa
     assert (result.percentile_us(50), result.percentile_us(99), result.percentile_us(100)) == (501, 991, 1000)
 
 
-@pytest.mark.parametrize(("said", "code"), [("", 0), (H2LOAD_OUTPUT, 1), ("finished in 1.00s, 5 req/s, 1KB/s", 0)])
-def test_h2load_failing_is_no_figure(monkeypatch: pytest.MonkeyPatch, output: str, code: int) -> None:
+@pytest.mark.parametrize(("output", "code"), [("", 0), (H2LOAD_OUTPUT, 1), ("finished in 1.00s, 5 req/s, 1KB/s", 0)])
+def test_h2load_failure_raises(monkeypatch: pytest.MonkeyPatch, output: str, code: int) -> None:
     scripted(monkeypatch, output, code=code)
     with pytest.raises(BenchmarkError, match="h2load failed"):
         h2load.run("http://x/", Load("get", 1, 1), 1)
 
 
-def test_percentiles_that_were_not_taken_are_not_made_up() -> None:
+def test_percentile_without_latencies_raises() -> None:
     with pytest.raises(BenchmarkError):
         h2load.Result(1.0, 1, 0, 1, 1.0, []).percentile_us(50)
 
 
-def test_etcd_answers_are_checked_against_what_was_counted() -> None:
+def test_etcd_responses_are_checked_against_the_count() -> None:
     put, get, data = Load("put", 1, 1), Load("get", 1, 1), Data(10, 128)
     Etcd()._check(put, data, 1000, 0, 1000)
     Etcd()._check(get, data, 1000, 128_000, 0)
@@ -122,7 +122,7 @@ WRK_OUTPUT = """Running 2s test @ http://x/
 """
 
 
-def test_wrk_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_wrk_command_and_output(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     commands = scripted(monkeypatch, WRK_OUTPUT)
     result = wrk.run("http://x/", Load("http-put", 64, 1), 2.4, tmp_path, method="PUT", body='{"value": "v"}')
     assert {"--connections=64", "--duration=2s", "http://x/"} < set(commands[0])
@@ -134,10 +134,10 @@ def test_wrk_is_called_and_understood(monkeypatch: pytest.MonkeyPatch, tmp_path:
 
 
 @pytest.mark.parametrize(
-    ("said", "code", "text"),
+    ("output", "code", "text"),
     [("", 0, "wrk failed"), (WRK_OUTPUT, 1, "wrk failed"), (WRK_OUTPUT.replace(": 10,", ": 1010,"), 0, "no request")],
 )
-def test_wrk_failing_is_no_figure(
+def test_wrk_failure_raises(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, output: str, code: int, text: str
 ) -> None:
     scripted(monkeypatch, output, code=code)
@@ -145,7 +145,7 @@ def test_wrk_failing_is_no_figure(
         wrk.run("http://x/", Load("http-get", 64, 1), 2, tmp_path, method="GET")
 
 
-def test_http_has_no_pipelines(tmp_path: Path) -> None:
+def test_http_pipelining_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(BenchmarkError, match="one request in flight"):
         wrk.run("http://x/", Load("http-get", 64, 2), 2, tmp_path, method="GET")
 
@@ -170,7 +170,7 @@ def test_rows_are_medians_and_ratios_of_medians() -> None:
     assert (fastkv.ratio, fastkv.p99_ratio, fastkv.p999_us) == (None, None, 300)
 
 
-def test_the_table_is_markdown() -> None:
+def test_table_is_markdown() -> None:
     found = report.rows(
         {"etcd": {"put-c1": [measured(12345, 900)]}, "fastkv": {"put-c1": [measured(400, 100)]}}, ["put-c1"]
     )
@@ -182,24 +182,24 @@ def test_the_table_is_markdown() -> None:
     assert "0.03" in lines[2]
 
 
-def test_wrong_use_is_told() -> None:
-    for wrong in (["--rivals", "mongodb"], ["--loads", "scan-c1"], ["--rounds", "0"]):
+def test_invalid_options_exit_with_status_2() -> None:
+    for wrong in (["--systems", "mongodb"], ["--loads", "scan-c1"], ["--rounds", "0"]):
         with pytest.raises(SystemExit) as ended:
             program.parse(wrong)
         assert ended.value.code == 2
 
 
-def test_what_is_missing_is_named_and_not_installed(
+def test_missing_dependencies_are_listed(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(shutil, "which", lambda name: None)
-    monkeypatch.setattr("bench.compare.etcd.program", lambda: None)
-    assert program.main(["--rivals", "etcd,redis"]) == 2
+    monkeypatch.setattr("bench.compare.etcd.find_binary", lambda: None)
+    assert program.main(["--systems", "etcd,redis"]) == 2
     output = capsys.readouterr().err
     assert all(word in output for word in ("etcd-server", "nghttp2-client", "redis-server", "Debian: wrk"))
 
 
-def test_servers_are_watched_and_always_stopped(tmp_path: Path) -> None:
+def test_servers_are_monitored_and_stopped(tmp_path: Path) -> None:
     program_text = """if True:
         import signal, time
         while time.process_time() < 0.2:
@@ -216,7 +216,7 @@ def test_servers_are_watched_and_always_stopped(tmp_path: Path) -> None:
     assert process.returncode is not None
 
 
-def test_servers_are_stopped_where_the_program_is_told_to_end(tmp_path: Path) -> None:
+def test_servers_are_stopped_on_sigterm(tmp_path: Path) -> None:
     program_text = f"""if True:
         import sys, time
         from pathlib import Path
@@ -236,7 +236,7 @@ def test_servers_are_stopped_where_the_program_is_told_to_end(tmp_path: Path) ->
         os.kill(pid, 0)
 
 
-def test_a_server_that_ends_is_told_with_its_last_words(tmp_path: Path) -> None:
+def test_exited_server_is_reported_with_its_log(tmp_path: Path) -> None:
     with Servers(tmp_path) as servers:
         servers.start("one", [sys.executable, "-c", "print('no such disk')"])
         with pytest.raises(TimeoutError, match="no such disk"):
@@ -244,5 +244,5 @@ def test_a_server_that_ends_is_told_with_its_last_words(tmp_path: Path) -> None:
 
 
 
-def test_the_floor_runs_beside_the_one_for_redis_clients() -> None:
-    assert program.parse(["--rivals", "floor-resp", "--floor"]).systems == "floor-resp,floor"
+def test_baseline_flag_adds_to_baseline_resp() -> None:
+    assert program.parse(["--systems", "baseline-resp", "--baseline"]).systems == "baseline-resp,baseline"

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
 
 
 @pytest.mark.e2e
-def test_writes_go_on_beside_each_feature(tmp_path: Path) -> None:
+def test_writes_continue_with_each_feature(tmp_path: Path) -> None:
     store = FastKVStore()
     with started(store, tmp_path) as servers:
         for feature in FEATURES:
@@ -26,7 +26,7 @@ def test_writes_go_on_beside_each_feature(tmp_path: Path) -> None:
 
 
 @pytest.mark.e2e
-def test_keys_that_are_due_together_are_gone_in_the_end(tmp_path: Path) -> None:
+def test_keys_with_one_deadline_all_expire(tmp_path: Path) -> None:
     with running("expiry", tmp_path, count=1) as nodes:
         found = expiry.measure(nodes, 2000, 0.5)
         assert nodes.metric(nodes.leader(), "fastkv_keys_expiring") == 0
@@ -34,7 +34,7 @@ def test_keys_that_are_due_together_are_gone_in_the_end(tmp_path: Path) -> None:
     assert found.busy_p99_us > 0
 
 
-def test_the_table_has_medians_and_the_memory_of_watchers() -> None:
+def test_table_shows_medians_and_watcher_memory() -> None:
     rounds = [Round("fastkv", "watchers", 100, busy, 5.0 + busy) for busy in (80, 90, 97)]
     *_, watchers, leases = table([*rounds, Round("etcd", "leases", 10, 9, 1)]).splitlines()
     assert watchers == "| watchers | fastkv | 100 | 90 | 0.90 | 85.0 |"

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.long
     st.lists(st.one_of(st.integers(0, 2**64 - 1), st.integers(0, 300), st.integers(1_000, 10_000_000)), min_size=1),
     st.sampled_from([0.0, 1.0, 50.0, 90.0, 99.0, 99.9, 100.0]),
 )
-def test_a_percentile_is_within_a_bucket_above_the_true_value(values: list[int], percent: float) -> None:
+def test_percentile_is_within_one_bucket_above_the_true_value(values: list[int], percent: float) -> None:
     histogram = Histogram()
     for value in values:
         histogram.record(value)
@@ -26,7 +26,7 @@ def test_a_percentile_is_within_a_bucket_above_the_true_value(values: list[int],
     assert len(histogram) == histogram.count == len(values)
 
 
-def test_a_summary_is_in_microseconds() -> None:
+def test_summary_is_in_microseconds() -> None:
     histogram = Histogram()
     for value_ns in (1_000, 2_000, 4_500):
         histogram.record(value_ns)
@@ -37,19 +37,19 @@ def test_a_summary_is_in_microseconds() -> None:
     assert summary["p50"] == pytest.approx(2.0, rel=0.008)
 
 
-def test_an_empty_histogram_says_zero() -> None:
+def test_empty_histogram_reports_zero() -> None:
     assert Histogram().percentile(50) == 0
     assert Histogram().summary_us() == dict.fromkeys(["p50", "p90", "p99", "p999", "mean", "max"], 0.0)
 
 
 @pytest.mark.parametrize("percent", [-1, 101, float("nan")])
-def test_a_percent_outside_the_range_is_refused(percent: float) -> None:
+def test_percent_out_of_range_is_rejected(percent: float) -> None:
     with pytest.raises(ValueError, match="percent"):
         Histogram().percentile(percent)
 
 
 @given(st.lists(st.integers(0, 10**9)), st.lists(st.integers(0, 10**9)))
-def test_merged_is_as_if_recorded_in_one(some: list[int], others: list[int]) -> None:
+def test_merge_equals_recording_in_one_histogram(some: list[int], others: list[int]) -> None:
     merged, other, whole = Histogram(), Histogram(), Histogram()
     for value in some:
         merged.record(value)
@@ -63,7 +63,7 @@ def test_merged_is_as_if_recorded_in_one(some: list[int], others: list[int]) -> 
     assert merged.curve_us() == whole.curve_us()
 
 
-def test_a_curve_goes_halfway_to_the_end_each_time() -> None:
+def test_curve_halves_the_remaining_percentile_at_each_point() -> None:
     histogram = Histogram()
     for value in range(1, 1001):
         histogram.record(value * 1000)

@@ -36,7 +36,7 @@ def keys_of(node: FakeNode, opcode: int) -> Counter[bytes]:
     return Counter(request.key for request in node.asked(opcode))
 
 
-def test_a_fill_writes_every_key_once_with_a_value_of_its_own(node: FakeNode) -> None:
+def test_fill_writes_every_key_once_with_a_unique_value(node: FakeNode) -> None:
     result = runner.fill(node.address, keys=500, value_bytes=64, connections=3, depth=7)
     assert (result["count"], result["ok"], result["errors"], result["lost"]) == (500, 500, {}, 0)
     assert sorted(node.state.records) == [f"key-{i:012}".encode() for i in range(500)]
@@ -45,7 +45,7 @@ def test_a_fill_writes_every_key_once_with_a_value_of_its_own(node: FakeNode) ->
     assert {len(value) for value in values} == {64}
 
 
-def test_reads_count_missing_keys_apart(node: FakeNode) -> None:
+def test_missing_keys_are_counted_separately(node: FakeNode) -> None:
     runner.fill(node.address, keys=50)
     result = runner.run(node.address, Workload({"get": 1}, keys=100), connections=2, depth=4, count=1000)
     gets = keys_of(node, Opcode.GET)
@@ -54,7 +54,7 @@ def test_reads_count_missing_keys_apart(node: FakeNode) -> None:
     assert 300 < missing < 700  # half of the keys, uniformly
 
 
-def test_a_mixture_keeps_its_ratio_and_its_seed(node: FakeNode) -> None:
+def test_mix_follows_its_ratio_and_seed(node: FakeNode) -> None:
     def run(seed: int) -> tuple[int, Counter[bytes]]:
         node.requests.clear()
         runner.run(node.address, Workload({"get": 0.9, "put": 0.1}, keys=64, seed=seed, value_bytes=0), count=1000)
@@ -88,14 +88,14 @@ def test_depth_requests_are_in_flight_on_every_connection(node: FakeNode, connec
     assert most == connections * depth
 
 
-def test_a_full_connection_is_waited_for(node: FakeNode) -> None:
+def test_full_socket_buffer_is_waited_for(node: FakeNode) -> None:
     # 256 values of 32 KiB are more than the kernel takes at once.
     result = runner.run(node.address, Workload({"put": 1}, value_bytes=32_000, keys=1000), depth=256, count=600)
     assert result["ok"] == 600
     assert all(len(request.body) == 4 + 16 + 32_000 for request in node.asked(Opcode.PUT))
 
 
-def test_errors_are_counted_by_their_names(node: FakeNode) -> None:
+def test_errors_are_counted_by_status(node: FakeNode) -> None:
     statuses = [Status.NO_LEADER, Status.OVERLOADED, Status.OK, Status.OVERLOADED]
     node.on[Opcode.PUT] = lambda request: request.reply(statuses[len(node.asked(Opcode.PUT)) % 4], b"12345678")
     result = runner.run(node.address, puts(), count=400)
@@ -104,12 +104,12 @@ def test_errors_are_counted_by_their_names(node: FakeNode) -> None:
     assert result["throughput"] == pytest.approx(100 / result["seconds"])
 
 
-def test_forwarded_answers_are_counted(node: FakeNode) -> None:
+def test_forwarded_responses_are_counted(node: FakeNode) -> None:
     node.on[Opcode.PUT] = lambda request: request.serve(FrameFlag.FORWARDED)
     assert runner.run(node.address, puts(), count=10)["forwarded"] == 10
 
 
-def test_a_cut_connection_loses_what_was_in_flight_and_ends_the_run(node: FakeNode) -> None:
+def test_disconnect_loses_in_flight_requests_and_ends_the_run(node: FakeNode) -> None:
     def cut_at_ten(request: Request) -> None:
         if len(node.asked(Opcode.PUT)) == 10:
             request.link.cut()
@@ -131,19 +131,19 @@ def test_a_cut_connection_loses_what_was_in_flight_and_ends_the_run(node: FakeNo
     ],
     ids=["no such request", "another kind", "no frame"],
 )
-def test_an_answer_to_nothing_ends_the_connection(node: FakeNode, garbage: bytes) -> None:
+def test_unexpected_response_closes_the_connection(node: FakeNode, garbage: bytes) -> None:
     node.on[Opcode.PUT] = lambda request: request.link.write(garbage)
     result = runner.run(node.address, puts(), count=10, max_seconds=60)
     assert result["ok"] == 0
     assert (result["lost"], result["unexpected"]) == (1, 1)
 
 
-def test_the_time_limit_ends_the_run(node: FakeNode) -> None:
+def test_time_limit_ends_the_run(node: FakeNode) -> None:
     result = runner.run(node.address, puts(), count=10**9, max_seconds=0.2)
     assert 0 < result["count"] == result["ok"] < 10**9
 
 
-def test_progress_is_told_and_an_exception_of_it_ends_the_run(node: FakeNode) -> None:
+def test_progress_callback_is_called_and_its_exception_ends_the_run(node: FakeNode) -> None:
     reported: list[int] = []
     runner.run(node.address, puts(), count=10**9, max_seconds=1.0, on_progress=reported.append)
     assert reported
@@ -156,13 +156,13 @@ def test_progress_is_told_and_an_exception_of_it_ends_the_run(node: FakeNode) ->
         runner.run(node.address, puts(), count=10**9, max_seconds=30, on_progress=stop)
 
 
-def test_progress_may_say_that_it_is_enough(node: FakeNode) -> None:
+def test_progress_callback_can_stop_the_run(node: FakeNode) -> None:
     result = runner.run(node.address, puts(), count=10**9, max_seconds=NEVER_S, on_progress=lambda done: done > 100)
     assert result["count"] == result["ok"] > 100
     assert result["unanswered"] == 0
 
 
-def test_a_refused_hello_is_told_in_the_servers_words(node: FakeNode) -> None:
+def test_rejected_hello_reports_the_server_message(node: FakeNode) -> None:
     node.on[Opcode.HELLO] = lambda request: request.reply(Status.UNAUTHENTICATED, b"who are you?")
     with pytest.raises(ConnectionError, match="who are you"):
         runner.run(node.address, puts(), count=1)
@@ -180,7 +180,7 @@ def test_a_refused_hello_is_told_in_the_servers_words(node: FakeNode) -> None:
     ],
     ids=str,
 )
-def test_parameters_that_cannot_work_are_refused(node: FakeNode, wrong: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected(node: FakeNode, wrong: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="must"):
         runner.run(node.address, puts(), **wrong)
     assert not node.asked(Opcode.PUT)
@@ -189,7 +189,7 @@ def test_parameters_that_cannot_work_are_refused(node: FakeNode, wrong: dict[str
 # -- mixtures ----------------------------------------------------------------------------------------------------------
 
 
-def test_each_kind_of_operation_is_told_apart(node: FakeNode) -> None:
+def test_operations_are_counted_by_kind(node: FakeNode) -> None:
     runner.fill(node.address, keys=200)
     node.requests.clear()
     mix = Workload({"get": 2, "put": 1, "scan": 1, "insert": 1}, keys=200)
@@ -204,7 +204,7 @@ def test_each_kind_of_operation_is_told_apart(node: FakeNode) -> None:
     assert slowest == result["latency_us"]["max"] == result["curve_us"][-1][1]
 
 
-def test_a_modification_reads_a_key_and_then_writes_it(node: FakeNode) -> None:
+def test_modify_reads_a_key_and_then_writes_it(node: FakeNode) -> None:
     runner.fill(node.address, keys=20)
     node.requests.clear()
     result = runner.run(node.address, Workload({"modify": 1}, keys=20), connections=2, depth=2, count=100)
@@ -213,14 +213,14 @@ def test_a_modification_reads_a_key_and_then_writes_it(node: FakeNode) -> None:
     assert len(node.requests) == 200
 
 
-def test_a_modification_that_cannot_read_does_not_write(node: FakeNode) -> None:
+def test_modify_does_not_write_after_a_failed_read(node: FakeNode) -> None:
     node.on[Opcode.GET] = lambda request: request.reply(Status.NO_LEADER)
     result = runner.run(node.address, Workload({"modify": 1}), count=10)
     assert result["errors"] == {"NO_LEADER": 10}
     assert not node.asked(Opcode.PUT)
 
 
-def test_every_endpoint_gets_its_share_of_the_connections() -> None:
+def test_connections_are_spread_over_the_endpoints() -> None:
     with threaded(FakeNode()) as first, threaded(FakeNode()) as second:
         runner.run(f"{first.address},{second.address}", puts(), connections=4, count=400)
         for node in (first, second):
@@ -230,7 +230,7 @@ def test_every_endpoint_gets_its_share_of_the_connections() -> None:
 # -- open loads --------------------------------------------------------------------------------------------------------
 
 
-def test_an_open_load_comes_at_its_rate(node: FakeNode) -> None:
+def test_open_loop_sends_at_its_rate(node: FakeNode) -> None:
     result = runner.run(node.address, puts(), connections=3, depth=100, rate=500.0, count=10**6, max_seconds=2.0)
     due = result["ok"] + result["unsent"] + result["unanswered"]
     assert 850 < due < 1150
@@ -241,12 +241,12 @@ def test_an_open_load_comes_at_its_rate(node: FakeNode) -> None:
     assert max(links.values()) - min(links.values()) < 100      # they take turns
 
 
-def test_an_open_load_ends_with_its_count(node: FakeNode) -> None:
+def test_open_loop_stops_at_its_count(node: FakeNode) -> None:
     result = runner.run(node.address, puts(), depth=10, rate=2000.0, count=100, max_seconds=NEVER_S)
     assert result["count"] == result["ok"] == 100
 
 
-def test_a_stall_is_in_the_latency_of_all_that_was_due_meanwhile(node: FakeNode) -> None:
+def test_open_loop_latency_includes_stalls(node: FakeNode) -> None:
     stall_s = 1.5
 
     def stall_once(request: Request) -> None:
@@ -270,7 +270,7 @@ def dict_of(curve: list[tuple[float, float]]) -> dict[float, float]:
     return dict(curve)
 
 
-def test_what_found_no_place_is_counted(node: FakeNode) -> None:
+def test_unsent_requests_are_counted(node: FakeNode) -> None:
     node.on[Opcode.PUT] = lambda request: None
     result = runner.run(
         node.address, puts(), depth=5, rate=1000.0, count=10**6, max_seconds=0.5,
@@ -280,7 +280,7 @@ def test_what_found_no_place_is_counted(node: FakeNode) -> None:
     assert result["unsent"] > 350
 
 
-def test_an_open_load_ends_with_its_last_connection(node: FakeNode) -> None:
+def test_open_loop_stops_when_its_last_connection_closes(node: FakeNode) -> None:
     node.on[Opcode.PUT] = lambda request: request.link.cut()
     result = runner.run(node.address, puts(), connections=2, depth=2, rate=500.0, count=10**6, max_seconds=NEVER_S)
     assert result["ok"] == 0

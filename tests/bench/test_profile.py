@@ -12,7 +12,7 @@ pytestmark = pytest.mark.long
 LEADER, FAST, SLOW, CLIENT = 1, 2, 3, 30
 
 
-def test_samples_go_to_whose_code_it_is():
+def test_samples_are_attributed_to_components():
     files = [
         "[kernel.kallsyms]", "/lib/python3.11/site-packages/fastkv/_core/log/entry.cpython-311-x86_64-linux-gnu.so",
         "/fastkv/_turn__mypyc.cpython-311-x86_64-linux-gnu.so", "/lib/libpython3.11.so.1.0",
@@ -22,7 +22,7 @@ def test_samples_go_to_whose_code_it_is():
 
 
 @pytest.mark.parametrize("fields", ["fd: 0x0000001e, buf: 0x7f", "[FAILED TO PARSE] __syscall_nr=1 fd=0x1e buf=0x7f"])
-def test_a_call_ends_in_its_own_thread(fields):
+def test_system_calls_are_matched_by_thread(fields):
     lines = [
         f" 7/7  1.000000: syscalls:sys_enter_write: {fields}",
         " 7/8  2.000000:    raw_syscalls:sys_exit: NR 281 = 1",
@@ -31,7 +31,7 @@ def test_a_call_ends_in_its_own_thread(fields):
     assert list(perf.calls(lines)) == [Call(2e6, 2e6, 7, False, "", -1), Call(1e6, 3e6, 7, True, "send", 30)]
 
 
-def test_the_way_follows_the_follower_that_syncs_first():
+def test_critical_path_follows_the_follower_that_syncs_first():
     one = [
         (0, 1, LEADER, True, "receive", CLIENT), (10, 11, LEADER, True, "send", 20),
         (25, 26, SLOW, True, "receive", 9), (30, 31, FAST, True, "receive", 9), (40, 300, SLOW, False, "sync", 5),

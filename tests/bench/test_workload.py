@@ -26,7 +26,7 @@ def body_of(frame: bytes, opcode: int, request_id: int) -> bytes:
     return body
 
 
-def test_frames_are_what_a_server_reads() -> None:
+def test_frames_are_valid_requests() -> None:
     workload = Workload(dict.fromkeys(KINDS, 1.0), keys=1000, key_bytes=20, value_bytes=50, consistency=1)
     seen = Counter[str]()
     for _ in range(500):
@@ -52,7 +52,7 @@ def test_frames_are_what_a_server_reads() -> None:
     assert set(seen) == set(KINDS)
 
 
-def test_shares_are_kept_whatever_they_add_up_to() -> None:
+def test_shares_are_normalized() -> None:
     workload = Workload({"get": 6, "put": 3, "scan": 1}, keys=100)
     seen = Counter(workload.sample()[0] for _ in range(20_000))
     assert set(seen) == {"get", "put", "scan"}
@@ -61,12 +61,12 @@ def test_shares_are_kept_whatever_they_add_up_to() -> None:
     assert seen["scan"] == pytest.approx(2_000, rel=0.1)
 
 
-def test_inserts_go_on_behind_the_keys_that_are_there() -> None:
+def test_inserts_continue_after_the_existing_keys() -> None:
     workload = Workload({"insert": 1}, keys=7)
     assert [workload.sample()[1] for _ in range(4)] == [7, 8, 9, 10]
 
 
-def test_no_two_values_are_the_same() -> None:
+def test_values_are_unique() -> None:
     workload = Workload({"put": 1}, keys=3, value_bytes=8)
     values = {workload.sample()[2][FRAME_HEADER_BYTES:][-8:] for _ in range(1000)}
     assert len(values) == 1000
@@ -80,7 +80,7 @@ def test_uniform_keys_are_uniform() -> None:
 
 
 @pytest.mark.parametrize("keys", [3, 100, 5000])
-def test_zipfian_keys_follow_the_law_and_are_scattered(keys: int) -> None:
+def test_zipfian_keys_follow_the_distribution_and_are_scattered(keys: int) -> None:
     draws = 200_000
     workload = Workload({"get": 1}, distribution="zipfian", keys=keys)
     counts = Counter(workload.sample()[1] for _ in range(draws))
@@ -94,7 +94,7 @@ def test_zipfian_keys_follow_the_law_and_are_scattered(keys: int) -> None:
         assert popular != [0, 1]
 
 
-def test_latest_prefers_the_newest_key_that_was_answered() -> None:
+def test_latest_prefers_the_newest_acknowledged_key() -> None:
     workload = Workload({"get": 0.9, "insert": 0.1}, distribution="latest", keys=1000)
     newest = 999
     ages = Counter[int]()
@@ -111,7 +111,7 @@ def test_latest_prefers_the_newest_key_that_was_answered() -> None:
     assert math.isclose(ages[0] / ages[1], 2**0.99, rel_tol=0.15)
 
 
-def test_the_same_seed_asks_for_the_same() -> None:
+def test_same_seed_gives_the_same_requests() -> None:
     def asked(seed: int) -> list[tuple[str, int, bytes]]:
         workload = Workload(dict.fromkeys(KINDS, 1.0), distribution="zipfian", seed=seed)
         return [workload.sample() for _ in range(100)]
@@ -121,7 +121,7 @@ def test_the_same_seed_asks_for_the_same() -> None:
 
 
 @pytest.mark.parametrize("name", MIXES)
-def test_the_named_mixes_are_workloads(name: str) -> None:
+def test_named_mixes_are_valid_workloads(name: str) -> None:
     mix, distribution = MIXES[name]
     workload = Workload(mix, distribution=distribution, keys=10)
     assert {workload.sample()[0] for _ in range(1000)} == set(mix)
@@ -145,6 +145,6 @@ def test_the_named_mixes_are_workloads(name: str) -> None:
     ],
     ids=str,
 )
-def test_what_makes_no_sense_is_refused(wrong: dict[str, Any]) -> None:
+def test_invalid_parameters_are_rejected(wrong: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="must"):
         Workload(**{"mix": {"get": 1}, **wrong})

@@ -117,7 +117,7 @@ class Register:
         outcome, revision = self.effect(f, argument, expected, happens=not lost or self.rng.random() < 0.5)
         self.known.append(self.revision)
         if f == "put" and self.rng.random() < self.ending:
-            self.ends.append(op("end", now + self.rng.randint(0, 12), FOREVER, argument=argument))
+            self.ends.append(op("expire", now + self.rng.randint(0, 12), FOREVER, argument=argument))
         if lost:
             return op(f, called, FOREVER, argument=argument, expected=expected)
         if f == "del" and outcome and self.rng.random() < 0.5:

@@ -63,7 +63,7 @@ def test_two_runs_are_not_mixed(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("has_tools", "user", "says"),
-    [(False, 0, "sudo apt-get install iproute2 nftables util-linux"), (True, 1000, "needs root")],
+    [(False, 0, "sudo apt-get install iproute2 nftables util-linux"), (True, 1000, "requires root")],
 )
 def test_missing_tools_and_rights_are_said_in_one_line(
     has_tools: bool, user: int, says: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path

@@ -90,7 +90,7 @@ def test_who_ends_by_itself_is_noticed_once(tmp_path: Path) -> None:
         await eventually(noticed, timeout_s=LIMIT_S, what="the end to be noticed", logs=tmp_path)
         cluster.check_exits()
         (text,) = cluster.unexpected_exits
-        assert "node-2 ended by itself with status -9" in text
+        assert "node-2 exited unexpectedly with status -9" in text
         assert await cluster.wait_for_leader() in ("node-1", "node-3")
 
     with_cluster(tmp_path, act)
@@ -143,7 +143,7 @@ def test_what_does_not_come_is_said_with_where_to_look(tmp_path: Path) -> None:
     async def never() -> None:
         return None
 
-    with pytest.raises(ClusterError, match=rf"not within 0 s: a miracle; see {tmp_path}"):
+    with pytest.raises(ClusterError, match=rf"timed out after 0 s waiting for a miracle; see {tmp_path}"):
         asyncio.run(eventually(never, timeout_s=0.1, what="a miracle", logs=tmp_path))
 
 
@@ -154,10 +154,10 @@ from typing import Any
 from unittest import mock
 from fastkv.chaos.cluster import Cluster, settings
 from tests.e2e.cluster import TOLERANT_ELECTION_MS
-from fastkv.chaos.network import Proxies
+from fastkv.chaos.network import ProxyNetwork
 
 async def run():
-    network = Proxies(["node-1"])
+    network = ProxyNetwork(["node-1"])
     cluster = Cluster(Path(sys.argv[1]), network)
     await network.start()
     await cluster.start()

@@ -123,7 +123,9 @@ KINDS: dict[str, tuple[AnomalyKind, list[Operation]]] = {
     ),
     "a value that nobody wrote": (AnomalyKind.UNWRITTEN_VALUE, [put("a", 0, 1, 1), get("ghost", 2, 3, 2)]),
     "a value from the future": (AnomalyKind.UNWRITTEN_VALUE, [get("a", 0, 1, 1), put("a", 2, 3, 1)]),
-    "a write that had failed": (AnomalyKind.FAILED_WRITE_APPLIED, [op("put", 0, 1, argument="a", failed=True), get("a", 2, 3, 1)]),
+    "a write that had failed": (
+        AnomalyKind.FAILED_WRITE_APPLIED, [op("put", 0, 1, argument="a", failed=True), get("a", 2, 3, 1)],
+    ),
     "one revision, two writes": (AnomalyKind.REVISIONS, [put("a", 0, 9, 5), put("b", 0, 9, 5)]),
 }  # fmt: skip
 

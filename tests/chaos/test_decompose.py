@@ -107,15 +107,15 @@ def test_a_txn_has_read_what_it_was_to_read(out: dict[str, list[str | int | None
     path = tmp_path / "history.jsonl"
     with Recorder(path) as recorder:
         recorder.ok(recorder.invoke("c", "txn", "", {"a": "x", "b": None}), out, rev=2)
-    with pytest.raises(HistoryError, match=r"line 2: the txn has read, or not read, '[abc]'"):
+    with pytest.raises(HistoryError, match=r"line 2: missing or unexpected txn read result for key '[abc]'"):
         read_history(path)
 
 
 def test_a_recorder_refuses_what_no_answer_can_be(tmp_path: Path) -> None:
     with Recorder(tmp_path / "history.jsonl") as recorder:
         for f, value in ("txn", {}), ("txn", {"a": 1}), ("ttl", "v"):
-            with pytest.raises(ValueError, match=f"'in' of a {f}"):
+            with pytest.raises(ValueError, match=f"invalid 'in' for {f}"):
                 recorder.invoke("c", f, "k", value)  # type: ignore[arg-type]
         op = recorder.invoke("c", "txn", "", {"a": None})
-        with pytest.raises(ValueError, match="cannot have read"):
+        with pytest.raises(ValueError, match="invalid read result for txn"):
             recorder.ok(op, {"a": ["v"]}, rev=1)

@@ -49,11 +49,11 @@ class FakeNetwork:
         self.rules.append(rules)
 
     async def make_half_open(self, one: str, other: str) -> int:
-        self._calls.append(f"deaden {one} {other or 'clients'}")
+        self._calls.append(f"half-open {one} {other or 'clients'}")
         return 1
 
     async def close_half_open(self) -> None:
-        self._calls.append("revive")
+        self._calls.append("close")
 
 
 class FakeCluster:
@@ -147,8 +147,8 @@ async def test_bad_links() -> None:
     assert len(lossy[0]) == 20
     assert all(rule.loss == pytest.approx(0.06) for rule in lossy[0].values())
     assert slow[-1] == lossy[-1] == {}
-    assert (await injected("half-open", 0.0)).calls[:3] == [f"deaden {LEADER} clients", "hold", "revive"]
-    assert (await injected("half-open", 0.9, 0.9)).calls[:3] == [f"deaden {LEADER} node-5", "hold", "revive"]
+    assert (await injected("half-open", 0.0)).calls[:3] == [f"half-open {LEADER} clients", "hold", "close"]
+    assert (await injected("half-open", 0.9, 0.9)).calls[:3] == [f"half-open {LEADER} node-5", "hold", "close"]
 
 
 @pytest.mark.parametrize("kind", ["pause-leader", "half-open", "split", "slow-links", "isolate-node"])
@@ -163,7 +163,7 @@ async def test_a_fault_that_is_broken_off_is_undone(kind: str) -> None:
 
     with pytest.raises(BrokenOffError):
         await FAULTS[kind].inject(FaultContext(cast(Cluster, cluster), hold), FaultStep(0.0, kind, 1.0, 0.0, 0.0))
-    assert cluster.calls[-1] in (f"SIGCONT {LEADER}", "revive", "heal")
+    assert cluster.calls[-1] in (f"SIGCONT {LEADER}", "close", "heal")
 
 
 def test_picking() -> None:

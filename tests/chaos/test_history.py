@@ -127,30 +127,35 @@ INVOKE = line("invoke", value="v")
 OK = line("ok", t=2, out=True, rev=1)
 
 REFUSED = {
-    "no JSON": ([INVOKE, "{"], "line 2: no JSON"),
+    "no JSON": ([INVOKE, "{"], "line 2: invalid JSON"),
     "no object": (["[]"], "line 1: not a JSON object"),
-    "a field is missing": ([INVOKE.replace('"rev"', '"revision"')], "line 1: no field 'rev'"),
-    "a field too many": ([INVOKE.replace("}", ', "zone": 1}')], "line 1: no field is called 'zone'"),
-    "wrong type": ([line("invoke", t=True, value="v")], "line 1: 't' cannot be True"),
-    "unknown f": ([line("invoke", f="append", value="v")], "line 1: 'f' cannot be 'append'; it is one of"),
-    "unknown ev": ([line("begin", value="v")], "line 1: 'ev' cannot be 'begin'"),
-    "an answer to nothing": ([OK], "line 1: an answer to operation 1, which was never invoked"),
-    "two answers": ([INVOKE, OK, OK], "line 3: a second answer to operation 1"),
-    "an answer after info": ([INVOKE, line("info", t=2), OK], "line 3: a second answer to operation 1"),
-    "a number used twice": ([INVOKE, OK, line("invoke", t=3, value="w")], "line 3: there was an operation 1 already"),
+    "a field is missing": ([INVOKE.replace('"rev"', '"revision"')], "line 1: missing field 'rev'"),
+    "a field too many": ([INVOKE.replace("}", ', "zone": 1}')], "line 1: unknown field 'zone'"),
+    "wrong type": ([line("invoke", t=True, value="v")], "line 1: invalid 't': True"),
+    "unknown f": ([line("invoke", f="append", value="v")], "line 1: invalid 'f': 'append'; expected one of"),
+    "unknown ev": ([line("begin", value="v")], "line 1: invalid 'ev': 'begin'"),
+    "an answer to nothing": ([OK], "line 1: response to operation 1, which was never invoked"),
+    "two answers": ([INVOKE, OK, OK], "line 3: duplicate response to operation 1"),
+    "an answer after info": ([INVOKE, line("info", t=2), OK], "line 3: duplicate response to operation 1"),
+    "a number used twice": ([INVOKE, OK, line("invoke", t=3, value="w")], "line 3: duplicate op_id 1"),
     "two operations at once": (
-        [INVOKE, line("invoke", 2, 2, value="w")], "line 2: client 'c1' has operation 1 under way",
+        [INVOKE, line("invoke", 2, 2, value="w")], "line 2: client 'c1' already has operation 1 in flight",
     ),
     "a client after info": (
         [INVOKE, line("info", t=2), line("invoke", 2, 3, value="w")],
-        "line 3: client 'c1' goes on after an operation of unknown outcome",
+        "line 3: client 'c1' continues after an unknown outcome",
     ),
-    "time goes back": ([line("invoke", t=5, value="v"), line("ok", t=4, out=True, rev=1)], "line 2: time goes back"),
-    "another key": ([INVOKE, line("ok", t=2, key="j", out=True, rev=1)], "line 2: operation 1 was a put of 'k'"),
-    "no value to put": ([line("invoke")], "line 1: 'in' of a put cannot be None"),
-    "a cas without a revision": ([line("invoke", f="cas", value=["v"])], "line 1: 'in' of a cas cannot be"),
-    "a put that says no": ([INVOKE, line("ok", t=2, out=False, rev=1)], "line 2: 'out' of a put cannot be False"),
-    "no revision": ([INVOKE, line("ok", t=2, out=True)], "line 2: the answer to a put has a 'rev'"),
+    "time goes back": (
+        [line("invoke", t=5, value="v"), line("ok", t=4, out=True, rev=1)], "line 2: time goes backwards",
+    ),
+    "another key": (
+        [INVOKE, line("ok", t=2, key="j", out=True, rev=1)],
+        "line 2: mismatched response: operation 1 was a put of 'k'",
+    ),
+    "no value to put": ([line("invoke")], "line 1: invalid 'in' for put: None"),
+    "a cas without a revision": ([line("invoke", f="cas", value=["v"])], "line 1: invalid 'in' for cas"),
+    "a put that says no": ([INVOKE, line("ok", t=2, out=False, rev=1)], "line 2: invalid 'out' for put: False"),
+    "no revision": ([INVOKE, line("ok", t=2, out=True)], "line 2: missing 'rev' in the response to put"),
     "a revision below 0": ([INVOKE, line("ok", t=2, out=True, rev=-1)], "line 2: 'rev' and 'term' cannot be negative"),
 }  # fmt: skip
 
@@ -173,5 +178,5 @@ def test_a_last_line_cut_by_a_crash_is_told_from_rubbish(path: Path, cut: int) -
 
 def test_bytes_that_are_no_text(path: Path) -> None:
     path.write_bytes(INVOKE.encode().replace(b'"v"', b'"\xff"') + b"\n")
-    with pytest.raises(HistoryError, match="line 1: no JSON"):
+    with pytest.raises(HistoryError, match="line 1: invalid JSON"):
         read_history(path)

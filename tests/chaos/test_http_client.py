@@ -150,7 +150,8 @@ async def test_only_what_says_so_was_not_done(
     async def serve(head: bytes) -> bytes:
         return answer(status, b'{"code": "%b"}' % code)
 
-    for name, value in (("TIMEOUT_S", 30.0), ("TRY_S", 30.0), ("PAUSE_S", (60.0, 60.0))):    # one try each
+    # One attempt each.
+    for name, value in (("TIMEOUT_S", 30.0), ("ATTEMPT_TIMEOUT_S", 30.0), ("RETRY_DELAY_S", (60.0, 60.0))):
         monkeypatch.setattr(f"fastkv.chaos.client_adapters.{name}", value)
     async with server(serve) as address:
         client = HttpAdapter([address], random.Random(1))

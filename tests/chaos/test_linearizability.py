@@ -136,7 +136,7 @@ def test_out_of_steps_is_not_a_pass() -> None:
     assert check(history).verdict is Verdict.LINEARIZABLE
     result = check(history, max_steps=5)
     assert (result.verdict, result.key) == (Verdict.UNKNOWN, "k")
-    assert result.keys["k"].reason == "no answer in 5 steps"
+    assert result.keys["k"].reason == "undecided after 5 steps"
 
 
 def test_a_violation_outweighs_what_is_unknown() -> None:

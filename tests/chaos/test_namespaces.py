@@ -24,7 +24,7 @@ def _why_not() -> str:
     except PrerequisiteError as missing:
         return str(missing)
     tried = subprocess.run(["unshare", "--net", "true"], capture_output=True, text=True, check=False)
-    return "" if tried.returncode == 0 else f"no network namespace can be made here: {tried.stderr.strip()}"
+    return "" if tried.returncode == 0 else f"cannot create a network namespace: {tried.stderr.strip()}"
 
 
 WHY_NOT = _why_not()
@@ -51,9 +51,10 @@ def test_each_direction_is_cut_by_itself_and_nothing_is_left_behind(tmp_path: Pa
 
 def test_what_is_missing_is_said_with_how_to_get_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(shutil, "which", lambda tool: None if tool in ("nft", "ip") else f"/usr/bin/{tool}")
-    with pytest.raises(PrerequisiteError, match=r"needs iproute2 and nftables: sudo apt-get install iproute2 nftables"):
+    message = "requires iproute2 and nftables: sudo apt-get install iproute2 nftables"
+    with pytest.raises(PrerequisiteError, match=message):
         namespaces.check()
     monkeypatch.setattr(shutil, "which", lambda tool: f"/usr/bin/{tool}")
     monkeypatch.setattr(os, "geteuid", lambda: 1000)
-    with pytest.raises(PrerequisiteError, match="needs root"):
+    with pytest.raises(PrerequisiteError, match="requires root"):
         namespaces.check()

@@ -33,7 +33,7 @@ def test_what_is_taken_is_not_given(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "_first_ephemeral", lambda: taken + 1)
     with socket.socket() as held:
         held.bind(("127.0.0.1", taken))
-        with pytest.raises(OSError, match="no 1 free ports") as raised:
+        with pytest.raises(OSError, match="cannot find 1 free ports") as raised:
             free_ports(1)
     assert raised.value.errno == errno.EADDRINUSE
     assert free_ports(1) == [taken]
@@ -53,4 +53,4 @@ def test_another_process_gets_no_port_of_a_claimed_block() -> None:
     first = port - (port - ports.LOWEST) % ports.BLOCK_SIZE
     command = [sys.executable, "-c", OTHER_PROCESS, str(first)]
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-    assert "no 1 free ports" in done.stderr
+    assert "cannot find 1 free ports" in done.stderr

@@ -51,7 +51,7 @@ def test_a_short_run_is_not_judged() -> None:
 def test_a_node_that_was_hardly_seen_is_said_so() -> None:
     grown, too_few = growth([*series(), *(one._replace(node="node-2") for one in series()[::100])], SECONDS)
     assert grown == []
-    assert too_few == ["node-2 was looked at 6 times only"]
+    assert too_few == ["node-2 has only 6 resource samples"]
 
 
 def test_a_process_is_seen_as_it_is(tmp_path: Path) -> None:

@@ -7,8 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from fastkv.chaos.convergence import Convergence, compare_contents, compare_states, lost
-from fastkv.chaos.resources import MIN_RUN_S
-from fastkv.chaos.resources import ResourceSample as ResourceSample
+from fastkv.chaos.resources import MIN_RUN_S, ResourceSample
 from fastkv.chaos.run_checker import FAIL, NOT_ENOUGH, PASS, acknowledgements, availability, check_run, gap_after
 from fastkv.chaos.run_record import InjectedFault, LeaderKill, LeaderPeriod, RunRecord
 from fastkv.chaos.workload import OperationSample
@@ -20,7 +19,10 @@ def good() -> RunRecord:
         "random-failures", 1, ["node-1", "node-2", "node-3"], "proxies",
         seconds=20.0,
         samples=[OperationSample("all", "put", t / 10, t / 10 + 0.005, "ok") for t in range(200)],
-        injected=[InjectedFault(kind, "node-1", t, t + 1, 0, True) for t, kind in enumerate(("kill-leader", "split", "one-way"))],
+        injected=[
+            InjectedFault(kind, "node-1", t, t + 1, 0, True)
+            for t, kind in enumerate(("kill-leader", "split", "one-way"))
+        ],
         kills=[LeaderKill(2.0, 3.0)],
         leaders=[LeaderPeriod(0.0, "node-1", 1), LeaderPeriod(2.1, "", 0), LeaderPeriod(2.3, "node-2", 2)],
         overlapping=100,
@@ -41,16 +43,16 @@ def test_a_good_run_passes() -> None:
 
 
 def growing() -> list[ResourceSample]:
-    return [ResourceSample(t, "node-1", (100 + int(t)) << 20, 50, 5, 1 << 20) for t in map(float, range(int(MIN_RUN_S)))]
+    return [ResourceSample(float(t), "node-1", (100 + t) << 20, 50, 5, 1 << 20) for t in range(int(MIN_RUN_S))]
 
 
 BAD: dict[str, Callable[[RunRecord], object]] = {
-    "'once/x' is not there": lambda record: record.convergence.lost.append("'once/x' is not there"),
-    "state hashes differ": lambda record: record.convergence.divergence.append("at entry 7 the state hashes differ"),
+    "'once/x' is missing": lambda record: record.convergence.lost.append("'once/x' is missing"),
+    "state hashes differ": lambda record: record.convergence.divergence.append("state hashes differ at index 7"),
     "not linearizable": lambda record: setattr(record, "linearizable", False),
     "missed 1 of": lambda record: record.watch_violations.append("a watcher missed 1 of the changes"),
-    "ended by itself": lambda record: record.unexpected_exits.append("node-1 ended by itself with status 70"),
-    "not within 60 s": lambda record: record.errors.append("not within 60 s: one leader that all know"),
+    "exited unexpectedly": lambda record: record.unexpected_exits.append("node-1 exited unexpectedly with status 70"),
+    "timed out after 60 s": lambda record: record.errors.append("timed out after 60 s waiting for an agreed leader"),
 }
 
 
@@ -76,11 +78,11 @@ def test_growth_without_end_fails_a_long_run() -> None:
 
 
 LACKS: dict[str, Callable[[RunRecord], object]] = {
-    "2 faults were taken": lambda record: record.injected.pop(),
-    "there was no kill-leader": lambda record: record.injected.__setitem__(0, record.injected[1]),
+    "2 faults were injected": lambda record: record.injected.pop(),
+    "no kill-leader fault was injected": lambda record: record.injected.__setitem__(0, record.injected[1]),
     "operations overlapped": lambda record: setattr(record, "overlapping", 10),
-    "written once": lambda record: setattr(record.convergence, "acknowledged", 10),
-    "not checked to its end": lambda record: setattr(record, "linearizable", None),
+    "write-once keys": lambda record: setattr(record.convergence, "acknowledged", 10),
+    "check was inconclusive": lambda record: setattr(record, "linearizable", None),
 }
 
 
@@ -105,7 +107,7 @@ def test_a_fault_that_met_no_traffic_does_not_count() -> None:
 def test_a_long_run_needs_more_faults() -> None:
     record = good()
     record.seconds = 200.0
-    assert "3 faults were taken, and 10 are the least" in check_run(record).missing
+    assert "3 faults were injected; the minimum is 10" in check_run(record).missing
 
 
 def test_a_violation_is_a_failure_also_where_too_little_was_tried() -> None:
@@ -157,8 +159,8 @@ def state(index: int, digest: str, *, alarm: bool = False) -> dict[str, object]:
 
 def test_states_that_differ_are_named() -> None:
     assert compare_states({"a": state(5, "x"), "b": state(5, "x")}) == []
-    assert "at entry 5 the state hashes differ: a x, b y" in compare_states({"a": state(5, "x"), "b": state(5, "y")})
-    assert "b serves nothing" in compare_states({"a": state(5, "x"), "b": state(5, "x", alarm=True)})[0]
+    assert "state hashes differ at index 5: a x, b y" in compare_states({"a": state(5, "x"), "b": state(5, "y")})
+    assert "b failed its state check" in compare_states({"a": state(5, "x"), "b": state(5, "x", alarm=True)})[0]
 
 
 def test_contents_that_differ_are_named() -> None:
@@ -172,5 +174,7 @@ def test_contents_that_differ_are_named() -> None:
 def test_lost_keys_are_named() -> None:
     written = {"once/1": "w:1:5", "once/2": "w:2:5"}
     assert lost(written, {"once/1": ("w:1:5", 1), "once/2": ("w:2:5", 2), "more": ("x", 3)}) == []
-    assert lost(written, {"once/1": ("w:1:5", 1)}) == ["'once/2' is not there"]
-    assert lost(written, {"once/1": ("other", 1), "once/2": ("w:2:5", 2)}) == ["'once/1' holds 'other', not 'w:1:5'"]
+    assert lost(written, {"once/1": ("w:1:5", 1)}) == ["'once/2' is missing"]
+    assert lost(written, {"once/1": ("other", 1), "once/2": ("w:2:5", 2)}) == [
+        "'once/1' has the value 'other', expected 'w:1:5'"
+    ]

@@ -39,19 +39,19 @@ def test_a_watch_may_begin_anew_further_on():
 
 
 @pytest.mark.parametrize(
-    ("stretches", "violation"),
+    ("spans", "violation"),
     [
-        ([(0, [ONE, ONE])], "'hot/a' at revision 1 again"),
-        ([(1, [ONE])], "'hot/a' at revision 1 again"),
-        ([(0, [TWO_A, TWO_B, ONE])], "or too late"),
-        ([(0, [ONE, TWO_A, DELETED])], "no watcher was told of the put of 'hot/b' at revision 2"),
-        ([(2, [UNKNOWN])], "no watcher was told of the del of 'hot/a' at revision 4"),
+        ([(0, [ONE, ONE])], "'hot/a' at revision 1 twice"),
+        ([(1, [ONE])], "'hot/a' at revision 1 twice"),
+        ([(0, [TWO_A, TWO_B, ONE])], "or out of order"),
+        ([(0, [ONE, TWO_A, DELETED])], "no watcher received the put of 'hot/b' at revision 2"),
+        ([(2, [UNKNOWN])], "no watcher received the del of 'hot/a' at revision 4"),
         ([(0, CHANGES), (4, [EXPIRED])], "w missed 1 of the changes from revision 5 to 6"),
-        ([(0, [ONE]), (0, [(1, "hot/a", "other")])], "were told 'one' and 'other'"),
-        ([(4, [(5, "hot/a", "failed")])], "nobody wrote"),
-        ([(4, [(5, "hot/a", "refused")])], "nobody wrote"),
-        ([(4, [(5, "hot/a", "two")])], "nobody wrote"),
-        ([(4, [UNKNOWN, (6, "hot/b", "unknown")])], "at revision 6, which nobody wrote"),
+        ([(0, [ONE]), (0, [(1, "hot/a", "other")])], "received both 'one' and 'other'"),
+        ([(4, [(5, "hot/a", "failed")])], "no write matches"),
+        ([(4, [(5, "hot/a", "refused")])], "no write matches"),
+        ([(4, [(5, "hot/a", "two")])], "no write matches"),
+        ([(4, [UNKNOWN, (6, "hot/b", "unknown")])], "at revision 6, but no write matches"),
     ],
 )
 def test_a_broken_promise_is_named(spans, violation):
@@ -64,4 +64,4 @@ def test_a_read_of_the_past_has_to_find_what_was_told():
     found.record_read(*DELETED)
     assert found.violations(HISTORY) == []
     found.record_read(1, "hot/a", "two")
-    assert found.violations(HISTORY) == ["'hot/a' as of revision 1 was read as 'two', and told as 'one'"]
+    assert found.violations(HISTORY) == ["'hot/a' at revision 1 was read as 'two' but watched as 'one'"]

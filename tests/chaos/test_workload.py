@@ -26,11 +26,11 @@ def test_a_value_is_as_long_as_its_word_says_and_tells_when_it_was_damaged() -> 
     assert pad_token("all-1:7:5") == "all-1:7:5 ", "no shorter than its word"
     assert token_of(None) is None
     for damaged in (value[:-1], value + "x", value.replace("x", "y"), "", "no number in it"):
-        assert str(token_of(damaged)).startswith("damaged: ")
+        assert str(token_of(damaged)).startswith("corrupt: ")
 
 
 class FakeCluster:
-    """No nodes: the tests bring doors of their own."""
+    """No nodes: the tests bring their own adapters."""
 
     names = ("node-1",)
     endpoints = "127.0.0.1:1"
@@ -117,7 +117,7 @@ async def test_answers_are_recorded_as_a_checker_reads_them(tmp_path_factory: py
         ("get", None, 0, "c:2:20", 8), ("get", None, 0, None, 0),
         ("del", None, 0, True, -1), ("del", None, 0, True, 12), ("del", None, 0, False, 0),
         ("put", "c:4:20", 0, True, 13), ("get", None, 0, "c:4:20", 13), ("put", "c:5:20", 0, True, 14),
-        ("end", "c:4:20", 0, None, -1),
+        ("expire", "c:4:20", 0, None, -1),
     ]  # fmt: skip
 
 

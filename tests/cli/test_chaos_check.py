@@ -35,7 +35,7 @@ def test_a_good_history(path: Path) -> None:
     result = run(str(path))
     assert result.exit_code == 0, result.output
     assert result.output.splitlines() == [
-        "5 operations on 2 keys: 3 answered, 1 not done, 1 of unknown outcome",
+        "5 operations on 2 keys: 3 completed, 1 not done, 1 with unknown outcome",
         "linearizable: yes",
     ]
 
@@ -50,7 +50,7 @@ def test_a_bad_history_shows_the_window_and_its_kind(path: Path) -> None:
     assert "linearizable: NO: stale read on key 'k'" in result.output
     assert "c1  put 'b' -> done (revision 2)" in result.output
     assert "c2  get -> 'a' (revision 1)       node-3, term 1" in result.output
-    assert "what was read was written by:" in result.output
+    assert "the values read were written by:" in result.output
     assert "other" not in result.output
 
 
@@ -72,7 +72,7 @@ def test_revisions_that_contradict_each_other_over_keys(path: Path) -> None:
         record.ok(record.invoke("c1", "put", "j", "b"), True, rev=7)
     result = run(str(path))
     assert result.exit_code == 1
-    assert "linearizable: NO: contradicting revisions: revision 7 was given twice" in result.output
+    assert "linearizable: NO: contradicting revisions: revision 7 was assigned twice" in result.output
     assert "key 'j': " in result.output
 
 
@@ -83,14 +83,14 @@ def test_what_is_not_known_is_no_pass(path: Path) -> None:
     assert run(str(path)).exit_code == 0
     result = run(str(path), "--max-steps", "2")
     assert result.exit_code == 1
-    assert "linearizable: not known, which is no pass on key 'k': no answer in 2 steps" in result.output
+    assert "linearizable: unknown (not a pass) on key 'k': undecided after 2 steps" in result.output
     assert json.loads(run(str(path), "--max-steps", "2", "--json").output)["verdict"] == "unknown"
 
 
 @pytest.mark.parametrize(
     ("content", "says"),
     [
-        ('{"client": "c1"}\n', "line 1: no field 'ev'"),
+        ('{"client": "c1"}\n', "line 1: missing field 'ev'"),
         ("", "has no completed operation"),
         ('{"client":"c1","op_id":1,"t":1,', "line 1: the file ends in the middle of this line"),
     ],

@@ -40,7 +40,7 @@ def step(state: State, op: Operation) -> State | None:
         return State() if bool(op.outcome) == (state.value is not None) else None
     if op.f == "incr":
         return _added(state, op, done)
-    if op.f == "end":
+    if op.f == "expire":
         return State() if state.value == op.argument else None
     raise ValueError(f"the model does not know {op.f!r}")
 
