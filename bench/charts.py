@@ -1,6 +1,6 @@
 """Charts of what was measured, as SVG: from the JSON that `bench.compare` and `bench.cluster.scaling` write.
 
-    python -m bench.charts --rivals rivals.json --growth growth.json --output docs/images
+    python -m bench.charts --compare compare.json --scaling scaling.json --output docs/images
 
 `throughput.svg` and `latency.svg` compare the systems under each load. `throughput-latency.svg` plots throughput
 against latency, with one point per load of an operation. `scaling.svg` has one panel per curve.
