@@ -71,25 +71,20 @@ class Operator:
         """What happens between the backup and the moments to restore to."""
         with fastkv.connect(self.old.endpoints, timeout=60) as kv:
             self.revision = kv.put("moment", "that is wanted")
-            self.until_archived()
+            self.until_archived(self.revision)
             self.moment = datetime.fromtimestamp(time.time(), UTC).isoformat()
             kv.put("moment", "that comes too late")
-            kv.put("last", "1")
-            self.until_archived()
+            self.until_archived(kv.put("last", "1"))
 
-    def until_archived(self) -> None:
-        """Wait until every node has looked at its log, and noted when, once more."""
-        before = self.looks()
-        eventually(
-            lambda: len(looks := self.looks()) == len(self.old.nodes)
-            and all(count > before.get(run, 0) for run, count in looks.items()),
-            within_s=60, what="the archive to note the write",
-        )  # fmt: skip
+    def until_archived(self, revision: int) -> None:
+        """Wait until every node has archived the revision, and has recorded when."""
 
-    def looks(self) -> dict[Path, int]:
-        """How often each node has archived what was new; a node that has yet to begin has no file, or no run."""
-        files = [run / TIMES_FILE for run in find_runs(self.directory / "archive")]
-        return {file: len(file.read_text().splitlines()) for file in files if file.exists()}
+        def nodes_with_revision() -> int:
+            files = [run / TIMES_FILE for run in find_runs(self.directory / "archive")]
+            commit_indexes = [file.read_text().split()[1::2] for file in files if file.exists()]
+            return sum(any(int(index) >= revision for index in indexes) for indexes in commit_indexes)
+
+        eventually(lambda: nodes_with_revision() == len(self.old.nodes), within_s=60, what="the write to be archived")
 
     def types(self, command: list[str]) -> str:
         names = {"/backup": str(self.backups), "/archive": str(self.directory / "archive")}
