@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from tests.faults.damage import NODE, State, copied, make
+from tests.faults.corruption import NODE, State, copied, make
 
 
 @pytest.fixture(scope="module")

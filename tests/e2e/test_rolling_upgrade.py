@@ -27,8 +27,8 @@ from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, __version_
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
+from tests.fixtures.raw_client import Answer, Talk
 from tests.fixtures.release import FORMER, SMALL, content, fixed_ports, keys_of, unpack
-from tests.fixtures.talk import Answer, Talk
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 

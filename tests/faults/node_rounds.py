@@ -19,10 +19,10 @@ from typing import Any, Self
 import fastkv
 from tests.e2e.background import Background
 from tests.e2e.cluster import Cluster, Node, eventually
-from tests.faults import part_lives
+from tests.faults import component_runs
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount
-from tests.faults.small_node import said_by
+from tests.faults.storage_node import said_by
 from tests.faults.storage_rounds import Outcome
 
 DEADLINE_S = 60.0
@@ -115,7 +115,7 @@ class LossyCluster:
         metas: list[Any] = []
 
         def agree() -> bool:
-            metas[:] = [said_by(part_lives.store_meta, node.data_path / "store")[0] for node in self.nodes]
+            metas[:] = [said_by(component_runs.store_meta, node.data_path / "store")[0] for node in self.nodes]
             applied = {health(node).get("applied_index") for node in self.nodes}
             return all(metas) and {meta[0][0] for meta in metas} == applied and len(applied) == 1
 

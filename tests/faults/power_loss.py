@@ -17,7 +17,7 @@ from pathlib import Path
 
 from tests.faults.lossy_mount import CannotMount, LossyMount
 from tests.faults.node_rounds import LossyCluster, node_round
-from tests.faults.small_node import save_snapshot
+from tests.faults.storage_node import save_snapshot
 from tests.faults.storage_rounds import Outcome, storage_round
 
 NODES = {"one": 1, "three": 3}

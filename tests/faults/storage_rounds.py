@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount
-from tests.faults.small_node import Plan, Promises, check, live
+from tests.faults.storage_node import Plan, Promises, check, live
 from tests.postgres.engines import LMDB, Engine
 
 CYCLES = 3

@@ -20,7 +20,7 @@ from pathlib import Path
 
 from fastkv.errors import StorageError
 from fastkv.offline.check import COPY, check, locked
-from tests.faults.damage import NODE, Mutation, State, copied, files_of, make, mutate, start
+from tests.faults.corruption import NODE, Mutation, State, copied, files_of, make, mutate, start
 
 
 class Fooled(Exception):

@@ -20,8 +20,8 @@ from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
 from tests.faults.network import LinkedCluster
+from tests.faults.stale_reads import Questions, Watch
 from tests.faults.test_pauses import write
-from tests.faults.watch import Questions, Watch
 
 pytestmark = [
     pytest.mark.e2e,

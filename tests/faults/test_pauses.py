@@ -19,7 +19,7 @@ from fastkv.loadgen import runner
 from fastkv.wire.client import decode_stale_prefix, encode_get
 from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
-from tests.faults.watch import Questions, Watch
+from tests.faults.stale_reads import Questions, Watch
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 

@@ -15,7 +15,7 @@ import pytest
 from tests.faults.lossy_disk import Loss
 from tests.faults.lossy_mount import mounted_or_skipped
 from tests.faults.node_rounds import LossyCluster, Writers, lost, node_round
-from tests.faults.small_node import Plan, Promises, check, live
+from tests.faults.storage_node import Plan, Promises, check, live
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -9,7 +9,7 @@ import pytest
 from fastkv.kv.store import SnapshotInfo
 from fastkv.node.snapshot_install import SnapshotInstaller
 from fastkv.raft.messages import APPEND_REPLY, Message
-from tests.raft.alone import Alone
+from tests.raft.single_node import Alone
 from tests.sim.memory_store import MemoryStore, StoredState
 
 

@@ -8,8 +8,8 @@ import pytest
 
 from fastkv.raft import LEADER, Remove
 from fastkv.raft.messages import HEARTBEAT_REPLY
-from tests.raft.alone import Alone
 from tests.raft.harness import batch
+from tests.raft.single_node import Alone
 from tests.raft.thesis import all_acknowledge, leader, state_of
 
 

@@ -19,8 +19,8 @@ from fastkv.raft.messages import (
 )
 from fastkv.raft.types import InvariantViolation
 from fastkv.raft_log_types import HardState
-from tests.raft.alone import entry
 from tests.raft.harness import Disk, members
+from tests.raft.single_node import entry
 
 BASE, LAST, TERM = 5, 8, 2
 

@@ -23,8 +23,8 @@ from fastkv.raft.messages import (
     VOTE,
     VOTE_REPLY,
 )
-from tests.raft.alone import Alone, of_kind
 from tests.raft.harness import Cluster
+from tests.raft.single_node import Alone, of_kind
 
 LEADERS_WORDS = (APPEND, HEARTBEAT, SNAPSHOT)
 

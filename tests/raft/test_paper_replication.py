@@ -11,8 +11,8 @@ import pytest
 
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, VOTE, VOTE_REPLY
-from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import Cluster, batch
+from tests.raft.single_node import Alone, of_kind, same
 
 
 def leader(*terms: int, others: str = "bc", **parameters: int | bool) -> Alone:

@@ -17,8 +17,8 @@ from fastkv.raft.messages import (
     VOTE,
 )
 from fastkv.raft.read_index import MAX_PENDING_READS
-from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import batch
+from tests.raft.single_node import Alone, of_kind, same
 from tests.raft.thesis import all_acknowledge, leader, state_of
 
 # -- 6.2: a leader without a majority ----------------------------------------------------------------------------------

@@ -25,7 +25,7 @@ from fastkv.raft import (
 )
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, VOTE, VOTE_REPLY
-from tests.raft.alone import Alone, entry, same
+from tests.raft.single_node import Alone, entry, same
 from tests.raft.thesis import all_acknowledge, leader, says, voters
 
 # -- 4.1: safety -------------------------------------------------------------------------------------------------------

@@ -21,8 +21,8 @@ from fastkv.raft.messages import (
     VOTE,
     VOTE_REPLY,
 )
-from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import Cluster
+from tests.raft.single_node import Alone, of_kind, same
 from tests.raft.thesis import leader, state_of, voters
 
 REQUESTS = pytest.mark.parametrize("kind", [PRE_VOTE, VOTE], ids=KIND_NAMES.get)

@@ -15,8 +15,8 @@ from fastkv.raft import FOLLOWER, LEADER, AddMember, Member, Membership, Message
 from fastkv.raft.membership import Change
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT_REPLY, VOTE_REPLY
 from fastkv.raft.quorum import WON, tally
-from tests.raft.alone import Alone, of_kind
 from tests.raft.harness import Cluster, batch, members
+from tests.raft.single_node import Alone, of_kind
 from tests.raft.thesis import all_acknowledge, config_batch, leader, says, voters
 
 CONFIGURATIONS = {

@@ -20,8 +20,8 @@ from fastkv.raft import (
     Transferring,
 )
 from fastkv.raft.messages import APPEND, HEARTBEAT_REPLY, TIMEOUT_NOW, VOTE, VOTE_REPLY
-from tests.raft.alone import Alone, of_kind
 from tests.raft.harness import batch, members
+from tests.raft.single_node import Alone, of_kind
 from tests.raft.thesis import all_acknowledge, leader, says, voters
 
 # -- 4.2.1: catching up new servers ------------------------------------------------------------------------------------

@@ -28,8 +28,8 @@ from fastkv.raft import (
 )
 from fastkv.raft.membership import MAX_MEMBERS, MAX_REMOVED_DISKS, Change, plan
 from fastkv.raft.messages import HEARTBEAT_REPLY
-from tests.raft.alone import Alone
 from tests.raft.harness import batch, members
+from tests.raft.single_node import Alone
 from tests.raft.thesis import all_acknowledge, config_batch, leader, state_of, voters
 
 

@@ -30,8 +30,8 @@ from fastkv.raft.messages import (
     VOTE,
 )
 from fastkv.raft_log_types import HardState
-from tests.raft.alone import Alone, entry, same
 from tests.raft.harness import Cluster, Disk, batch, log_of, members, membership_at
+from tests.raft.single_node import Alone, entry, same
 from tests.raft.thesis import leader, says, state_of, voters
 
 LOGS = [log for size in range(5) for log in itertools.combinations_with_replacement((1, 2, 3), size)]

@@ -22,8 +22,8 @@ from fastkv.raft import (
     Transferring,
 )
 from fastkv.raft.messages import HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
-from tests.raft.alone import Alone, of_kind
 from tests.raft.harness import Cluster, batch
+from tests.raft.single_node import Alone, of_kind
 from tests.raft.thesis import all_acknowledge, config_batch, leader, state_of, voters
 
 

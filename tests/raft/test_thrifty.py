@@ -6,7 +6,7 @@ import pytest
 
 from fastkv.raft import FOLLOWER, PRE_CANDIDATE, AddMember, Member, ReadState
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, PRE_VOTE, READ_INDEX, READ_INDEX_REPLY
-from tests.raft.alone import Alone, of_kind
+from tests.raft.single_node import Alone, of_kind
 from tests.raft.thesis import leader
 
 

@@ -10,7 +10,7 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.raft import LEADER, Member, Membership, Message, Raft
 from fastkv.raft_log_types import Segment
-from tests.raft.alone import Alone
+from tests.raft.single_node import Alone
 
 
 def leader(others: str = "bc", **parameters: int | bool) -> Alone:

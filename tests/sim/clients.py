@@ -17,8 +17,8 @@ from fastkv._core.log.command import encode_command
 from fastkv.chaos.operations import FOREVER, UNSEEN, Operation
 from fastkv.wire.client import encode_get
 from tests.sim.events import Events
+from tests.sim.oracle import Violation
 from tests.sim.plan import Plan
-from tests.sim.truth import Violation
 
 RECORD = struct.Struct("<QQQQ")
 STALE_PREFIX = struct.Struct("<QII")

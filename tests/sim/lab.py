@@ -24,13 +24,13 @@ from fastkv.raft.messages import KIND_NAMES
 from fastkv.version import PROTOCOL_VERSION
 from fastkv.wire.peer import REJECT
 from tests.sim.clients import Client
-from tests.sim.endgame import check_history, check_stale_reads, check_states, converged, replayed
+from tests.sim.durability import FRAME_HEADER_BYTES
 from tests.sim.events import MS
+from tests.sim.final_checks import check_history, check_stale_reads, check_states, converged, replayed
 from tests.sim.machine import Machine
 from tests.sim.network import FAIR, Network, Weather
 from tests.sim.plan import draw
 from tests.sim.process import Process
-from tests.sim.promises import FRAME_HEADER_BYTES
 from tests.sim.world import World
 
 PATIENCE = 100

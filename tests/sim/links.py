@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode, Status
-from tests.sim.promises import FRAME_HEADER_BYTES, PROMISING, check_frame
+from tests.sim.durability import FRAME_HEADER_BYTES, PROMISING, check_frame
 
 if TYPE_CHECKING:
     from fastkv.node.interfaces import Addresses

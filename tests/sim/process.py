@@ -14,12 +14,12 @@ from fastkv._core.frontend.replies import CallbackSink
 from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.ticker import Ticker
-from tests.sim.assembly import assemble
+from tests.sim.builder import assemble
 from tests.sim.clients import Deliver
+from tests.sim.durability import check_commit
 from tests.sim.events import MS
 from tests.sim.links import Links
-from tests.sim.promises import check_commit
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
     from tests.sim.machine import Machine

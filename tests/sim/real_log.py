@@ -17,7 +17,7 @@ from fastkv.errors import DamagedLog
 from fastkv.raft_log_types import HardState
 from fastkv.storage.wal.wal import Wal
 from tests.sim.memory_log import LogContent, MemoryDisk, Record, Restart
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 
 SECTOR_BYTES = 512
 SEGMENT_BYTES = 1 << 20

@@ -20,7 +20,7 @@ from fastkv.storage.lmdb.store import Done, SnapshotDone
 from fastkv.storage.lmdb.verify import NO_LIMIT
 from tests.e2e.cluster import eventually
 from tests.postgres.engines import Engine
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 from tests.storage.stores import Opened
 
 

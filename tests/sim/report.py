@@ -10,9 +10,9 @@ from fastkv.chaos.counterexample import smallest_window
 from fastkv.chaos.formatting import window_lines
 from fastkv.raft import messages
 from fastkv.wire.peer import RAFT_BODY, REJECT
+from tests.sim.durability import FRAME_HEADER_BYTES
 from tests.sim.events import MS
-from tests.sim.promises import FRAME_HEADER_BYTES
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
     from tests.sim.world import World

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from fastkv.chaos.counterexample import smallest_window
 from fastkv.chaos.operations import FOREVER
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 from tests.sim.world import World
 
 TRIES = 80

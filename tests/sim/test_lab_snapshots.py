@@ -18,7 +18,7 @@ from __future__ import annotations
 import pytest
 
 from tests.seeds import seeds
-from tests.sim.endgame import check_states, replayed
+from tests.sim.final_checks import check_states, replayed
 from tests.sim.lab import LOG_LIMIT_BYTES, ORDERLY, SNAPSHOTS, UNRELIABLE, Lab
 from tests.sim.network import FAIR, Weather
 

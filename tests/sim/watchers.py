@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from fastkv._core.codes import Status
 from fastkv.node.watches import WatchFilter
 from fastkv.wire.watches import decode_events
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
     from tests.sim.machine import Machine

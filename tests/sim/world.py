@@ -19,17 +19,17 @@ from typing import TYPE_CHECKING
 from fastkv.chaos.operations import Operation
 from fastkv.raft import Member, Membership
 from fastkv.version import PROTOCOL_VERSION
-from tests.sim.account import check_account, check_time
 from tests.sim.clients import Client, Observations
-from tests.sim.endgame import check_history, check_stale_reads, check_states, converged, members
 from tests.sim.events import MS, Events
 from tests.sim.faults import Faults
+from tests.sim.final_checks import check_history, check_stale_reads, check_states, converged, members
 from tests.sim.machine import Machine
 from tests.sim.network import Network
 from tests.sim.operator import Operator
+from tests.sim.oracle import Truth, Violation
 from tests.sim.plan import Plan, draw
 from tests.sim.process import Process
-from tests.sim.truth import Truth, Violation
+from tests.sim.replay_checks import check_account, check_time
 from tests.sim.watchers import Watcher
 from tests.sim.workers import Worker
 

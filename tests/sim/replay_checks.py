@@ -18,7 +18,7 @@ from tests.reference.sessions import Result
 from tests.reference.state_machine import Event, State
 from tests.sim.events import MS
 from tests.sim.faults import HOUR_MS
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 from tests.sim.watchers import Watcher
 from tests.sim.workers import CLIENT, Asked
 

@@ -15,7 +15,7 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore
-from tests.sim.truth import Truth
+from tests.sim.oracle import Truth
 
 if TYPE_CHECKING:
     from tests.sim.process import Process

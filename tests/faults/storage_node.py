@@ -261,7 +261,7 @@ def load_snapshot(path: Path) -> tuple[SnapshotInfo, bytes]:
 
 _processes = multiprocessing.get_context("forkserver")
 # Each process imports the main module again: what that needs is there already.
-_processes.set_forkserver_preload(["pytest", "tests.faults.part_lives", "tests.faults.node_rounds"])
+_processes.set_forkserver_preload(["pytest", "tests.faults.component_runs", "tests.faults.node_rounds"])
 
 
 @contextmanager

@@ -16,9 +16,9 @@ from tests.e2e import trace
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.test_ack_after_sync import WRITES_EACH, early_acks, write
 from tests.faults.crash_points import SETTINGS
-from tests.faults.effects import TRACED, Files, judge
 from tests.faults.injection import needs_strace
 from tests.faults.journal import DEADLINE_S, Journal
+from tests.faults.sync_order import TRACED, Files, judge
 
 pytestmark = [pytest.mark.e2e, needs_strace]
 

@@ -14,7 +14,7 @@ from fastkv.raft import LEADER, quorum
 from fastkv.raft.messages import APPEND_REPLY, VOTE, VOTE_REPLY
 from fastkv.wire.peer import RAFT_BODY, REJECT
 from tests.sim.memory_log import LogContent
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
     from tests.sim.process import Process

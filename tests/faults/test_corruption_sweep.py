@@ -11,7 +11,7 @@ import pytest
 
 from fastkv.offline.check import check, locked
 from fastkv.storage.wal.format import parse_segment_header
-from tests.faults.damage import NODE, copied, make
+from tests.faults.corruption import NODE, copied, make
 
 SEEDS = 200
 LIMIT_S = 300

@@ -19,7 +19,7 @@ from fastkv.storage.lmdb.snapshot import pending_install, read_meta
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.wal.segments import SegmentPreparer
 from fastkv.storage.wal.wal import Wal
-from tests.faults.small_node import LIFE_TIMEOUT_S, entries, load_snapshot
+from tests.faults.storage_node import LIFE_TIMEOUT_S, entries, load_snapshot
 
 CLUSTER, NODE_ID = "cluster", "node-1"
 SEGMENT_BYTES = 4096

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from fastkv.chaos.linearizability import Verdict, check
 from fastkv.raft import LEADER
 from tests.reference.state_machine import State
-from tests.sim.truth import Violation
+from tests.sim.oracle import Violation
 
 if TYPE_CHECKING:
     from tests.sim.process import Process

@@ -10,8 +10,8 @@ import pytest
 from fastkv.raft import LEADER
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, SNAPSHOT
 from fastkv.raft.progress import NEEDS_SNAPSHOT, REPLICATE
-from tests.raft.alone import Alone, of_kind, same
 from tests.raft.harness import Cluster, batch
+from tests.raft.single_node import Alone, of_kind, same
 from tests.raft.test_thesis_snapshots import restore
 from tests.raft.thesis import leader
 

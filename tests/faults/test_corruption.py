@@ -1,6 +1,6 @@
 """Real nodes on damaged files: each either has exactly what it acknowledged, or refuses, says what and what to do.
 
-Never other data, and never an end by a signal. Many more places, in less time each: `test_damage_sweep.py`.
+Never other data, and never an end by a signal. Many more places, in less time each: `test_corruption_sweep.py`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import pytest
 import fastkv
 from fastkv.chaos.ports import free_ports
 from tests.e2e.cluster import Node, eventually
-from tests.faults.damage import BLOCK, CLUSTER, NODE, SEGMENT_BYTES, make
+from tests.faults.corruption import BLOCK, CLUSTER, NODE, SEGMENT_BYTES, make
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e]
 
