@@ -2,7 +2,7 @@
 one takes the place of the log (5.3, figure 5.3). Each test is named for what the thesis says.
 
 Here consensus moves no snapshot: it says who needs one, and is told when it is on the disk. The leader's side is in
-`test_thesis_cut_logs`.
+`test_thesis_compacted_logs`.
 """
 
 from __future__ import annotations
