@@ -23,14 +23,14 @@ from fastkv._core.state.apply import Table
 HELLO_LIMIT = 4096
 FRAME_LIMIT = 300_000
 OUTPUT_LIMIT = 1 << 20
-PATIENCE_S = 60
+TIMEOUT_S = 60
 
 
 def run(scenario: Callable[[], Awaitable[None]]) -> None:
     """Run a scenario on the loop that the server uses."""
 
     async def bounded() -> None:
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(TIMEOUT_S):
             await scenario()
 
     uvloop.run(bounded())
@@ -46,7 +46,7 @@ class Answer(NamedTuple):
     body: bytes
 
 
-class Observed(BinaryConnection):
+class ObservedConnection(BinaryConnection):
     """A connection that shows its transport."""
 
     transport_seen: asyncio.Transport
@@ -63,25 +63,25 @@ class Server:
         self.table = Table({}.get)
         self.outbox = Outbox()
         self.ingress = Ingress(self.table, self._woken, value_limit_bytes=200_000, open_limit_bytes=1 << 24)
-        self.connections: list[Observed] = []
+        self.connections: list[ObservedConnection] = []
         self.lost: list[BinaryConnection] = []
-        self.breaches: list[tuple[int, str]] = []
+        self.protocol_errors: list[tuple[int, str]] = []
         self.requests: list[tuple[int, int, bytes]] = []
         self.texts: list[bytes] = []
         self.peer_frames: list[tuple[str, int, int, int, bytes]] = []
-        self.turns: list[tuple[int, int]] = []
+        self.iterations: list[tuple[int, int]] = []
         """How many writes and reads each turn took."""
         self.applied_index = 0
         self.paused = False
         self.address: tuple[str, int] = ("", 0)
-        self.allowance: RateLimiter | None = None
+        self.rate_limiter: RateLimiter | None = None
         """What clients may ask for."""
         self._changed = asyncio.Event()
 
     # -- the owner -------------------------------------------------------------------------------------------------
 
     def connection_made(self, connection: BinaryConnection) -> None:
-        assert isinstance(connection, Observed)
+        assert isinstance(connection, ObservedConnection)
         self.connections.append(connection)
         self._changed.set()
 
@@ -93,7 +93,7 @@ class Server:
         if body.startswith(b"peer "):
             connection.configure(Role.PEER, body[5:].decode(), FRAME_LIMIT)
         elif body == b"client":
-            connection.configure(Role.CLIENT, "", FRAME_LIMIT, address=self.allowance)
+            connection.configure(Role.CLIENT, "", FRAME_LIMIT, address=self.rate_limiter)
         else:
             connection.close_with_error(Status.UNAUTHENTICATED, "who are you?")
             return
@@ -114,7 +114,7 @@ class Server:
         self._changed.set()
 
     def protocol_error(self, connection: BinaryConnection, status: int, text: str) -> None:
-        self.breaches.append((status, text))
+        self.protocol_errors.append((status, text))
 
     # -- the node --------------------------------------------------------------------------------------------------
 
@@ -125,7 +125,7 @@ class Server:
     def pump(self) -> None:
         self.ingress.reset_wake()
         writes, reads = self.ingress.take_writes(), self.ingress.take_reads()
-        self.turns.append((len(writes[1]) if writes else 0, len(reads) if reads else 0))
+        self.iterations.append((len(writes[1]) if writes else 0, len(reads) if reads else 0))
         if writes is not None:
             results = WriteBuffer()
             self.table.apply(writes[0], 0, writes[0].count, self.applied_index + 1, results)
@@ -136,15 +136,15 @@ class Server:
         self.outbox.flush()
         self._changed.set()
 
-    async def until_turned(self) -> None:
+    async def until_next_iteration(self) -> None:
         """Wait for the next turn."""
-        turns = len(self.turns)
-        await self.until(lambda: len(self.turns) > turns)
+        iterations = len(self.iterations)
+        await self.until(lambda: len(self.iterations) > iterations)
 
     async def until_counted(self, in_flight: int, refused: int = 0) -> None:
         """Wait until clients have so many requests without an answer, and so many were refused."""
-        assert self.allowance is not None
-        while (self.allowance.in_flight, self.allowance.refused) != (in_flight, refused):  # noqa: ASYNC110 -- no event
+        assert self.rate_limiter is not None
+        while (self.rate_limiter.in_flight, self.rate_limiter.refused) != (in_flight, refused):  # noqa: ASYNC110 -- no event
             await asyncio.sleep(0.001)
 
     async def until(self, condition: Callable[[], bool]) -> None:
@@ -211,8 +211,8 @@ async def serving() -> AsyncIterator[Server]:
     """A server on a free port."""
     owner = Server()
 
-    def accept() -> Observed:
-        return Observed(
+    def accept() -> ObservedConnection:
+        return ObservedConnection(
             owner.outbox, owner.ingress, owner, hello_limit_bytes=HELLO_LIMIT, output_limit_bytes=OUTPUT_LIMIT
         )
 

@@ -12,12 +12,12 @@ from fastkv._core.log.append_entries import encode_append, fill, parse_append
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.raft_log_types import Segment
 from tests.core.strategies import damaged, entry_lists, u64
-from tests.reference import append_entries as twin
+from tests.reference import append_entries as reference
 from tests.reference.entry import encode_batch
 
 
 @st.composite
-def appends(draw: st.DrawFn) -> twin.Append:
+def appends(draw: st.DrawFn) -> reference.Append:
     runs = draw(st.lists(entry_lists, max_size=4))
     terms = sorted(draw(st.lists(u64, min_size=len(runs) + 2, max_size=len(runs) + 2)))
     batches = [(term, len(run), encode_batch(run)) for term, run in zip(terms[1:-1], runs, strict=True)]
@@ -25,37 +25,37 @@ def appends(draw: st.DrawFn) -> twin.Append:
     return terms[-1], prev_index, terms[0], draw(u64), draw(u64), draw(u64), batches
 
 
-def as_twin(parsed: tuple[int, int, int, int, int, int, list[tuple[int, EntryBatch]]]) -> twin.Append:
+def as_reference(parsed: tuple[int, int, int, int, int, int, list[tuple[int, EntryBatch]]]) -> reference.Append:
     term, prev_index, prev_term, commit, low_water, context, batches = parsed
     payloads = [(batch_term, batch.count, batch.data) for batch_term, batch in batches]
     return term, prev_index, prev_term, commit, low_water, context, payloads
 
 
 @given(appends())
-def test_body_is_written_and_read_as_by_the_twin(append: twin.Append) -> None:
+def test_body_is_written_and_read_as_by_the_twin(append: reference.Append) -> None:
     term, prev_index, prev_term, commit, low_water, context, payloads = append
     batches = [(batch_term, EntryBatch(data, count)) for batch_term, count, data in payloads]
     body = encode_append(term, prev_index, prev_term, commit, low_water, context, batches)
-    assert body == twin.encode_append(append)
-    assert as_twin(parse_append(body)) == append
+    assert body == reference.encode_append(append)
+    assert as_reference(parse_append(body)) == append
 
 
 @settings(max_examples=500)
-@given(damaged(appends().map(twin.encode_append)) | st.binary(max_size=100))
+@given(damaged(appends().map(reference.encode_append)) | st.binary(max_size=100))
 def test_damaged_body_is_judged_as_by_the_twin(body: bytes) -> None:
     try:
-        expected = twin.parse_append(body)
+        expected = reference.parse_append(body)
     except ValueError:
         with pytest.raises(ValueError, match=r"batch|entry|APPEND|append"):
             parse_append(body)
     else:
-        assert as_twin(parse_append(body)) == expected
+        assert as_reference(parse_append(body)) == expected
 
 
 @settings(max_examples=20)
 @given(appends())
-def test_every_truncation_is_refused(append: twin.Append) -> None:
-    body = twin.encode_append(append)
+def test_every_truncation_is_refused(append: reference.Append) -> None:
+    body = reference.encode_append(append)
     for nbytes in range(len(body)):
         with pytest.raises(ValueError, match=r"batch|APPEND"):
             parse_append(body[:nbytes])
@@ -63,9 +63,9 @@ def test_every_truncation_is_refused(append: twin.Append) -> None:
 
 @settings(max_examples=20)
 @given(appends(), st.integers(0, 7))
-def test_every_flipped_bit_of_a_payload_is_noticed(append: twin.Append, bit: int) -> None:
+def test_every_flipped_bit_of_a_payload_is_noticed(append: reference.Append, bit: int) -> None:
     assume(append[-1])
-    body = bytearray(twin.encode_append(append))
+    body = bytearray(reference.encode_append(append))
     start = len(body) - len(append[-1][-1][2])
     for at in range(start, len(body)):
         body[at] ^= 1 << bit
@@ -76,17 +76,17 @@ def test_every_flipped_bit_of_a_payload_is_noticed(append: twin.Append, bit: int
 
 PAYLOAD = encode_batch([(1, b"body")])
 HOSTILE = {
-    "more batches than bytes": twin.HEADER.pack(1, 0, 0, 0, 0, 0, 2**32 - 1, 0),
-    "more entries than bytes": twin.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0) + twin.BATCH_HEADER.pack(1, 2**32 - 1, 0, 0),
-    "a payload that is not there": twin.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0)
-    + twin.BATCH_HEADER.pack(1, 1, 2**32 - 1, 0),
-    "reserved bits": twin.HEADER.pack(1, 0, 0, 0, 0, 0, 0, 1),
-    "bytes behind the end": twin.HEADER.pack(1, 0, 0, 0, 0, 0, 0, 0) + b"\x00",
-    "a batch without entries": twin.encode_append((1, 0, 0, 0, 0, 0, [(1, 0, b"")])),
-    "a term from the future": twin.encode_append((1, 0, 0, 0, 0, 0, [(2, 1, PAYLOAD)])),
-    "a term that goes back": twin.encode_append((3, 0, 0, 0, 0, 0, [(2, 1, PAYLOAD), (1, 1, PAYLOAD)])),
-    "a term below the previous entry's": twin.encode_append((3, 9, 2, 0, 0, 0, [(1, 1, PAYLOAD)])),
-    "indexes beyond 64 bits": twin.encode_append((1, 2**64 - 1, 0, 0, 0, 0, [(1, 1, PAYLOAD)])),
+    "more batches than bytes": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 2**32 - 1, 0),
+    "more entries than bytes": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0) + reference.BATCH_HEADER.pack(1, 2**32 - 1, 0, 0),
+    "a payload that is not there": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 1, 0)
+    + reference.BATCH_HEADER.pack(1, 1, 2**32 - 1, 0),
+    "reserved bits": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 0, 1),
+    "bytes behind the end": reference.HEADER.pack(1, 0, 0, 0, 0, 0, 0, 0) + b"\x00",
+    "a batch without entries": reference.encode_append((1, 0, 0, 0, 0, 0, [(1, 0, b"")])),
+    "a term from the future": reference.encode_append((1, 0, 0, 0, 0, 0, [(2, 1, PAYLOAD)])),
+    "a term that goes back": reference.encode_append((3, 0, 0, 0, 0, 0, [(2, 1, PAYLOAD), (1, 1, PAYLOAD)])),
+    "a term below the previous entry's": reference.encode_append((3, 9, 2, 0, 0, 0, [(1, 1, PAYLOAD)])),
+    "indexes beyond 64 bits": reference.encode_append((1, 2**64 - 1, 0, 0, 0, 0, [(1, 1, PAYLOAD)])),
 }
 
 
@@ -95,13 +95,13 @@ def test_hostile_body_is_refused(body: bytes) -> None:
     with pytest.raises(ValueError, match=r"batch|entry|APPEND|append"):
         parse_append(body)
     with pytest.raises(ValueError, match=r"batch|half|number|no log|term|index|entries"):
-        twin.parse_append(body)
+        reference.parse_append(body)
 
 
 def test_the_received_checksum_is_the_batch_s_own() -> None:
     body = encode_append(1, 0, 0, 0, 0, 0, [(1, EntryBatch(PAYLOAD, 1))])
     ((_, batch),) = parse_append(body)[-1]
-    assert batch.checksum == struct.unpack_from("<Q", body, twin.HEADER.size + 16)[0]
+    assert batch.checksum == struct.unpack_from("<Q", body, reference.HEADER.size + 16)[0]
 
 
 def test_number_outside_64_bits_is_refused() -> None:

@@ -95,16 +95,16 @@ class Stored:
     def __init__(self, cache_bytes: int = 0) -> None:
         self.store: dict[bytes, bytes] = {}
         self.table = Table(self.store.get, cache_bytes=cache_bytes)
-        self.twin = State()
+        self.reference = State()
 
     def apply(self, entries: Entries) -> None:
-        first_index = self.twin.applied_index + 1
-        assert apply(self.table, entries, first_index) == self.twin.apply(entries)
+        first_index = self.reference.applied_index + 1
+        assert apply(self.table, entries, first_index) == self.reference.apply(entries)
         self.check()
 
     def check(self) -> None:
-        assert (self.table.revision, self.table.key_count) == (self.twin.revision, len(self.twin.records))
-        assert self.table.state_hash == self.twin.state_hash
+        assert (self.table.revision, self.table.key_count) == (self.reference.revision, len(self.reference.records))
+        assert self.table.state_hash == self.reference.state_hash
 
     def flush(self) -> None:
         frozen = self.table.rotate()
@@ -119,7 +119,7 @@ class Stored:
                 self.store[key] = record
 
     def view(self) -> tuple[TableView, StateCopy]:
-        return self.table.view(MemoryView(self.store)), self.twin.view()
+        return self.table.view(MemoryView(self.store)), self.reference.view()
 
 
 # -- commands --------------------------------------------------------------------------------------------------------
@@ -130,10 +130,10 @@ class Stored:
 def test_results_and_records_are_the_twins(entries: Entries) -> None:
     stored = Stored()
     stored.apply(entries)
-    for key in stored.twin.records:
-        assert stored.table.get(key) == stored.twin.get(key)
+    for key in stored.reference.records:
+        assert stored.table.get(key) == stored.reference.get(key)
     with stored.view()[0] as view:
-        assert list(view.items()) == [(key, record.encode()) for key, record in stored.twin.view().items()]
+        assert list(view.items()) == [(key, record.encode()) for key, record in stored.reference.view().items()]
 
 
 @settings(max_examples=40)
@@ -165,7 +165,7 @@ def test_what_sessions_remember_outlives_a_restart(entries: Entries) -> None:
     stored = Stored()
     stored.apply(entries)
     remembered = stored.table.system_records()
-    assert dict(remembered) == stored.twin.stored_system_records()
+    assert dict(remembered) == stored.reference.stored_system_records()
     again = Table({}.get, stored.table.revision, stored.table.key_count, stored.table.state_hash, remembered)
     assert again.system_records() == remembered
     assert again.state_hash == stored.table.state_hash
@@ -183,7 +183,7 @@ def test_only_what_reads_a_key_answers_by_what_it_held(operation: NamedOperation
 def test_conditional_writes() -> None:
     stored = Stored()
     stored.apply([put(b"k", b"1", compare=0), put(b"k", b"2", compare=0), put(b"k", b"3", compare=1)])
-    assert stored.table.get(b"k") == stored.twin.get(b"k")
+    assert stored.table.get(b"k") == stored.reference.get(b"k")
     assert stored.table.revision == 2
     stored.apply([delete(b"k", compare=1), delete(b"k", compare=2), delete(b"k", compare=0), put(b"k", b"", compare=2)])
     assert stored.table.get(b"k") is None
@@ -193,7 +193,7 @@ def test_conditional_writes() -> None:
 def test_a_key_made_anew_begins_anew() -> None:
     stored = Stored()
     stored.apply([put(b"k", b"1"), put(b"k", b"2"), delete(b"k"), put(b"k", b"3")])
-    record = stored.twin.records[b"k"]
+    record = stored.reference.records[b"k"]
     assert (record.mod_revision, record.create_revision, record.version) == (4, 4, 1)
     assert stored.table.get(b"k") == record.encode()
 
@@ -228,13 +228,13 @@ def test_an_error_of_the_store_is_not_taken_for_absence() -> None:
 
 
 def test_the_start_is_where_the_store_was() -> None:
-    twin = State()
-    twin.apply([put(b"a"), put(b"b"), put(b"a", b"2")])
-    store = {key: record.encode() for key, record in twin.records.items()}
-    table = Table(store.get, twin.revision, len(store), twin.state_hash)
+    reference = State()
+    reference.apply([put(b"a"), put(b"b"), put(b"a", b"2")])
+    store = {key: record.encode() for key, record in reference.records.items()}
+    table = Table(store.get, reference.revision, len(store), reference.state_hash)
     entries = [put(b"a", b"3"), delete(b"b"), delete(b"b"), put(b"c", compare=0)]
-    assert apply(table, entries) == twin.apply(entries)
-    assert (table.revision, table.key_count, table.state_hash) == (twin.revision, 2, twin.state_hash)
+    assert apply(table, entries) == reference.apply(entries)
+    assert (table.revision, table.key_count, table.state_hash) == (reference.revision, 2, reference.state_hash)
 
 
 # -- generations -----------------------------------------------------------------------------------------------------
@@ -248,14 +248,14 @@ def test_generations_follow_each_other() -> None:
     assert (len(frozen), stored.table.active_count, stored.table.is_flushing) == (3, 0, True)
     stored.apply([put(b"k", b"2"), delete(b"gone")])
     assert [key for key, _ in frozen.items()] == [b"gone", b"k", b"kept"]  # frozen is frozen
-    assert stored.table.get(b"kept") == stored.twin.get(b"kept")
+    assert stored.table.get(b"kept") == stored.reference.get(b"kept")
     stored.write(frozen.items())
     stored.table.flushed()
     assert [stored.table.get(key) for key in (b"k", b"gone", b"kept")] == [
-        stored.twin.get(b"k"), None, stored.twin.get(b"kept")
+        stored.reference.get(b"k"), None, stored.reference.get(b"kept")
     ]  # fmt: skip
     stored.flush()
-    assert stored.store == {key: record.encode() for key, record in stored.twin.records.items()}
+    assert stored.store == {key: record.encode() for key, record in stored.reference.records.items()}
 
 
 def test_what_was_flushed_is_served_from_memory() -> None:
@@ -343,9 +343,9 @@ def random_key(rng: random.Random) -> bytes:
     return prefix + bytes(rng.choices(b"ab\0", k=rng.randint(1, 3)))
 
 
-def random_entry(rng: random.Random, twin: State) -> tuple[int, bytes]:
+def random_entry(rng: random.Random, reference: State) -> tuple[int, bytes]:
     key = random_key(rng)
-    held = twin.records.get(key)
+    held = reference.records.get(key)
     compare = rng.choice([None, None, None, 0, held.mod_revision if held else 5])
     if rng.random() < 0.3:
         return delete(key, compare)
@@ -362,7 +362,7 @@ def test_views_are_copies(seed: int) -> None:
     for _ in range(150):
         dice = rng.random()
         if dice < 0.45:
-            stored.apply([random_entry(rng, stored.twin) for _ in range(rng.randint(1, 6))])
+            stored.apply([random_entry(rng, stored.reference) for _ in range(rng.randint(1, 6))])
         elif dice < 0.55 and frozen is None:
             frozen = list(stored.table.rotate().items())
         elif dice < 0.6 and frozen is not None:
@@ -379,13 +379,13 @@ def test_views_are_copies(seed: int) -> None:
             bounds = (rng.choice([b"", random_key(rng)]), rng.choice([b"", random_key(rng)]))
             sizes = [(rng.randint(1, 5), rng.choice([0, 0, 1, 120])) for _ in range(3)]
             reverse, keys_only = rng.random() < 0.5, rng.random() < 0.2
-            view, twin = rng.choice(held)
-            assert pages(view, bounds, sizes, reverse, keys_only) == pages(twin, bounds, sizes, reverse, keys_only)
+            view, reference = rng.choice(held)
+            assert pages(view, bounds, sizes, reverse, keys_only) == pages(reference, bounds, sizes, reverse, keys_only)
         stored.table.warm_cache(rng.randint(0, 2))
         key = random_key(rng)
-        assert stored.table.get(key) == stored.twin.get(key)
-    for view, twin in held:
-        assert list(view.items()) == [(key, record.encode()) for key, record in twin.items()]
+        assert stored.table.get(key) == stored.reference.get(key)
+    for view, reference in held:
+        assert list(view.items()) == [(key, record.encode()) for key, record in reference.items()]
         view.close()
 
 
@@ -408,11 +408,11 @@ def test_closing_lets_go_once() -> None:
 def test_views_of_one_revision_are_closed_one_by_one() -> None:
     stored = Stored()
     stored.apply([put(b"k", b"old")])
-    first, twin = stored.view()
+    first, reference = stored.view()
     second, _ = stored.view()
     second.close()
     stored.apply([put(b"k", b"new")])
-    assert first.scan(b"", b"", 10, 0) == twin.scan(b"", b"", 10, 0)
+    assert first.scan(b"", b"", 10, 0) == reference.scan(b"", b"", 10, 0)
 
 
 @pytest.mark.parametrize("reverse", [False, True])

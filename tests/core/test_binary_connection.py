@@ -86,14 +86,14 @@ def test_many_frames_of_one_read_are_one_batch_and_one_send() -> None:
     async def scenario() -> None:
         async with serving() as server:
             client = await server.client()
-            server.turns.clear()
+            server.iterations.clear()
             client.reads = 0
             await client.send(b"".join(put(number, b"%03d" % number, b"v") for number in range(500)))
             answers = await client.answers(500)
             assert [answer.request_id for answer in answers] == list(range(500))
             assert [int.from_bytes(answer.body, "little") for answer in answers] == list(range(1, 501))
-            assert sum(writes for writes, _ in server.turns) == 500
-            assert len(server.turns) <= 3
+            assert sum(writes for writes, _ in server.iterations) == 500
+            assert len(server.iterations) <= 3
             assert client.reads <= 3
             await client.send(b"".join(get(number, b"%03d" % number) for number in range(500)))
             answers = await client.answers(500)
@@ -118,7 +118,7 @@ def test_connections_do_not_hear_each_others_answers() -> None:
     async def scenario() -> None:
         async with serving() as server:
             clients = [await server.client() for _ in range(5)]
-            server.turns.clear()
+            server.iterations.clear()
             for number, client in enumerate(clients):
                 await client.send(b"".join(put(100 * number + n, b"%d" % number) for n in range(20)))
             for number, client in enumerate(clients):
@@ -156,7 +156,7 @@ def test_what_is_wrong_in_itself_is_answered_and_the_connection_goes_on() -> Non
             assert server.requests == [(Opcode.SCAN, 4, b"range"), (0xEE, 5, b"")]
             await client.send(encode_frame(Opcode.HELLO, 0, 0, 6, b"client"))  # twice: the owner's business
             assert (await client.answer()).request_id == 6
-            assert server.breaches == []
+            assert server.protocol_errors == []
 
     run(scenario)
 
@@ -164,7 +164,7 @@ def test_what_is_wrong_in_itself_is_answered_and_the_connection_goes_on() -> Non
 # -- HELLO -----------------------------------------------------------------------------------------------------------
 
 
-def breach(answer: Answer) -> tuple[int, int, int, int]:
+def protocol_error(answer: Answer) -> tuple[int, int, int, int]:
     return answer.opcode, answer.flags, answer.code, answer.request_id
 
 
@@ -174,11 +174,11 @@ def broken_by(data: bytes, *, after_hello: bool, status: int, text: str) -> None
             client = await server.client() if after_hello else server.connect()
             await client.send(data)
             answer = await client.answer()
-            assert breach(answer) == (Opcode.ERROR, RESPONSE, status, 0)
+            assert protocol_error(answer) == (Opcode.ERROR, RESPONSE, status, 0)
             assert text in answer.body.decode()
             assert await client.closed()
             await server.until(lambda: len(server.lost) == 1)
-            assert [code for code, _ in server.breaches] == [status]
+            assert [code for code, _ in server.protocol_errors] == [status]
             assert server.connections[0].role == Role.CLOSING
 
     run(scenario)
@@ -219,7 +219,7 @@ def test_who_speaks_redis_is_told_from_the_first_bytes(said: bytes) -> None:
                 await asyncio.sleep(0)
             await server.until(lambda: bool(server.texts))
             assert server.texts == [said]
-            assert server.breaches == []
+            assert server.protocol_errors == []
 
     run(scenario)
 
@@ -254,7 +254,7 @@ def test_what_was_asked_before_the_breach_is_still_done() -> None:
             answers = []
             while len(answers) < 2 and not (answers and answers[-1].opcode == Opcode.ERROR):
                 answers.append(await client.answer())
-            assert breach(answers[-1]) == (Opcode.ERROR, RESPONSE, Status.FRAME_TOO_LARGE, 0)
+            assert protocol_error(answers[-1]) == (Opcode.ERROR, RESPONSE, Status.FRAME_TOO_LARGE, 0)
             await server.until(lambda: len(server.lost) == 1)
             assert server.table.get(b"k") is not None
             assert server.table.get(b"l") is None
@@ -300,7 +300,7 @@ def test_peers_speak_to_the_owner() -> None:
 def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
     async def scenario() -> None:
         async with serving() as server:
-            server.allowance = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=3)
+            server.rate_limiter = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=3)
             first, second = await server.client(), await server.client()
             server.paused = True
             await first.send(put(1, b"a") + get(2, b"a"))
@@ -324,7 +324,7 @@ def test_what_is_too_much_is_refused_at_once_and_the_rest_is_done() -> None:
 def test_whoever_leaves_has_nothing_in_flight() -> None:
     async def scenario() -> None:
         async with serving() as server:
-            server.allowance = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=9)
+            server.rate_limiter = allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=9)
             client = await server.client()
             server.paused = True
             await client.send(put(1, b"a") + get(2, b"a"))

@@ -21,19 +21,19 @@ steps = st.lists(
 
 @given(steps)
 def test_holds_what_a_bytearray_would(steps: list[tuple[str, int | bytes]]) -> None:
-    buffer, twin = WriteBuffer(), bytearray()
+    buffer, reference = WriteBuffer(), bytearray()
     for what, value in steps:
         if isinstance(value, bytes):
             buffer.write(value)
-            twin += value
+            reference += value
         elif what == "take":
-            assert buffer.take() == bytes(twin)
-            twin.clear()
+            assert buffer.take() == bytes(reference)
+            reference.clear()
         else:
             getattr(buffer, f"write_{what}")(value)
-            twin += struct.pack(WIDTHS[what][0], value)
-        assert len(buffer) == len(twin)
-        assert bytes(buffer) == bytes(twin)
+            reference += struct.pack(WIDTHS[what][0], value)
+        assert len(buffer) == len(reference)
+        assert bytes(buffer) == bytes(reference)
 
 
 def test_is_empty_after_clear() -> None:

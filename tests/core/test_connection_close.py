@@ -19,7 +19,7 @@ from fastkv.wire.transactions import encode_reads
 from tests.core.tcp import OUTPUT_LIMIT, Answer, Client, run, serving
 from tests.core.test_binary_connection import RESPONSE, get, ping, put
 
-REFUSALS_OF_A_TURN = 32 * 65536 // len(get(1, b"k")) * 120
+REFUSALS_PER_ITERATION = 32 * 65536 // len(get(1, b"k")) * 120
 """The loop reads up to 32 times 64 KiB before it has its turn; a refusal is an answer too, of little over 100 bytes."""
 
 
@@ -53,16 +53,16 @@ def test_a_slow_reader_is_read_no_more_and_memory_stays_bounded() -> None:
             transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1 << 17)
             sent = await pour(slow, transport, burst, 20_000)
             assert sent < 20_000  # the kernel's buffers are full: the server has stopped reading
-            await server.until(lambda: any(reads for _, reads in server.turns))
+            await server.until(lambda: any(reads for _, reads in server.iterations))
             held = transport.get_write_buffer_size()
-            assert OUTPUT_LIMIT < held < 5 * OUTPUT_LIMIT + REFUSALS_OF_A_TURN
+            assert OUTPUT_LIMIT < held < 5 * OUTPUT_LIMIT + REFUSALS_PER_ITERATION
             await other.send(ping(5))  # nobody else is kept waiting
             assert (await other.answer()).request_id == 5
-            held, turns = transport.get_write_buffer_size(), len(server.turns)
+            held, iterations = transport.get_write_buffer_size(), len(server.iterations)
             await other.send(ping(6))  # a barrier: the loop polls every socket that it still reads
             assert (await other.answer()).request_id == 6
             assert transport.get_write_buffer_size() <= held
-            assert not any(reads for _, reads in server.turns[turns:])
+            assert not any(reads for _, reads in server.iterations[iterations:])
             answers = await slow.answers(100 * sent)  # it reads at last: everything is there, and in order
             assert [answer.request_id for answer in answers] == list(range(100)) * sent
             assert {answer.code for answer in answers} <= {Status.OK, Status.OVERLOADED}
@@ -80,7 +80,7 @@ def test_one_read_full_of_questions_does_not_fill_the_memory() -> None:
             await fill(client, bytes(190_000))
             count = 2000
             await client.send(b"".join(get(number, b"k") for number in range(count)) + put(count, b"l"))
-            await server.until_turned()
+            await server.until_next_iteration()
             assert server.connections[0].transport_seen.get_write_buffer_size() < 5 * OUTPUT_LIMIT
             answers = await client.answers(count + 1)
             codes = {answer.request_id: answer.code for answer in answers}
@@ -113,7 +113,7 @@ def test_a_client_that_is_gone_before_its_answer() -> None:
 
     async def scenario() -> None:
         async with serving() as server:
-            server.allowance = RateLimiter(server.outbox.stats, per_s=0, in_flight=0)
+            server.rate_limiter = RateLimiter(server.outbox.stats, per_s=0, in_flight=0)
             gone, other = await server.client(), await server.client()
             server.paused = True
             await gone.send(put(1, b"k", b"v"))
@@ -124,7 +124,7 @@ def test_a_client_that_is_gone_before_its_answer() -> None:
             server.paused = False
             server.pump()
             assert (await other.answer()).request_id == 2
-            assert server.turns[-1] == (2, 0)
+            assert server.iterations[-1] == (2, 0)
             assert server.table.get(b"k") is not None  # it was committed all the same
 
     run(scenario)

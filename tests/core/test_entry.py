@@ -14,7 +14,7 @@ from fastkv._core.codes import Kind, Status
 from fastkv._core.log.command import InvalidCommand, decode_command, encode_command, encode_session
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from tests.core.strategies import damaged, entry_lists, idempotency_keys, sessions, u8, u64, write_kinds
-from tests.reference import entry as twin
+from tests.reference import entry as reference
 
 keys = st.binary(min_size=1, max_size=511)
 options = st.fixed_dictionaries(
@@ -26,7 +26,7 @@ any_options = st.fixed_dictionaries(
     optional={"compare": u64, "lease": u64, "session": sessions | st.tuples(u64, st.sampled_from([0, 2**63]) | u64)},
 )
 encoded_commands = st.builds(
-    lambda key, value, options: twin.encode_command(key, value, **options), keys, st.binary(max_size=50), any_options
+    lambda key, value, options: reference.encode_command(key, value, **options), keys, st.binary(max_size=50), any_options
 )
 
 
@@ -43,14 +43,14 @@ def build(entries: list[tuple[int, bytes]]) -> EntryBatch:
 @given(keys, st.binary(max_size=200), options)
 def test_command_is_encoded_as_by_the_twin(key: bytes, value: bytes, options: dict[str, object]) -> None:
     body = encode_command(Kind.ENTRY_PUT, key, value, **options)  # type: ignore[arg-type]
-    assert body == twin.encode_command(key, value, **options)  # type: ignore[arg-type]
+    assert body == reference.encode_command(key, value, **options)  # type: ignore[arg-type]
     decoded = decode_command(Kind.ENTRY_PUT, body)
     assert decoded == (
         Kind.ENTRY_PUT, key, value, options.get("compare"), options.get("lease"), options.get("session")
     )  # fmt: skip
 
 
-def judge(kind: int, body: bytes, value_limit_bytes: int) -> tuple[int, tuple[object, ...] | None]:
+def parse_compiled(kind: int, body: bytes, value_limit_bytes: int) -> tuple[int, tuple[object, ...] | None]:
     try:
         return Status.OK, tuple(decode_command(kind, body, value_limit_bytes=value_limit_bytes))
     except InvalidCommand as error:
@@ -60,13 +60,13 @@ def judge(kind: int, body: bytes, value_limit_bytes: int) -> tuple[int, tuple[ob
 @settings(max_examples=400)
 @given(write_kinds, encoded_commands | damaged(encoded_commands) | st.binary(max_size=40), st.integers(0, 60))
 def test_any_body_is_judged_as_by_the_twin(kind: int, body: bytes, value_limit_bytes: int) -> None:
-    assert judge(kind, body, value_limit_bytes) == twin.decode_command(kind, body, value_limit_bytes)
+    assert parse_compiled(kind, body, value_limit_bytes) == reference.decode_command(kind, body, value_limit_bytes)
 
 
 @given(encoded_commands)
 def test_every_truncation_is_judged_as_by_the_twin(body: bytes) -> None:
     for nbytes in range(min(len(body), 48)):
-        assert judge(Kind.ENTRY_PUT, body[:nbytes], 100) == twin.decode_command(Kind.ENTRY_PUT, body[:nbytes], 100)
+        assert parse_compiled(Kind.ENTRY_PUT, body[:nbytes], 100) == reference.decode_command(Kind.ENTRY_PUT, body[:nbytes], 100)
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,7 @@ def test_opening_a_session() -> None:
 @given(entry_lists)
 def test_batch_is_built_as_by_the_twin(entries: list[tuple[int, bytes]]) -> None:
     batch = build(entries)
-    data = twin.encode_batch(entries)
+    data = reference.encode_batch(entries)
     assert (batch.data, batch.count, len(batch), batch.nbytes) == (data, len(entries), len(entries), len(data))
     assert batch.entries() == entries
     assert batch.checksum == xxh3_64_intdigest(data)
@@ -147,10 +147,10 @@ def test_batch_is_built_as_by_the_twin(entries: list[tuple[int, bytes]]) -> None
 
 
 @settings(max_examples=400)
-@given(damaged(entry_lists.map(twin.encode_batch)) | st.binary(max_size=60), st.integers(-1, 14))
+@given(damaged(entry_lists.map(reference.encode_batch)) | st.binary(max_size=60), st.integers(-1, 14))
 def test_any_bytes_are_a_batch_just_where_the_twin_says_so(data: bytes, count: int) -> None:
     try:
-        expected = twin.decode_batch(data, count)
+        expected = reference.decode_batch(data, count)
     except ValueError:
         with pytest.raises(ValueError, match=r"batch|entry"):
             EntryBatch(data, count)
@@ -160,7 +160,7 @@ def test_any_bytes_are_a_batch_just_where_the_twin_says_so(data: bytes, count: i
 
 @given(entry_lists)
 def test_every_other_count_is_refused(entries: list[tuple[int, bytes]]) -> None:
-    data = twin.encode_batch(entries)
+    data = reference.encode_batch(entries)
     for count in (-1, 0, len(entries) - 1, len(entries) + 1, 2**62):
         with pytest.raises(ValueError, match=r"batch|entry"):
             EntryBatch(data, count)
@@ -192,7 +192,7 @@ def test_fit_takes_as_many_as_the_budget_allows(
     start = data.draw(st.integers(0, len(entries) - 1))
     expected = max(
         [start + 1]
-        + [n for n in range(start + 1, len(entries) + 1) if len(twin.encode_batch(entries[start:n])) <= max_bytes]
+        + [n for n in range(start + 1, len(entries) + 1) if len(reference.encode_batch(entries[start:n])) <= max_bytes]
     )
     assert build(entries).fit(start, max_bytes) == expected
 
@@ -213,7 +213,7 @@ def test_a_batch_does_not_change() -> None:
     batch = build([(1, b"body")])
     batch.entries()
     with pytest.raises(TypeError):
-        batch.__init__(twin.encode_batch([(2, b"")] * 9), 9)
+        batch.__init__(reference.encode_batch([(2, b"")] * 9), 9)
     assert batch.entries() == [(1, b"body")]
     with pytest.raises(TypeError):
         pickle.dumps(batch)
@@ -253,7 +253,7 @@ wrongly_asked_for = st.tuples(write_kinds, damaged(encoded_commands)) | st.tuple
 
 @given(st.lists(asked_for | asked_for | wrongly_asked_for, min_size=1, max_size=4), st.integers(0, 60))
 def test_a_batch_of_commands_is_told_from_any_other(entries: list[tuple[int, bytes]], value_limit_bytes: int) -> None:
-    if all(twin.may_be_asked_for(kind, body, value_limit_bytes) for kind, body in entries):
+    if all(reference.is_valid_client_entry(kind, body, value_limit_bytes) for kind, body in entries):
         build(entries).check_commands(value_limit_bytes)
     else:
         with pytest.raises(ValueError, match=r"neither a command nor SESSION|invalid command"):

@@ -14,21 +14,21 @@ from hypothesis import strategies as st
 
 from fastkv._core.frontend.frames import FrameReader, FrameTooLarge, encode_frame
 from tests.core.strategies import frames
-from tests.reference import frames as twin
+from tests.reference import frames as reference
 
 LIMIT_BYTES = 4 << 20
 READ_BYTES = 65536
 
-Way = Callable[[FrameReader, bytes], list[twin.Frame]]
+Way = Callable[[FrameReader, bytes], list[reference.Frame]]
 
 
-def by_feed(reader: FrameReader, data: bytes) -> list[twin.Frame]:
+def by_feed(reader: FrameReader, data: bytes) -> list[reference.Frame]:
     return reader.feed(data)
 
 
-def by_buffer(reader: FrameReader, data: bytes) -> list[twin.Frame]:
+def by_buffer(reader: FrameReader, data: bytes) -> list[reference.Frame]:
     """As an event loop does it."""
-    cut: list[twin.Frame] = []
+    cut: list[reference.Frame] = []
     while data:
         room = reader.get_buffer(-1)
         nbytes = min(len(room), len(data))
@@ -43,13 +43,13 @@ def by_buffer(reader: FrameReader, data: bytes) -> list[twin.Frame]:
 ways = pytest.mark.parametrize("receive", [by_feed, by_buffer])
 
 
-def encode_all(frames: list[twin.Frame]) -> bytes:
-    return b"".join(map(twin.encode_frame, frames))
+def encode_all(frames: list[reference.Frame]) -> bytes:
+    return b"".join(map(reference.encode_frame, frames))
 
 
 @given(frames)
-def test_frame_is_encoded_as_by_the_twin(frame: twin.Frame) -> None:
-    assert encode_frame(*frame) == twin.encode_frame(frame)
+def test_frame_is_encoded_as_by_the_twin(frame: reference.Frame) -> None:
+    assert encode_frame(*frame) == reference.encode_frame(frame)
 
 
 @ways
@@ -66,11 +66,11 @@ def test_stream_split_at_every_point_gives_the_same_frames(receive: Way) -> None
 @settings(max_examples=200)
 @given(sent=st.lists(frames, max_size=20), rest=st.binary(max_size=15), data=st.data())
 def test_stream_cut_anywhere_gives_the_same_frames(
-    receive: Way, sent: list[twin.Frame], rest: bytes, data: st.DataObject
+    receive: Way, sent: list[reference.Frame], rest: bytes, data: st.DataObject
 ) -> None:
     stream = encode_all(sent) + rest
     reader = FrameReader(60)
-    got: list[twin.Frame] = []
+    got: list[reference.Frame] = []
     at = 0
     while at < len(stream):
         nbytes = data.draw(st.integers(1, 200))
@@ -84,7 +84,7 @@ def test_stream_cut_anywhere_gives_the_same_frames(
 @settings(max_examples=300)
 @given(stream=st.binary(max_size=200), limit_bytes=st.integers(0, 100))
 def test_any_bytes_are_cut_as_by_the_twin(receive: Way, stream: bytes, limit_bytes: int) -> None:
-    expected, rest, broken = twin.cut(stream, limit_bytes)
+    expected, rest, broken = reference.parse(stream, limit_bytes)
     reader = FrameReader(limit_bytes)
     if broken:
         with pytest.raises(FrameTooLarge, match="over the limit"):
@@ -97,7 +97,7 @@ def test_any_bytes_are_cut_as_by_the_twin(receive: Way, stream: bytes, limit_byt
 def test_too_large_is_a_value_error_and_stays_one() -> None:
     assert issubclass(FrameTooLarge, ValueError)
     reader = FrameReader(10)
-    header = twin.HEADER.pack(11, 1, 0, 0, 0)
+    header = reference.HEADER.pack(11, 1, 0, 0, 0)
     with pytest.raises(FrameTooLarge, match="11 bytes is over the limit of 10"):
         reader.feed(header)
     for again in (reader.frames, reader.get_buffer, lambda: reader.feed(b"more")):
@@ -138,7 +138,7 @@ def test_a_quiet_connection_holds_no_memory() -> None:
 
 def test_an_announced_length_alone_gets_no_memory() -> None:
     reader = FrameReader(1 << 30)
-    by_buffer(reader, twin.HEADER.pack(1 << 30, 1, 0, 0, 0))
+    by_buffer(reader, reference.HEADER.pack(1 << 30, 1, 0, 0, 0))
     assert len(reader.get_buffer()) > 0
     assert reader.held_bytes == READ_BYTES
 
@@ -148,9 +148,9 @@ def test_an_announced_length_alone_gets_no_memory() -> None:
 def test_memory_stays_in_proportion_to_what_was_received(nbytes: int, seed: int) -> None:
     rng = random.Random(seed)
     frame = (1, 0, 0, 0, rng.randbytes(nbytes))
-    stream = memoryview(twin.encode_frame(frame) + b"rest")
+    stream = memoryview(reference.encode_frame(frame) + b"rest")
     reader = FrameReader(LIMIT_BYTES)
-    got: list[twin.Frame] = []
+    got: list[reference.Frame] = []
     while stream:
         before = reader.pending_bytes
         room = reader.get_buffer(-1)
@@ -199,7 +199,7 @@ def test_a_view_outlives_the_memory_it_was_given_for() -> None:
 class Receiver(asyncio.BufferedProtocol):
     def __init__(self) -> None:
         self.reader = FrameReader(LIMIT_BYTES)
-        self.got: list[twin.Frame] = []
+        self.got: list[reference.Frame] = []
         self.closed = asyncio.get_running_loop().create_future()
 
     def get_buffer(self, sizehint: int) -> memoryview:

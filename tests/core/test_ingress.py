@@ -31,7 +31,7 @@ def delete_body(key: bytes) -> bytes:
     return encode_command(Kind.ENTRY_DELETE, key)
 
 
-class Door:
+class IngressHarness:
     """An ingress over an empty table, and the answers of those who asked."""
 
     def __init__(self) -> None:
@@ -72,19 +72,19 @@ class Door:
 
 
 @pytest.fixture
-def door() -> Door:
-    return Door()
+def harness() -> IngressHarness:
+    return IngressHarness()
 
 
 # -- writes ----------------------------------------------------------------------------------------------------------
 
 
-def test_writes_are_gathered_in_the_bytes_of_the_log(door: Door) -> None:
+def test_writes_are_gathered_in_the_bytes_of_the_log(harness: IngressHarness) -> None:
     bodies = [put_body(b"a", b"1"), put_body(b"b", b"2", compare=7)]
     for body in bodies:
-        assert door.ask(Opcode.PUT, body) == []
-    door.ask(Opcode.DELETE, delete_body(b"c"))
-    taken = door.ingress.take_writes()
+        assert harness.ask(Opcode.PUT, body) == []
+    harness.ask(Opcode.DELETE, delete_body(b"c"))
+    taken = harness.ingress.take_writes()
     assert taken is not None
     batch, waiters = taken
     assert batch.entries() == [
@@ -93,52 +93,52 @@ def test_writes_are_gathered_in_the_bytes_of_the_log(door: Door) -> None:
         Entry(Kind.ENTRY_DELETE, delete_body(b"c")),
     ]
     assert len(waiters) == 3
-    assert door.ingress.take_writes() is None
+    assert harness.ingress.take_writes() is None
 
 
-def test_the_longest_value_is_the_nodes_to_say(door: Door) -> None:
+def test_the_longest_value_is_the_nodes_to_say(harness: IngressHarness) -> None:
     """The client leaves room for it, and may have written anything there."""
-    door.ingress.protocol_version = door.ingress.newest_version = 3
-    door.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", b"\xff\xff\xff\xffmore"))
-    door.ingress.submit(door.sink, 1, Opcode.APPEND_VALUE, b"k", bytes(4) + b"more", compare=3)
-    taken = door.ingress.take_writes()
+    harness.ingress.protocol_version = harness.ingress.newest_version = 3
+    harness.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", b"\xff\xff\xff\xffmore"))
+    harness.ingress.submit(harness.sink, 1, Opcode.APPEND_VALUE, b"k", bytes(4) + b"more", compare=3)
+    taken = harness.ingress.take_writes()
     assert taken is not None
     limit = VALUE_LIMIT.to_bytes(4, "little")
     assert [decode_command(entry.kind, entry.body).value for entry in taken[0].entries()] == [limit + b"more"] * 2
 
 
-def test_a_value_of_the_limit_can_be_appended_from_either_side(door: Door) -> None:
-    door.ingress.protocol_version = door.ingress.newest_version = 3
+def test_a_value_of_the_limit_can_be_appended_from_either_side(harness: IngressHarness) -> None:
+    harness.ingress.protocol_version = harness.ingress.newest_version = 3
     longest = bytes(4 + VALUE_LIMIT)
-    door.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", longest))
-    door.ingress.submit(door.sink, door.sink.expect(lambda *_: None), Opcode.APPEND_VALUE, b"k", longest)
-    taken = door.ingress.take_writes()
+    harness.ask(Opcode.APPEND_VALUE, encode_command(Kind.ENTRY_APPEND, b"k", longest))
+    harness.ingress.submit(harness.sink, harness.sink.expect(lambda *_: None), Opcode.APPEND_VALUE, b"k", longest)
+    taken = harness.ingress.take_writes()
     assert taken is not None
     assert len(taken[0]) == 2
 
 
-def test_what_arrives_later_opens_the_next_batch(door: Door) -> None:
-    first = door.ask(Opcode.PUT, put_body(b"a"))
-    taken = door.ingress.take_writes()
-    second = door.ask(Opcode.PUT, put_body(b"b"))
+def test_what_arrives_later_opens_the_next_batch(harness: IngressHarness) -> None:
+    first = harness.ask(Opcode.PUT, put_body(b"a"))
+    taken = harness.ingress.take_writes()
+    second = harness.ask(Opcode.PUT, put_body(b"b"))
     assert taken is not None
     taken[1].fail(Status.NO_LEADER)
-    door.outbox.flush()
+    harness.outbox.flush()
     assert ([answer[0] for answer in first], second) == ([Status.NO_LEADER], [])
-    taken = door.ingress.take_writes()
+    taken = harness.ingress.take_writes()
     assert taken is not None
     assert taken[0].entries() == [Entry(Kind.ENTRY_PUT, put_body(b"b"))]
 
 
-def test_the_node_is_woken_once_a_turn(door: Door) -> None:
+def test_the_node_is_woken_once_a_turn(harness: IngressHarness) -> None:
     for _ in range(5):
-        door.ask(Opcode.PUT, put_body(b"a"))
-        door.ask(Opcode.GET, get_body(b"a"))
-        door.ingress.request_wake()
-    assert door.wakes == 1
-    door.ingress.reset_wake()
-    door.ask(Opcode.GET, get_body(b"a"))
-    assert door.wakes == 2
+        harness.ask(Opcode.PUT, put_body(b"a"))
+        harness.ask(Opcode.GET, get_body(b"a"))
+        harness.ingress.request_wake()
+    assert harness.wakes == 1
+    harness.ingress.reset_wake()
+    harness.ask(Opcode.GET, get_body(b"a"))
+    assert harness.wakes == 2
 
 
 WRONG_WRITES = [
@@ -165,78 +165,78 @@ WRONG_WRITES = [
 
 
 @pytest.mark.parametrize(("opcode", "body", "status"), WRONG_WRITES)
-def test_a_wrong_write_is_refused_on_the_spot(door: Door, opcode: int, body: bytes, status: Status) -> None:
-    assert door.ask_now(opcode, body) == (status, 0, 0, status_message(status))
-    assert door.nothing_taken()
+def test_a_wrong_write_is_refused_on_the_spot(harness: IngressHarness, opcode: int, body: bytes, status: Status) -> None:
+    assert harness.ask_now(opcode, body) == (status, 0, 0, status_message(status))
+    assert harness.nothing_taken()
 
 
-def test_a_session_is_opened_with_the_limit_of_this_node(door: Door) -> None:
-    assert door.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
-    door.ingress.session_limit = 77
-    assert door.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
-    taken = door.ingress.take_writes()
+def test_a_session_is_opened_with_the_limit_of_this_node(harness: IngressHarness) -> None:
+    assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
+    harness.ingress.session_limit = 77
+    assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
+    taken = harness.ingress.take_writes()
     assert taken is not None
     assert taken[0].entries() == [Entry(Kind.ENTRY_SESSION, encode_session(limit)) for limit in (4096, 77)]
 
 
-def test_nobody_can_guess_the_number_of_a_session(door: Door) -> None:
+def test_nobody_can_guess_the_number_of_a_session(harness: IngressHarness) -> None:
     drawn = iter([2**62, 0])
-    door.ingress.protocol_version = 3
-    door.ingress.random_bits = lambda bits: next(drawn)
+    harness.ingress.protocol_version = 3
+    harness.ingress.random_bits = lambda bits: next(drawn)
     for _ in range(2):
-        assert door.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
-    taken = door.ingress.take_writes()
+        assert harness.ask(Opcode.SESSION, b"\1" + bytes(7)) == []
+    taken = harness.ingress.take_writes()
     assert taken is not None
     assert taken[0].entries() == [Entry(Kind.ENTRY_SESSION, encode_session(4096, number)) for number in (2**62, 1)]
 
 
-def test_a_session_is_a_write(door: Door) -> None:
-    door.ingress.refuse_writes = Status.NO_SPACE
-    assert door.ask_now(Opcode.SESSION, b"\1" + bytes(7))[0] == Status.NO_SPACE
-    assert door.nothing_taken()
+def test_a_session_is_a_write(harness: IngressHarness) -> None:
+    harness.ingress.refuse_writes = Status.NO_SPACE
+    assert harness.ask_now(Opcode.SESSION, b"\1" + bytes(7))[0] == Status.NO_SPACE
+    assert harness.nothing_taken()
 
 
-def test_writes_of_sessions_and_with_idempotency_keys_are_taken_as_they_are(door: Door) -> None:
+def test_writes_of_sessions_and_with_idempotency_keys_are_taken_as_they_are(harness: IngressHarness) -> None:
     bodies = [put_body(b"k", b"v", session=(7, 1), compare=3), put_body(b"k", session=(2**63, 0))]
     for body in bodies:
-        assert door.ask(Opcode.PUT, body) == []
-    taken = door.ingress.take_writes()
+        assert harness.ask(Opcode.PUT, body) == []
+    taken = harness.ingress.take_writes()
     assert taken is not None
     assert taken[0].entries() == [Entry(Kind.ENTRY_PUT, body) for body in bodies]
 
 
-def test_the_largest_key_and_value_are_taken(door: Door) -> None:
-    assert door.ask(Opcode.PUT, put_body(b"k" * 511, bytes(VALUE_LIMIT))) == []
-    assert not door.nothing_taken()
+def test_the_largest_key_and_value_are_taken(harness: IngressHarness) -> None:
+    assert harness.ask(Opcode.PUT, put_body(b"k" * 511, bytes(VALUE_LIMIT))) == []
+    assert not harness.nothing_taken()
 
 
-def test_a_full_batch_refuses_and_the_next_one_takes_again(door: Door) -> None:
+def test_a_full_batch_refuses_and_the_next_one_takes_again(harness: IngressHarness) -> None:
     body = put_body(b"k", bytes(995))  # 1000 bytes, 1008 as an entry
-    answers = [door.ask(Opcode.PUT, body) for _ in range(12)]
-    door.outbox.flush()
-    taken = door.ingress.take_writes()
+    answers = [harness.ask(Opcode.PUT, body) for _ in range(12)]
+    harness.outbox.flush()
+    taken = harness.ingress.take_writes()
     assert taken is not None
     assert len(taken[1]) == taken[0].count == 9
     assert taken[0].nbytes <= OPEN_LIMIT
     refused = (Status.OVERLOADED, 0, 0, status_message(Status.OVERLOADED))
     assert answers == [[]] * 9 + [[refused]] * 3
-    assert door.ask(Opcode.PUT, body) == []
+    assert harness.ask(Opcode.PUT, body) == []
 
 
 def test_one_write_is_always_taken_however_small_the_limit() -> None:
-    door = Door()
-    door.ingress = Ingress(door.table, door.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=10)
-    assert door.ask(Opcode.PUT, put_body(b"k", bytes(100))) == []
-    assert door.ask_now(Opcode.PUT, put_body(b"k", bytes(100)))[0] == Status.OVERLOADED
+    harness = IngressHarness()
+    harness.ingress = Ingress(harness.table, harness.woken, value_limit_bytes=VALUE_LIMIT, open_limit_bytes=10)
+    assert harness.ask(Opcode.PUT, put_body(b"k", bytes(100))) == []
+    assert harness.ask_now(Opcode.PUT, put_body(b"k", bytes(100)))[0] == Status.OVERLOADED
 
 
-def test_writes_are_refused_while_the_node_says_so(door: Door) -> None:
-    door.ingress.refuse_writes = Status.NO_SPACE
-    assert door.ask_now(Opcode.PUT, put_body(b"k")) == (Status.NO_SPACE, 0, 0, status_message(Status.NO_SPACE))
-    assert door.ask_now(Opcode.PUT, b"")[0] == Status.INVALID_REQUEST  # wrong whatever the disk
-    assert door.ask(Opcode.GET, get_body(b"k")) == []  # reads go on
-    door.ingress.refuse_writes = Status.OK
-    assert door.ask(Opcode.PUT, put_body(b"k")) == []
+def test_writes_are_refused_while_the_node_says_so(harness: IngressHarness) -> None:
+    harness.ingress.refuse_writes = Status.NO_SPACE
+    assert harness.ask_now(Opcode.PUT, put_body(b"k")) == (Status.NO_SPACE, 0, 0, status_message(Status.NO_SPACE))
+    assert harness.ask_now(Opcode.PUT, b"")[0] == Status.INVALID_REQUEST  # wrong whatever the disk
+    assert harness.ask(Opcode.GET, get_body(b"k")) == []  # reads go on
+    harness.ingress.refuse_writes = Status.OK
+    assert harness.ask(Opcode.PUT, put_body(b"k")) == []
 
 
 @pytest.mark.parametrize(
@@ -248,82 +248,82 @@ def test_writes_are_refused_while_the_node_says_so(door: Door) -> None:
         (Opcode.GET, get_body(b"k", Consistency.STALE_READ)),
     ],
 )
-def test_an_answer_on_the_spot_wakes_the_node_to_send_it(door: Door, opcode: int, body: bytes) -> None:
+def test_an_answer_on_the_spot_wakes_the_node_to_send_it(harness: IngressHarness, opcode: int, body: bytes) -> None:
     """Else it would lie in the outbox until something else happens."""
-    door.ask(opcode, body)
-    assert (len(door.outbox), door.wakes) == (1, 1)
+    harness.ask(opcode, body)
+    assert (len(harness.outbox), harness.wakes) == (1, 1)
 
 
 @pytest.mark.parametrize("opcode", [Opcode.SCAN, Opcode.PING, 0])
-def test_other_requests_do_not_come_this_way(door: Door, opcode: int) -> None:
+def test_other_requests_do_not_come_this_way(harness: IngressHarness, opcode: int) -> None:
     with pytest.raises(ValueError, match="expected GET, SESSION or a write operation"):
-        door.ingress.submit_frame(door.sink, 1, opcode, b"")
+        harness.ingress.submit_frame(harness.sink, 1, opcode, b"")
 
 
 # -- reads -----------------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("consistency", [Consistency.LINEARIZABLE, Consistency.LEASE_READ])
-def test_reads_are_served_together_from_the_state_of_that_moment(door: Door, consistency: int) -> None:
-    door.apply(b"a", b"old")
-    answers = [door.ask(Opcode.GET, get_body(key, consistency)) for key in (b"a", b"missing", b"k" * 511, b"a")]
-    batch = door.ingress.take_reads()
+def test_reads_are_served_together_from_the_state_of_that_moment(harness: IngressHarness, consistency: int) -> None:
+    harness.apply(b"a", b"old")
+    answers = [harness.ask(Opcode.GET, get_body(key, consistency)) for key in (b"a", b"missing", b"k" * 511, b"a")]
+    batch = harness.ingress.take_reads()
     assert batch is not None
     assert len(batch) == 4
-    record = door.apply(b"a", b"new")
-    long_record = door.apply(b"k" * 511, bytes(VALUE_LIMIT))
-    batch.serve(door.table)
-    door.outbox.flush()
+    record = harness.apply(b"a", b"new")
+    long_record = harness.apply(b"k" * 511, bytes(VALUE_LIMIT))
+    batch.serve(harness.table)
+    harness.outbox.flush()
     found = (Status.OK, 0, 0, record)
     assert answers == [[found], [(Status.KEY_NOT_FOUND, 0, 0, b"")], [(Status.OK, 0, 0, long_record)], [found]]
 
 
-def test_reads_that_a_lease_may_serve_are_a_batch_of_their_own_or_join_the_others(door: Door) -> None:
+def test_reads_that_a_lease_may_serve_are_a_batch_of_their_own_or_join_the_others(harness: IngressHarness) -> None:
     for key, consistency in ((b"a", Consistency.LEASE_READ), (b"b", Consistency.LINEARIZABLE)) * 2:
-        door.ask(Opcode.GET, get_body(key, consistency))
-    unleased = door.ingress.take_unleased_reads()
+        harness.ask(Opcode.GET, get_body(key, consistency))
+    unleased = harness.ingress.take_unleased_reads()
     assert unleased is not None
     assert len(unleased) == 2
-    assert door.ingress.take_unleased_reads() is None
-    late = door.ask(Opcode.GET, get_body(b"b"))
-    record = door.apply(b"b", b"value")
-    everything = door.ingress.take_reads()
+    assert harness.ingress.take_unleased_reads() is None
+    late = harness.ask(Opcode.GET, get_body(b"b"))
+    record = harness.apply(b"b", b"value")
+    everything = harness.ingress.take_reads()
     assert everything is not None
     assert len(everything) == 3
-    assert door.ingress.take_lease_reads() is None
-    everything.serve(door.table)
-    door.outbox.flush()
+    assert harness.ingress.take_lease_reads() is None
+    everything.serve(harness.table)
+    harness.outbox.flush()
     assert late == [(Status.OK, 0, 0, record)]
-    last = door.ask(Opcode.GET, get_body(b"a", Consistency.LEASE_READ))
-    leased = door.ingress.take_lease_reads()
+    last = harness.ask(Opcode.GET, get_body(b"a", Consistency.LEASE_READ))
+    leased = harness.ingress.take_lease_reads()
     assert leased is not None
-    leased.serve(door.table)
-    door.outbox.flush()
+    leased.serve(harness.table)
+    harness.outbox.flush()
     assert last == [(Status.KEY_NOT_FOUND, 0, 0, b"")]
 
 
-def test_reads_that_cannot_be_confirmed_fail_together(door: Door) -> None:
-    answers = [door.ask(Opcode.GET, get_body(b"a")) for _ in range(3)]
+def test_reads_that_cannot_be_confirmed_fail_together(harness: IngressHarness) -> None:
+    answers = [harness.ask(Opcode.GET, get_body(b"a")) for _ in range(3)]
     statuses: list[int] = []
-    door.ingress.add_read_task(lambda: pytest.fail("it was not confirmed"), statuses.append)
-    batch = door.ingress.take_reads()
+    harness.ingress.add_read_task(lambda: pytest.fail("it was not confirmed"), statuses.append)
+    batch = harness.ingress.take_reads()
     assert batch is not None
     assert len(batch) == 4
     batch.fail(Status.TIMEOUT)
-    door.outbox.flush()
+    harness.outbox.flush()
     assert answers == [[(Status.TIMEOUT, 0, 0, status_message(Status.TIMEOUT))]] * 3
     assert statuses == [Status.TIMEOUT]
 
 
-def test_a_task_alone_makes_a_batch(door: Door) -> None:
+def test_a_task_alone_makes_a_batch(harness: IngressHarness) -> None:
     served: list[str] = []
-    door.ingress.add_read_task(lambda: served.append("scan"), lambda status: pytest.fail("it was confirmed"))
-    assert door.wakes == 1
-    batch = door.ingress.take_reads()
+    harness.ingress.add_read_task(lambda: served.append("scan"), lambda status: pytest.fail("it was confirmed"))
+    assert harness.wakes == 1
+    batch = harness.ingress.take_reads()
     assert batch is not None
-    batch.serve(door.table)
+    batch.serve(harness.table)
     assert served == ["scan"]
-    assert door.ingress.take_reads() is None
+    assert harness.ingress.take_reads() is None
 
 
 @pytest.mark.parametrize(
@@ -341,62 +341,62 @@ def test_a_task_alone_makes_a_batch(door: Door) -> None:
         (b"\2\0\0\0", Status.INVALID_KEY),
     ],
 )
-def test_a_wrong_read_is_refused_on_the_spot(door: Door, body: bytes, status: Status) -> None:
-    assert door.ask_now(Opcode.GET, body) == (status, 0, 0, status_message(status))
-    assert door.nothing_taken()
+def test_a_wrong_read_is_refused_on_the_spot(harness: IngressHarness, body: bytes, status: Status) -> None:
+    assert harness.ask_now(Opcode.GET, body) == (status, 0, 0, status_message(status))
+    assert harness.nothing_taken()
 
 
-def test_too_many_open_reads_are_refused(door: Door) -> None:
-    answers = [door.ask(Opcode.GET, get_body(b"k" * 500)) for _ in range(30)]
-    door.outbox.flush()
+def test_too_many_open_reads_are_refused(harness: IngressHarness) -> None:
+    answers = [harness.ask(Opcode.GET, get_body(b"k" * 500)) for _ in range(30)]
+    harness.outbox.flush()
     taken = sum(answer == [] for answer in answers)
     assert taken == OPEN_LIMIT // 502
     assert {answer[0][0] for answer in answers[taken:]} == {Status.OVERLOADED}
-    assert door.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[0] == Status.KEY_NOT_FOUND  # needs no room
-    batch = door.ingress.take_reads()
+    assert harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[0] == Status.KEY_NOT_FOUND  # needs no room
+    batch = harness.ingress.take_reads()
     assert batch is not None
     assert len(batch) == taken
-    assert door.ask(Opcode.GET, get_body(b"k")) == []
+    assert harness.ask(Opcode.GET, get_body(b"k")) == []
 
 
 @pytest.mark.parametrize("consistency", list(Consistency))
-def test_reads_of_any_consistency_are_refused_while_the_node_says_so(door: Door, consistency: int) -> None:
-    door.ingress.refuse_reads = Status.SHUTTING_DOWN
+def test_reads_of_any_consistency_are_refused_while_the_node_says_so(harness: IngressHarness, consistency: int) -> None:
+    harness.ingress.refuse_reads = Status.SHUTTING_DOWN
     refused = (Status.SHUTTING_DOWN, 0, 0, status_message(Status.SHUTTING_DOWN))
-    assert door.ask_now(Opcode.GET, get_body(b"k", consistency)) == refused
-    assert door.ask_now(Opcode.GET, b"")[0] == Status.INVALID_REQUEST
-    assert door.nothing_taken()
+    assert harness.ask_now(Opcode.GET, get_body(b"k", consistency)) == refused
+    assert harness.ask_now(Opcode.GET, b"")[0] == Status.INVALID_REQUEST
+    assert harness.nothing_taken()
 
 
-def test_a_stale_read_is_answered_at_once_with_its_age(door: Door) -> None:
-    record = door.apply(b"k", b"value")
-    door.ingress.applied_index = 2**40 + 5
-    door.ingress.age_ms = 1234
+def test_a_stale_read_is_answered_at_once_with_its_age(harness: IngressHarness) -> None:
+    record = harness.apply(b"k", b"value")
+    harness.ingress.applied_index = 2**40 + 5
+    harness.ingress.age_ms = 1234
     prefix = struct.pack("<QII", 2**40 + 5, 1234, 0)
-    found = door.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))
+    found = harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))
     assert found == (Status.OK, FrameFlag.STALE, 0, prefix + record)
-    missing = door.ask_now(Opcode.GET, get_body(b"none", Consistency.STALE_READ))
+    missing = harness.ask_now(Opcode.GET, get_body(b"none", Consistency.STALE_READ))
     assert missing == (Status.KEY_NOT_FOUND, FrameFlag.STALE, 0, prefix)
-    assert door.nothing_taken()
+    assert harness.nothing_taken()
 
 
-def test_the_age_goes_on_while_the_node_does_not_run(door: Door) -> None:
+def test_the_age_goes_on_while_the_node_does_not_run(harness: IngressHarness) -> None:
     def said() -> int:
-        prefix = door.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[3]
+        prefix = harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[3]
         return int(struct.unpack_from("<I", prefix, 8)[0])
 
     now_ns = 5_000_000
-    door.ingress.clock = lambda: now_ns
-    door.ingress.age_ms, door.ingress.age_measured_ns = 7, now_ns
+    harness.ingress.clock = lambda: now_ns
+    harness.ingress.age_ms, harness.ingress.age_measured_ns = 7, now_ns
     assert said() == 7
     now_ns += 60_000_000_000
     assert said() == 60_007
     now_ns += 1 << 62
     assert said() == 0xFFFF_FFFE
-    door.ingress.age_ms = 0xFFFF_FFFF
+    harness.ingress.age_ms = 0xFFFF_FFFF
     assert said() == 0xFFFF_FFFF, "nobody knows"
 
 
-def test_a_stale_read_sees_what_only_the_store_has(door: Door) -> None:
-    door.store[b"k"] = bytes(32) + b"stored"
-    assert door.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[3][16:] == bytes(32) + b"stored"
+def test_a_stale_read_sees_what_only_the_store_has(harness: IngressHarness) -> None:
+    harness.store[b"k"] = bytes(32) + b"stored"
+    assert harness.ask_now(Opcode.GET, get_body(b"k", Consistency.STALE_READ))[3][16:] == bytes(32) + b"stored"

@@ -67,11 +67,11 @@ def test_a_walk_is_the_twins(tmp_path: Path, seed: int, window_bytes: int) -> No
         tree = data_tree(walk, meta)
         items: list[tuple[bytes, int, bytes]] = []
         found = walk.walk(tree.root, tree.depth, content=True, items=items)
-        twin = reference.walk(content, PAGE, tree.root, tree.depth)
-        assert found == (twin.branches, twin.leaves, twin.overflows, len(twin.entries), twin.digest)
+        expected = reference.walk(content, PAGE, tree.root, tree.depth)
+        assert found == (expected.branches, expected.leaves, expected.overflows, len(expected.entries), expected.digest)
         assert found[:4] == (tree.branch_pages, tree.leaf_pages, tree.overflow_pages, tree.entries)
-        assert items == twin.entries
-        assert all(walk.is_used(page) for page in twin.used)
+        assert items == expected.entries
+        assert all(walk.is_used(page) for page in expected.used)
         if meta.free.root != NO_PAGE:
             lists: list[tuple[bytes, int, bytes]] = []
             walk.walk(meta.free.root, meta.free.depth, numbers=True, items=lists)
@@ -112,18 +112,18 @@ def test_a_damaged_tree_is_judged_as_the_twin_judges_it(tmp_path: Path, seed: in
     for number in range(80):
         changed = damaged(content, pages, rng)
         file.write_bytes(changed)
-        twin: reference.Tree | None
+        expected: reference.Tree | None
         try:
-            twin = reference.walk(changed, PAGE, tree.root, tree.depth)
-        except reference.Broken:
-            twin = None
+            expected = reference.walk(changed, PAGE, tree.root, tree.depth)
+        except reference.CorruptTree:
+            expected = None
         with walked(file, window_bytes) as (walk, _):
             found = walk.walk(tree.root, tree.depth, content=True)
-            assert bool(walk.corruptions()) == (twin is None), (number, walk.corruptions())
+            assert bool(walk.corruptions()) == (expected is None), (number, walk.corruptions())
             assert walk.corruption_count >= len(walk.corruptions())
-        if twin is not None:
-            assert found[4] == hash_of((key, value) for key, _, value in twin.entries)
-        outcomes.add(twin is None)
+        if expected is not None:
+            assert found[4] == hash_of((key, value) for key, _, value in expected.entries)
+        outcomes.add(expected is None)
     assert outcomes == {True, False}
 
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from fastkv._core.state.memtable import Memtable
 from tests.reference.memtable import RECORD_HEADER_BYTES
-from tests.reference.memtable import Memtable as Twin
+from tests.reference.memtable import Memtable as ReferenceMemtable
 
 short_keys = st.binary(min_size=1, max_size=3)
 prefixed_keys = st.builds(
@@ -40,14 +40,14 @@ def filled(*named: bytes) -> Memtable:
 
 @given(st.lists(st.tuples(keys, values), max_size=120), keys)
 def test_holds_the_newest_records_in_order(writes: list[tuple[bytes, bytes | None]], other: bytes) -> None:
-    table, twin = Memtable(), Twin()
+    table, reference = Memtable(), ReferenceMemtable()
     for revision, (key, value) in enumerate(writes, 1):
         table.write(key, record(value), revision)
-        twin.write(key, record(value), revision)
-    assert list(table.items()) == twin.items()
-    assert (len(table), table.count) == (len(twin), len(twin))
-    for key in [other, *twin.writes]:
-        assert table.read(key) == twin.read(key)
+        reference.write(key, record(value), revision)
+    assert list(table.items()) == reference.items()
+    assert (len(table), table.count) == (len(reference), len(reference))
+    for key in [other, *reference.writes]:
+        assert table.read(key) == reference.read(key)
 
 
 @pytest.mark.parametrize("order", ["ascending", "descending", "shuffled"])
@@ -82,22 +82,22 @@ def test_keys_that_are_hard_to_tell_apart(alphabet: bytes) -> None:
 @pytest.mark.parametrize("seed", range(25))
 def test_declared_views_go_on_seeing_what_they_saw(seed: int) -> None:
     rng = random.Random(seed)
-    table, twin = Memtable(), Twin()
+    table, reference = Memtable(), ReferenceMemtable()
     views: list[int] = []
     named = [bytes(rng.choices(b"ab\0", k=rng.randint(1, 10))) for _ in range(12)]
     for revision in range(1, 250):
         key = rng.choice(named)
         value = None if rng.random() < 0.25 else bytes(rng.randint(0, 60))
         table.write(key, record(value), revision, max(views, default=0))
-        twin.write(key, record(value), revision)
+        reference.write(key, record(value), revision)
         dice = rng.random()
         if dice < 0.1:
             views.append(revision)
         elif dice < 0.18 and views:
             views.remove(rng.choice(views))
         for view in views:
-            assert [table.read(key, view) for key in named] == [twin.read(key, view) for key in named]
-    assert list(table.items()) == twin.items()
+            assert [table.read(key, view) for key in named] == [reference.read(key, view) for key in named]
+    assert list(table.items()) == reference.items()
 
 
 def test_an_older_record_is_kept_just_while_a_view_needs_it() -> None:

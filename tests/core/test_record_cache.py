@@ -13,32 +13,32 @@ LONGEST = 2048
 
 def test_it_keeps_everything_there_is_room_for() -> None:
     """More than the index has places for at first; and former records, shorter and longer, are gone."""
-    cache, twin = RecordCache(8 << 20), {}
+    cache, reference = RecordCache(8 << 20), {}
     rng = random.Random(1)
     for _ in range(40_000):
         key = b"%d" % rng.randrange(10_000)
         if rng.random() < 0.2:
             cache.set(key, None)
-            twin.pop(key, None)
+            reference.pop(key, None)
         else:
-            twin[key] = rng.randbytes(rng.choice((0, 20, 20, 150)))
-            cache.set(key, twin[key])
-    assert all(cache.get(b"%d" % number) == twin.get(b"%d" % number) for number in range(10_000))
-    assert cache.count == len(twin) > 5000
+            reference[key] = rng.randbytes(rng.choice((0, 20, 20, 150)))
+            cache.set(key, reference[key])
+    assert all(cache.get(b"%d" % number) == reference.get(b"%d" % number) for number in range(10_000))
+    assert cache.count == len(reference) > 5000
 
 
 @pytest.mark.parametrize("limit_bytes", [1 << 15, 100_000, 1 << 20])
 def test_what_there_is_no_room_for_is_forgotten_and_the_oldest_first(limit_bytes: int) -> None:
-    cache, twin = RecordCache(limit_bytes), {}
+    cache, reference = RecordCache(limit_bytes), {}
     rng = random.Random(limit_bytes)
     for number in range(30_000):
         key = b"%d" % (number if number % 2 else 2 * rng.randrange(number + 1))
-        twin[key] = rng.randbytes(rng.choice((1, 60, 300, LONGEST, 2 * LONGEST)))
-        cache.set(key, twin[key])
-        assert cache.get(key) == (twin[key] if len(twin[key]) <= LONGEST else None)
+        reference[key] = rng.randbytes(rng.choice((1, 60, 300, LONGEST, 2 * LONGEST)))
+        cache.set(key, reference[key])
+        assert cache.get(key) == (reference[key] if len(reference[key]) <= LONGEST else None)
         assert cache.nbytes <= limit_bytes
-    kept = [key for key in twin if cache.get(key) is not None]
-    assert all(cache.get(key) == twin[key] for key in kept)
+    kept = [key for key in reference if cache.get(key) is not None]
+    assert all(cache.get(key) == reference[key] for key in kept)
     assert 10 < len(kept) == cache.count
     assert min(int(key) for key in kept if int(key) % 2) > 10_000
 

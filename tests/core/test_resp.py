@@ -8,7 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from fastkv._core.frontend.resp import RequestReader, RespProtocolError
-from tests.reference import resp as twin
+from tests.reference import resp as reference
 
 LIMIT_BYTES = 1 << 20
 READ_BYTES = 65536
@@ -50,17 +50,17 @@ def read(parts: list[bytes], limit_bytes: int, *, unauthenticated: bool = False)
 @given(st.lists(arguments, max_size=5))
 def test_requests_of_clients_come_out_as_they_went_in(requests: list[list[bytes]]) -> None:
     packed = b"".join(hiredis.pack_command(tuple(request)) for request in requests)
-    assert packed == b"".join(map(twin.encode, requests))
+    assert packed == b"".join(map(reference.encode, requests))
     assert RequestReader(LIMIT_BYTES).feed(packed) == requests
 
 
 def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
     stream = b"".join([
-        twin.encode([b"SET", b"k\r\n", b"x" * 30]), b"get  'a b' \"\\x41\\n\"\r\n",
-        b"\r\n*0\r\n*-1\r\n", twin.encode([b""]),
+        reference.encode([b"SET", b"k\r\n", b"x" * 30]), b"get  'a b' \"\\x41\\n\"\r\n",
+        b"\r\n*0\r\n*-1\r\n", reference.encode([b""]),
     ])  # fmt: skip
     expected = [[b"SET", b"k\r\n", b"x" * 30], [b"get", b"a b", b"A\n"], [b""]]
-    assert twin.cut(stream, 100) == (expected, "")
+    assert reference.parse(stream, 100) == (expected, "")
     for at in range(len(stream) + 1):
         reader = RequestReader(100)
         assert by_buffer(reader, stream[:at]) + by_buffer(reader, stream[at:]) == expected
@@ -69,7 +69,7 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 
 @settings(max_examples=1000)
 @given(
-    st.lists(st.one_of(arguments.map(twin.encode), typed, nonsense), max_size=5).map(b"".join), st.booleans(), st.data()
+    st.lists(st.one_of(arguments.map(reference.encode), typed, nonsense), max_size=5).map(b"".join), st.booleans(), st.data()
 )
 @example(b"SET k 'HTTP/1.1'\nSET k HTTP/1.1\nGET k\n", False, None)
 @example(b"*01\r\n", False, None)
@@ -79,7 +79,7 @@ def test_a_stream_split_at_every_point_gives_the_same_requests() -> None:
 @example(b"'a'b\r\n", False, None)
 @example(b"*1\r\n:1\r\n", False, None)
 def test_any_bytes_are_cut_as_by_the_twin(stream: bytes, unauthenticated: bool, data: st.DataObject | None) -> None:
-    expected, wrong = twin.cut(stream, 60, unauthenticated=unauthenticated)
+    expected, wrong = reference.parse(stream, 60, unauthenticated=unauthenticated)
     parts = []
     rest = stream
     while rest:
@@ -114,7 +114,7 @@ def test_what_is_no_request_is_told_in_redis_words(sent: bytes, text: str) -> No
 def test_who_has_not_signed_in_says_little() -> None:
     reader = RequestReader(LIMIT_BYTES)
     reader.unauthenticated = True
-    assert reader.feed(twin.encode([b"x" * 16384] * 10)) == [[b"x" * 16384] * 10]
+    assert reader.feed(reference.encode([b"x" * 16384] * 10)) == [[b"x" * 16384] * 10]
     with pytest.raises(RespProtocolError, match="unauthenticated bulk length"):
         reader.feed(b"*1\r\n$16385\r\n")
 
@@ -125,7 +125,7 @@ def test_who_has_not_signed_in_says_little() -> None:
 @pytest.mark.parametrize("nbytes", [1, 100, READ_BYTES, LIMIT_BYTES - 100])
 def test_a_quiet_connection_holds_no_memory(nbytes: int) -> None:
     reader = RequestReader(LIMIT_BYTES)
-    assert by_buffer(reader, twin.encode([b"SET", bytes(nbytes)])) == [[b"SET", bytes(nbytes)]]
+    assert by_buffer(reader, reference.encode([b"SET", bytes(nbytes)])) == [[b"SET", bytes(nbytes)]]
     assert reader.held_bytes == 0
 
 
@@ -139,7 +139,7 @@ def test_an_announced_length_alone_gets_no_memory() -> None:
 def test_a_request_of_many_arguments_arrives_in_parts() -> None:
     request = [b"%d" % number for number in range(70_000)]
     reader = RequestReader(LIMIT_BYTES)
-    stream = twin.encode(request)
+    stream = reference.encode(request)
     got = []
     for at in range(0, len(stream), 7001):
         got += by_buffer(reader, stream[at : at + 7001])

@@ -35,14 +35,14 @@ def delete(session: int, sequence: int, key: bytes = b"k") -> Entry:
     return Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, key, session=(session, sequence))
 
 
-class Life:
+class RestartableState:
     """A table beside its twin, over a store that is two dictionaries, from which it can begin anew."""
 
     def __init__(self) -> None:
         self.records: dict[bytes, bytes] = {}
         self.sessions: dict[bytes, bytes] = {}
         self.table = Table(self.records.get)
-        self.twin = State()
+        self.reference = State()
         self.log: list[Entry] = []
         self.saved = (0, 0, 0, 0)
         """Applied index, revision, keys and hash of what the store has."""
@@ -51,7 +51,7 @@ class Life:
         """Status, flags and revision of each result."""
         self.log += entries
         results = self.apply_only(list(entries))
-        assert results == self.twin.apply(entries)
+        assert results == self.reference.apply(entries)
         self.check()
         return [(status, flags, revision) for status, flags, _, _, revision in struct.iter_unpack("<HBBIQ", results)]
 
@@ -64,9 +64,9 @@ class Life:
         return results.take()
 
     def check(self) -> None:
-        assert (self.table.revision, self.table.key_count) == (self.twin.revision, len(self.twin.records))
-        assert self.table.session_count == len(self.twin.sessions.open_ones)
-        assert self.table.state_hash == self.twin.state_hash
+        assert (self.table.revision, self.table.key_count) == (self.reference.revision, len(self.reference.records))
+        assert self.table.session_count == len(self.reference.sessions.open_ones)
+        assert self.table.state_hash == self.reference.state_hash
 
     def checkpoint(self) -> None:
         for key, record in self.table.take_system_changes():
@@ -103,13 +103,13 @@ CREATED = int(FrameFlag.CREATED)
 
 
 def test_a_session_is_named_by_its_entry() -> None:
-    life = Life()
+    life = RestartableState()
     assert life.apply((Kind.NOOP, b""), open_session(), open_session()) == [(OK, 0, 0), (OK, 0, 2), (OK, 0, 3)]
     assert life.table.session_count == 2
 
 
 def test_a_command_that_comes_again_changes_nothing_and_is_answered_as_before() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session())
     once = life.apply(put(1, 1, value=b"1"), put(1, 2, value=b"2"), delete(1, 3), delete(1, 4), put(1, 5, compare=7))
     assert once == [(OK, CREATED, 1), (OK, 0, 2), (OK, 0, 3), (MISSING, 0, 3), (REFUSED, 0, 0)]
@@ -121,13 +121,13 @@ def test_a_command_that_comes_again_changes_nothing_and_is_answered_as_before() 
 
 
 def test_two_times_in_one_batch_is_once() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session())
     assert life.apply(put(1, 1), put(1, 1), put(1, 1)) == [(OK, CREATED, 1)] * 3
 
 
 def test_sequences_come_in_any_order() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session())
     rng = random.Random(3)
     order = rng.sample(range(1, 901), 900)
@@ -137,14 +137,14 @@ def test_sequences_come_in_any_order() -> None:
 
 
 def test_a_session_that_was_never_opened_is_expired() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session())
     assert life.apply(put(2, 1), put(0, 1), put(2**63 - 1, 1)) == [(EXPIRED, 0, 0)] * 3
     assert (life.table.revision, life.table.get(b"k")) == (0, None)
 
 
 def test_what_is_too_old_to_know_is_expired() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session())
     life.apply(put(1, 5), put(1, 6), put(1, 5 + SESSION_WINDOW))
     before = life.table.revision
@@ -153,7 +153,7 @@ def test_what_is_too_old_to_know_is_expired() -> None:
 
 
 def test_a_jump_leaves_everything_behind() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session())
     life.apply(*(put(1, sequence) for sequence in range(1, 2000)))
     last = 2**63 - 1
@@ -165,7 +165,7 @@ def test_a_jump_leaves_everything_behind() -> None:
 
 
 def test_the_session_that_was_used_longest_ago_makes_room() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session(3), open_session(3), open_session(3))
     life.apply(put(1, 1))
     life.apply(put(2, 1), put(1, 1))  # a retry is a use
@@ -178,7 +178,7 @@ def test_the_session_that_was_used_longest_ago_makes_room() -> None:
 
 
 def test_a_session_with_a_number_is_found_by_that_alone() -> None:
-    life = Life()
+    life = RestartableState()
     assert life.apply((Kind.ENTRY_SESSION, encode_session(9, 2**62))) == [(OK, 0, 2**62)]
     assert [status for status, _, _ in life.apply(put(1, 1), put(2**62, 1))] == [EXPIRED, OK]
     life.apply((Kind.ENTRY_SESSION, encode_session(9, 2**62)))      # the same one again: its writes are new
@@ -186,7 +186,7 @@ def test_a_session_with_a_number_is_found_by_that_alone() -> None:
 
 
 def test_many_sessions() -> None:
-    life = Life()
+    life = RestartableState()
     results = life.apply(*[open_session()] * 1000)
     assert [revision for _, _, revision in results] == list(range(1, 1001))
     assert {status for status, _, _ in life.apply(*(put(number, 1) for number in range(1, 1001)))} == {OK}
@@ -195,14 +195,14 @@ def test_many_sessions() -> None:
 @pytest.mark.parametrize("body", [b"", b"\1" + bytes(6), b"\1" + bytes(7), b"\2\0\0\0\1\0\0\0", b"\1\0\0\0\1\0\1\0"])
 def test_a_damaged_entry_stops_the_node(body: bytes) -> None:
     with pytest.raises(CorruptEntry, match="entry 1, of kind 17"):
-        Life().apply((Kind.ENTRY_SESSION, body))
+        RestartableState().apply((Kind.ENTRY_SESSION, body))
 
 
 # -- idempotency keys ------------------------------------------------------------------------------------------------
 
 
 def test_a_key_needs_no_session() -> None:
-    life = Life()
+    life = RestartableState()
     once = life.apply(put(KEY, 0, value=b"1"), delete(KEY, 1), delete(KEY, 2), put(KEY, 3, compare=9))
     assert once == [(OK, CREATED, 1), (OK, 0, 2), (MISSING, 0, 2), (REFUSED, 0, 0)]
     assert life.apply(put(KEY, 0, value=b"1"), delete(KEY, 1), delete(KEY, 2), put(KEY, 3, compare=9)) == once
@@ -220,7 +220,7 @@ def test_a_key_needs_no_session() -> None:
     ],
 )
 def test_a_key_that_comes_with_another_command_is_a_mistake(other: Entry) -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(put(KEY, 7, b"k", b"value"))
     assert life.apply(other) == [(WRONG, 0, 0)]
     assert life.apply(put(KEY, 7, b"k", b"value")) == [(OK, CREATED, 1)]
@@ -228,7 +228,7 @@ def test_a_key_that_comes_with_another_command_is_a_mistake(other: Entry) -> Non
 
 
 def test_the_oldest_keys_are_forgotten_in_their_order() -> None:
-    life = Life()
+    life = RestartableState()
     builder = BatchBuilder()
     for number in range(MAX_IDEMPOTENCY_KEYS + 10):
         builder.append(*put(KEY, number, value=b"%d" % number))
@@ -255,18 +255,18 @@ def state_of(table: Table, *keys: bytes) -> list[tuple[bytes, bytes]]:
 
 
 def test_what_is_kept_is_what_the_twin_keeps() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session(), open_session(), put(2, 3), put(2, 1), put(KEY, 5), put(1, 2000))
-    assert dict(life.table.system_records()) == life.twin.sessions.records()
+    assert dict(life.table.system_records()) == life.reference.sessions.records()
 
 
 def test_only_what_has_changed_is_written_again() -> None:
-    life = Life()
+    life = RestartableState()
     life.apply(open_session(3), open_session(3), open_session(3), put(KEY, 1), put(1, 1))
     assert len(life.table.take_system_changes()) == 4
     assert life.table.take_system_changes() == []
     life.apply(put(1, 1), put(KEY, 2), put(KEY, 1))
-    records = life.twin.sessions.records()
+    records = life.reference.sessions.records()
     assert life.table.take_system_changes() == [
         (name, records[name]) for name in (bytes(7) + b"\1", (2**63 + 7).to_bytes(8, "big"))
     ]
@@ -277,15 +277,15 @@ def test_only_what_has_changed_is_written_again() -> None:
     assert [name for name, _ in changes[3:]] == [bytes(7) + b"\x0b"]
 
 
-def random_entry(rng: random.Random, life: Life) -> Entry:
+def random_entry(rng: random.Random, life: RestartableState) -> Entry:
     dice = rng.random()
     if dice < 0.05:
         return open_session(rng.choice([3, 3, 5]))
     if dice < 0.1:
         return Kind.NOOP, b""
-    known = list(life.twin.sessions.open_ones.values())
+    known = list(life.reference.sessions.open_ones.values())
     key = rng.choice([b"a", b"b", b"c", b"longer" * 10])
-    compare = rng.choice([None, None, 0, life.twin.revision])
+    compare = rng.choice([None, None, 0, life.reference.revision])
     if dice < 0.3 and life.log:
         return rng.choice(life.log[-40:])  # again
     if dice < 0.45:
@@ -305,19 +305,19 @@ def random_entry(rng: random.Random, life: Life) -> Entry:
 def test_any_life_is_the_twins(seed: int) -> None:
     """Retries, evictions, checkpoints and restarts from them: the same results, revision and hash as without any."""
     rng = random.Random(seed)
-    life = Life()
+    life = RestartableState()
     for _ in range(150):
         dice = rng.random()
         if dice < 0.85:
             life.apply(*(random_entry(rng, life) for _ in range(rng.randint(1, 3))))
         elif dice < 0.95:
             life.checkpoint()
-            assert life.sessions == life.twin.sessions.records()
+            assert life.sessions == life.reference.sessions.records()
         else:
             life.restart()
-    assert dict(life.table.system_records()) == life.twin.sessions.records()
+    assert dict(life.table.system_records()) == life.reference.sessions.records()
     life.checkpoint()
-    assert hash_of(life.records.items(), life.sessions.items()) == life.twin.state_hash
+    assert hash_of(life.records.items(), life.sessions.items()) == life.reference.state_hash
 
 
 # -- bytes that are none ---------------------------------------------------------------------------------------------

@@ -53,15 +53,15 @@ def delete_range(start: bytes, end: bytes = b"") -> tuple[int, bytes]:
     return Kind.ENTRY_DELETE_RANGE, encode_command(Kind.ENTRY_DELETE_RANGE, start, end)
 
 
-def lease(deed: int, lease_id: int = 0, ttl_ms: int = 0) -> tuple[int, bytes]:
-    return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", struct.pack("<QQQ", deed, lease_id, ttl_ms))
+def lease(op: int, lease_id: int = 0, ttl_ms: int = 0) -> tuple[int, bytes]:
+    return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", struct.pack("<QQQ", op, lease_id, ttl_ms))
 
 
 def time(now_ms: int, most: int | None = None) -> tuple[int, bytes]:
     return Kind.ENTRY_TIME, now_ms.to_bytes(8, "little") + (b"" if most is None else most.to_bytes(4, "little"))
 
 
-class Whole(Stored):
+class Harness(Stored):
     """A table over a store with ranges, beside its twin."""
 
     def __init__(self) -> None:
@@ -81,14 +81,14 @@ class Whole(Stored):
     def restart(self) -> None:
         """From a checkpoint of everything."""
         self.flush()
-        sessions = tuple(self.twin.stored_system_records().items())
+        sessions = tuple(self.reference.stored_system_records().items())
         assert dict(self.table.system_records()) == dict(sessions)
-        self.table = self.begin(self.twin.revision, len(self.store), self.twin.state_hash, sessions)
+        self.table = self.begin(self.reference.revision, len(self.store), self.reference.state_hash, sessions)
         self.check()
 
 
 def changes(
-    stored: Whole, after: int, start: bytes = b"", end: bytes = b"", *, limit_bytes: int = 1 << 20, **options: bool
+    stored: Harness, after: int, start: bytes = b"", end: bytes = b"", *, limit_bytes: int = 1 << 20, **options: bool
 ) -> tuple[bytes, int]:
     """What watchers of a range hear, and up to which revision that is all."""
     interest = WatchGroup(start, end, **options)
@@ -140,7 +140,7 @@ def random_scan(rng: random.Random) -> Step:
     return scan(rng.choice([b"", b"ab"]), rng.choice([b"", b"c"]), rng.randint(0, 3), rng.choice([0, 60]), flags)
 
 
-def random_entry(rng: random.Random, twin: State) -> tuple[int, bytes]:
+def random_entry(rng: random.Random, reference: State) -> tuple[int, bytes]:
     dice = rng.random()
     if dice < 0.5:
         compares = [random_compare(rng) for _ in range(rng.randint(0, 2))]
@@ -151,8 +151,8 @@ def random_entry(rng: random.Random, twin: State) -> tuple[int, bytes]:
     if dice < 0.75:
         return delete_range(rng.choice(KEYS), rng.choice([b"", *KEYS]))
     if dice < 0.9:
-        return lease(rng.choice(list(LeaseOp)), rng.choice([1, *twin.leases]), rng.randint(1, 40))
-    return time(twin.time_ms + rng.randint(0, 25), twin.revision % 3 or None)
+        return lease(rng.choice(list(LeaseOp)), rng.choice([1, *reference.leases]), rng.randint(1, 40))
+    return time(reference.time_ms + rng.randint(0, 25), reference.revision % 3 or None)
 
 
 def encoded(event: Event, with_prev: bool) -> bytes:
@@ -166,20 +166,20 @@ def encoded(event: Event, with_prev: bool) -> bytes:
 def test_all_of_it_is_as_the_twin_has_it(seed: int) -> None:
     """Random work with checkpoints and restarts; now and then somebody looks back."""
     rng = random.Random(seed)
-    stored = Whole()
+    stored = Harness()
     stored.apply([time(1000)])
     past: dict[int, dict[bytes, Record]] = {}
     oldest = 0
     for _ in range(60):
-        stored.apply([random_entry(rng, stored.twin) for _ in range(rng.randint(1, 3))])
-        past[stored.twin.revision] = dict(stored.twin.records)
+        stored.apply([random_entry(rng, stored.reference) for _ in range(rng.randint(1, 3))])
+        past[stored.reference.revision] = dict(stored.reference.records)
         with stored.view()[0] as view:
-            assert [key for key, _ in view.items()] == sorted(stored.twin.records)
+            assert [key for key, _ in view.items()] == sorted(stored.reference.records)
         if rng.random() < 0.1:
             stored.flush()
         if rng.random() < 0.03:
             stored.restart()
-            oldest = stored.twin.revision
+            oldest = stored.reference.revision
         revision, key = rng.choice([revision for revision in past if revision >= oldest]), rng.choice(KEYS)
         then = past[revision].get(key)
         assert stored.table.get_as_of(key, revision) == (
@@ -188,10 +188,10 @@ def test_all_of_it_is_as_the_twin_has_it(seed: int) -> None:
         start, end, former = rng.choice([b"", b"b"]), rng.choice([b"", b"ca"]), rng.random() < 0.5
         expected = [
             encoded(event, former)
-            for event in stored.twin.events
+            for event in stored.reference.events
             if event.revision > revision and event.key >= start and (not end or event.key < end)
         ]
-        last = max([event.revision for event in stored.twin.events if event.revision > revision], default=revision)
+        last = max([event.revision for event in stored.reference.events if event.revision > revision], default=revision)
         assert changes(stored, revision, start, end, with_prev=former) == (b"".join(expected), last)
 
 
@@ -199,7 +199,7 @@ def test_all_of_it_is_as_the_twin_has_it(seed: int) -> None:
 
 
 def test_what_cannot_be_done_takes_everything_back() -> None:
-    stored = Whole()
+    stored = Harness()
     stored.apply([time(5), put(b"a", b"x"), put(b"b", b"1"), put(b"z")])
     stored.flush()
     before = stored.table.state_hash, stored.table.revision, stored.table.key_count
@@ -216,11 +216,11 @@ def test_what_cannot_be_done_takes_everything_back() -> None:
         assert stored.table.leases.expiring_key_count == 0
         stored.apply([put(b"b", b"3"), time(100)])
         assert [key for key, _ in view.items()] == [b"a", b"b", b"z"]
-    assert stored.table.get(b"b") == stored.twin.get(b"b")
+    assert stored.table.get(b"b") == stored.reference.get(b"b")
 
 
 def test_what_is_taken_back_hides_what_the_store_still_has() -> None:
-    stored = Whole()
+    stored = Harness()
     stored.apply([put(b"gone"), put(b"kept")])
     stored.flush()
     stored.apply([delete(b"gone")])
@@ -237,18 +237,18 @@ def ending(key: bytes, ttl_ms: int, value: bytes = b"") -> tuple[int, bytes]:
 
 
 def test_keys_end_at_their_deadline_and_not_before() -> None:
-    stored = Whole()
+    stored = Harness()
     stored.apply([time(1000), ending(b"a", 10), ending(b"b", 10), put(b"b"), ending(b"c", 20), time(1009)])
-    assert sorted(stored.twin.records) == [b"a", b"b", b"c"]
+    assert sorted(stored.reference.records) == [b"a", b"b", b"c"]
     assert stored.table.leases.earliest_ms == 1010
     stored.apply([time(1010)])
-    assert sorted(stored.twin.records) == [b"b", b"c"]
+    assert sorted(stored.reference.records) == [b"b", b"c"]
     stored.apply([time(900), ending(b"d", 5), time(1014)])  # time does not run backwards
     assert stored.table.get(b"d") is not None
 
 
 def test_much_that_is_due_ends_in_several_entries() -> None:
-    stored = Whole()
+    stored = Harness()
     puts = [ending(b"%04d" % number, 1 + number % 3) for number in range(2 * MAX_EXPIRED_PER_ENTRY + 10)]
     stored.apply([time(1), *puts])
     for left in (MAX_EXPIRED_PER_ENTRY + 10, 10, 0):
@@ -294,12 +294,12 @@ def test_ranges_of_large_records_are_deleted_in_parts() -> None:
 
 def test_the_heap_is_in_order_whatever_comes_and_goes() -> None:
     rng = random.Random(3)
-    stored = Whole()
+    stored = Harness()
     stored.apply([time(1)])
     for _ in range(30):
         entries: Entries = [ending(b"%d" % rng.randint(0, 80), rng.randint(1, 200)) for _ in range(40)]
         stored.apply([*entries, *(delete(b"%d" % rng.randint(0, 80)) for _ in range(10))])
-        stored.apply([time(stored.twin.time_ms + rng.randint(0, 20))])
+        stored.apply([time(stored.reference.time_ms + rng.randint(0, 20))])
 
 
 # -- history -----------------------------------------------------------------------------------------------------------
@@ -324,7 +324,7 @@ def test_old_changes_are_forgotten_by_bytes_and_by_time() -> None:
 
 
 def test_changes_come_in_whole_revisions() -> None:
-    stored = Whole()
+    stored = Harness()
     stored.apply([transaction([], [do(Opcode.PUT, key) for key in KEYS]), put(b"a"), delete_range(b"b")])
     first, revision = changes(stored, 0, limit_bytes=1)
     assert revision == 1

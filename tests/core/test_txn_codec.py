@@ -11,7 +11,7 @@ from fastkv._core.log.command import InvalidCommand, encode_command
 from tests.core.test_apply import apply, batch_of
 from tests.core.test_transactions import (
     KEYS,
-    Whole,
+    Harness,
     delete_range,
     do,
     lease,
@@ -118,4 +118,4 @@ def test_damaged_transactions_are_refused_or_whole() -> None:
         body[rng.randrange(len(body))] ^= 1 << rng.randrange(8)
         del body[rng.choice([len(body), len(body), rng.randrange(len(body))]) :]
         if checked((Kind.ENTRY_TXN, bytes(body))) == Status.OK:
-            apply(Whole().table, [time(1), (Kind.ENTRY_TXN, bytes(body))])
+            apply(Harness().table, [time(1), (Kind.ENTRY_TXN, bytes(body))])

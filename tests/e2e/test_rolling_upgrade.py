@@ -27,12 +27,12 @@ from fastkv.version import OLDEST_PROTOCOL_VERSION, PROTOCOL_VERSION, __version_
 from fastkv.wire.client import CLIENT_ROLE, PEER_ROLE, encode_hello_body
 from tests.e2e.cluster import Cluster, Node, eventually, running_cluster
 from tests.e2e.load import Writers
-from tests.fixtures.raw_client import Answer, Talk
-from tests.fixtures.release import FORMER, SMALL, content, fixed_ports, keys_of, unpack
+from tests.fixtures.raw_client import Answer, RawClient
+from tests.fixtures.release import PREVIOUS, SMALL, content, fixed_ports, keys_of, unpack
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, pytest.mark.timeout(900)]
 
-SPOKEN = {FORMER: 1, "9a73eff": 2}
+SPOKEN = {PREVIOUS: 1, "9a73eff": 2}
 """The newest version of the protocol that each of them speaks."""
 WITHIN_S = 120.0
 PAGE = (Path(__file__).parents[2] / "docs" / "upgrades.md").read_text()
@@ -48,7 +48,7 @@ def held(release: str) -> dict[str, str]:
 @pytest.fixture
 def release() -> str:
     """Whose cluster it is, unless a test names another."""
-    return FORMER
+    return PREVIOUS
 
 
 @pytest.fixture
@@ -111,7 +111,7 @@ def until_agreed(cluster: Cluster) -> dict[str, Any]:
 
 
 def hello(node: Node, body: bytes) -> Answer:
-    with Talk(node.raft_port, hello=None) as talk:
+    with RawClient(node.raft_port, hello=None) as talk:
         answer = talk.ask(Opcode.HELLO, body)
         assert answer.opcode == Opcode.HELLO or talk.at_end(), "a refused connection is closed"
         return answer
@@ -136,7 +136,7 @@ async def ask_for_what_is_new(node: Node) -> list[object]:
         )
 
 
-@pytest.mark.parametrize(("release", "order"), [(FORMER, "the leader last"), ("9a73eff", "the leader first")])
+@pytest.mark.parametrize(("release", "order"), [(PREVIOUS, "the leader last"), ("9a73eff", "the leader first")])
 def test_node_by_node_under_writes(former: Cluster, release: str, order: str) -> None:
     said = content("cluster", release)
     eventually(
@@ -262,6 +262,6 @@ def test_the_next_release_and_this_one(tmp_path: Path) -> None:
             assert (answer.opcode, answer.code) == (Opcode.ERROR, Status.UNSUPPORTED_VERSION)
             known = f"versions {OLDEST_PROTOCOL_VERSION} to {ours}"
             assert answer.body.decode() == f"this node supports protocol {known}, not version {later}"
-        with Talk(node.raft_port) as talk:      # and a client of the former version, as all are so far
+        with RawClient(node.raft_port) as talk:      # and a client of the former version, as all are so far
             assert talk.hello is not None
             assert struct.unpack_from("<HH", talk.hello.body) == (1, ours)

@@ -39,7 +39,7 @@ class Clocks:
         """What the time of day is off by."""
         struct.pack_into("<q", self._mapped, 0, int(shift_s * 1e9))
 
-    def stand_still(self, for_s: float, *, also_boot_time: bool = False) -> None:
+    def simulate_suspend(self, for_s: float, *, also_boot_time: bool = False) -> None:
         """CLOCK_MONOTONIC has not moved for so long, as in a machine that was suspended.
 
         CLOCK_BOOTTIME moves in such a machine; `also_boot_time` makes one that no kernel has.

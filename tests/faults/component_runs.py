@@ -1,4 +1,4 @@
-"""Lives of single parts of a node's storage, for `small_node.said_by`: each says what a node would rely on."""
+"""Lives of single parts of a node's storage, for `small_node.run_in_process`: each says what a node would rely on."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from fastkv.storage.lmdb.snapshot import pending_install, read_meta
 from fastkv.storage.lmdb.store import LmdbStore
 from fastkv.storage.wal.segments import SegmentPreparer
 from fastkv.storage.wal.wal import Wal
-from tests.faults.storage_node import LIFE_TIMEOUT_S, entries, load_snapshot
+from tests.faults.storage_node import RUN_TIMEOUT_S, entries, load_snapshot
 
 CLUSTER, NODE_ID = "cluster", "node-1"
 SEGMENT_BYTES = 4096
@@ -47,7 +47,7 @@ class _Store:
     def until(self, outcome: list[BaseException | None]) -> None:
         """Run what is posted until there is an outcome; raise it where it is an error."""
         while not outcome:
-            callback, arguments = self._posted.get(timeout=LIFE_TIMEOUT_S)
+            callback, arguments = self._posted.get(timeout=RUN_TIMEOUT_S)
             callback(*arguments)
         if outcome[0] is not None:
             raise outcome[0]

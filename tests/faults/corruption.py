@@ -43,7 +43,7 @@ def config_for(path: Path) -> NodeConfig:
     return load_config(config, {}, {"node_id": NODE})
 
 
-class Posted:
+class PostedCalls:
     """The loop's side: what other threads post is run when it is waited for."""
 
     def __init__(self) -> None:
@@ -57,7 +57,7 @@ class Posted:
         callback(*arguments)
 
 
-def opened(config: NodeConfig, directory: DataDirectory, posted: Posted) -> NodeBuilder:
+def opened(config: NodeConfig, directory: DataDirectory, posted: PostedCalls) -> NodeBuilder:
     """What a start makes of the directory."""
     return NodeBuilder(config, directory, post_to_loop=posted, on_checkpoint=lambda seconds: None)
 
@@ -72,7 +72,7 @@ def start(path: Path) -> State:
     """Open a node's data directory as a start does, apply its whole log, and say what it has. StorageError, OSError."""
     config = config_for(path)
     with DataDirectory.open(config.data_dir, cluster=CLUSTER, node_id=NODE) as directory:
-        parts = opened(config, directory, Posted())
+        parts = opened(config, directory, PostedCalls())
         try:
             machine, log = parts.machine, parts.log
             hard_state, last = log.recovered.hard_state, log.recovered.last_index
@@ -95,7 +95,7 @@ def make(path: Path, *, entries: int, seed: int) -> tuple[State, dict[bytes, byt
     acknowledged: dict[bytes, bytes] = {}
     rng = random.Random(seed)
     config = config_for(path)
-    posted = Posted()
+    posted = PostedCalls()
     with DataDirectory.open(config.data_dir, cluster=CLUSTER, node_id=NODE) as directory:
         parts = opened(config, directory, posted)
         machine, log = parts.machine, parts.log

@@ -64,7 +64,7 @@ def cluster_in(directory: Path, nodes: int, ports: Sequence[int] | None = None) 
         cluster.close()
 
 
-def write_while_it_lives(victim: Node, asked: Node, journal: Journal, count: int = WRITES) -> None:
+def write_until_exit(victim: Node, asked: Node, journal: Journal, count: int = WRITES) -> None:
     """Ask `asked` to write until `victim` is dead, or `count` writes have been acknowledged."""
     deadline = time.monotonic() + DEADLINE_S
     before = len(journal.acknowledged)
@@ -111,7 +111,7 @@ class Single:
             (node,) = cluster
             journal = Journal("run")
             node.start(wrap=wrap)
-            write_while_it_lives(node, node, journal, self.writes)
+            write_until_exit(node, node, journal, self.writes)
             status = ended(node)
             acknowledged = len(journal.acknowledged)
             assert status or acknowledged >= self.writes, "it neither ended nor served"
@@ -120,7 +120,7 @@ class Single:
             return Outcome(status, acknowledged)
 
     def check(self, node: Node, journal: Journal) -> None:
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)
 
 
 class Restart(Single):
@@ -140,7 +140,7 @@ class Restart(Single):
             node.kill()
 
     def check(self, node: Node, journal: Journal) -> None:
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)
         for number in range(self.earlier):
             assert settled(node, f"before/{number:05}")[0] == 200, f"before/{number:05} is lost"
 
@@ -159,15 +159,15 @@ class Pair(Single):
             journal = Journal("run")
             other.start()
             victim.start(wrap=wrap)
-            write_while_it_lives(victim, other, journal)
+            write_until_exit(victim, other, journal)
             status = ended(victim)
             acknowledged = len(journal.acknowledged)
             assert status or acknowledged >= WRITES, "it neither ended nor served"
             other.kill()
             victim.start()
             third.start()
-            journal.check_and_go_on(victim)
-            journal.check_and_go_on(third)
+            journal.check_and_write(victim)
+            journal.check_and_write(third)
             return Outcome(status, acknowledged)
 
     def roles(self, cluster: Cluster) -> tuple[Node, Node, Node]:
@@ -203,7 +203,7 @@ class Receiver(Single):
             second.start()
             cluster.leader(within_s=DEADLINE_S)
             journal = Journal("before")
-            write_while_it_lives(first, first, journal, self.earlier)
+            write_until_exit(first, first, journal, self.earlier)
             kept = [write.revision > 0 for write in journal.writes]
             (directory / "before.json").write_text(json.dumps({"ports": list(cluster.ports), "kept": kept}))
             for node in (first, second):
@@ -233,7 +233,7 @@ class Receiver(Single):
                     assert found == 200, f"before/{number:05} is lost in the snapshot"
             journal = Journal("run")
             for node in cluster:
-                journal.check_and_go_on(node)
+                journal.check_and_write(node)
             return Outcome(status, 0)
 
     def caught_up(self, node: Node, kept: list[bool]) -> bool:
@@ -245,7 +245,7 @@ class Receiver(Single):
             return False
 
 
-class Maker(Receiver):
+class Sender(Receiver):
     """The member that makes the snapshot, and sends it, is killed on the way: another one serves."""
 
     name = "maker"
@@ -256,7 +256,7 @@ class Maker(Receiver):
 
 
 SCENARIOS: dict[str, Single] = {
-    made.name: made for made in (Single(), Restart(), Receiver(), Maker(), Leader(), Follower())
+    made.name: made for made in (Single(), Restart(), Receiver(), Sender(), Leader(), Follower())
 }
 
 
@@ -312,7 +312,7 @@ class Sweep:
 
 
 @dataclass(slots=True)
-class Tally:
+class SweepResult:
     """What a sweep came to."""
 
     points: int = 0
@@ -347,7 +347,7 @@ def main() -> int:
     parser.add_argument("--scenario", action="append", choices=list(SCENARIOS), help="only these")
     parser.add_argument("--directory", type=Path, default=Path(tempfile.gettempdir()))
     chosen = parser.parse_args()
-    total = Tally()
+    total = SweepResult()
     for name in chosen.scenario or SCENARIOS:
         with tempfile.TemporaryDirectory(dir=chosen.directory) as directory:
             sweep = Sweep(SCENARIOS[name], Path(directory))

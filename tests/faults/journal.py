@@ -64,7 +64,7 @@ class Journal:
         revisions = [write.revision for write in self.acknowledged]
         assert revisions == sorted(set(revisions)), f"revisions do not rise: {revisions}"
 
-    def check_and_go_on(self, node: Node) -> None:
+    def check_and_write(self, node: Node) -> None:
         """The same, and the node takes further writes, whose revisions lie above all that it acknowledged before."""
         self.check(node)
         status = eventually(lambda: self.write(node) in (200, 201), within_s=DEADLINE_S, what="a write that succeeds")

@@ -56,7 +56,7 @@ class LossyFileSystem(mfusepy.Operations):
 
     # -- orders --------------------------------------------------------------------------------------------------------
 
-    def obey(self, order: dict[str, Any]) -> dict[str, Any]:
+    def execute(self, order: dict[str, Any]) -> dict[str, Any]:
         """Carry out an order; the answer."""
         with self._lock:
             answer: dict[str, Any] = getattr(self, "_order_" + order.pop("do"))(**order) or {}
@@ -108,9 +108,9 @@ class LossyFileSystem(mfusepy.Operations):
         threading.Thread(target=self._listen, daemon=True).start()
 
     def _listen(self) -> None:
-        _say({"mounted": True})
+        _respond({"mounted": True})
         for line in sys.stdin:
-            _say(self.obey(json.loads(line)))
+            _respond(self.execute(json.loads(line)))
         os._exit(0)         # whoever gives the orders is gone
 
     # -- names ---------------------------------------------------------------------------------------------------------
@@ -267,7 +267,7 @@ class _Mount(mfusepy.FUSE):
         return self.operations.truncate((path or b"").decode(), length, fip.contents.fh if fip else None)
 
 
-def _say(answer: dict[str, Any]) -> None:
+def _respond(answer: dict[str, Any]) -> None:
     print(json.dumps(answer), flush=True)
 
 

@@ -57,7 +57,7 @@ class LossyMount:
                 env={**os.environ, "FUSE_LIBRARY_NAME": LIBRARY},
             )
         try:
-            mounted = self._hear().get("mounted")
+            mounted = self._read_response().get("mounted")
         except ConnectionError:
             mounted = False
         if not mounted:
@@ -118,9 +118,9 @@ class LossyMount:
         assert self._server.stdin is not None
         self._server.stdin.write(json.dumps({"do": what, **more}) + "\n")
         self._server.stdin.flush()
-        return self._hear()
+        return self._read_response()
 
-    def _hear(self) -> dict[str, Any]:
+    def _read_response(self) -> dict[str, Any]:
         assert self._server is not None
         assert self._server.stdout is not None
         line = self._server.stdout.readline()

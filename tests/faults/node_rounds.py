@@ -22,7 +22,7 @@ from tests.e2e.cluster import Cluster, Node, eventually
 from tests.faults import component_runs
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount
-from tests.faults.storage_node import said_by
+from tests.faults.storage_node import run_in_process
 from tests.faults.storage_rounds import Outcome
 
 DEADLINE_S = 60.0
@@ -33,7 +33,7 @@ storage: {segment_bytes: 65536, memtable_bytes: 65536, checkpoint_age_s: 1, chec
 """
 """Small, so that a few hundred writes roll segments, write checkpoints, cut the log, and make snapshots necessary."""
 WRITERS = 4
-CALMNESS_S = 0.02
+RETRY_DELAY_S = 0.02
 """After a write that failed, before the next: there may be nobody to write to."""
 
 
@@ -53,7 +53,7 @@ class Writers(Background):
             try:
                 self._client.put(key, value_of(key))
             except fastkv.FastKVError:
-                self.ended.wait(CALMNESS_S)     # nothing was promised
+                self.ended.wait(RETRY_DELAY_S)     # nothing was promised
             else:
                 with self.lock:
                     self.acknowledged.append(key)
@@ -115,7 +115,7 @@ class LossyCluster:
         metas: list[Any] = []
 
         def agree() -> bool:
-            metas[:] = [said_by(component_runs.store_meta, node.data_path / "store")[0] for node in self.nodes]
+            metas[:] = [run_in_process(component_runs.store_meta, node.data_path / "store")[0] for node in self.nodes]
             applied = {health(node).get("applied_index") for node in self.nodes}
             return all(metas) and {meta[0][0] for meta in metas} == applied and len(applied) == 1
 
@@ -165,7 +165,7 @@ def node_round(seed: int, lossy: LossyCluster, cuts: int = 3) -> Outcome:
     outcome.promised = len(writers.acknowledged)
     lossy.cluster.leader(within_s=DEADLINE_S)
     outcome.wrong += lost(lossy.cluster.endpoints, writers.acknowledged)
-    outcome.told.append(f"in the end: {lossy.until_all_agree()}")
+    outcome.events.append(f"in the end: {lossy.until_all_agree()}")
     return outcome
 
 
@@ -177,7 +177,7 @@ def _cut(
     at, kinds = rng.randint(1, 150), rng.choice([[Kind.SYNC_NAMES], [Kind.SYNC], list(Kind)])
     at = 1 + at % 3 if kinds == [Kind.SYNC_NAMES] else at
     who = ", ".join(node.node_id for node in victims)
-    outcome.told.append(f"{who}: {loss} (seed {seed}) at change {at} of {kinds}, crash before: {crash_before}")
+    outcome.events.append(f"{who}: {loss} (seed {seed}) at change {at} of {kinds}, crash before: {crash_before}")
     if crash_before:
         for node in victims:
             node.kill()

@@ -42,15 +42,15 @@ def main() -> int:
     parser.add_argument("what", choices=["storage", *NODES])
     parser.add_argument("--seeds", default="0:10", help="FIRST:BEHIND; default 0:10")
     parser.add_argument("--directory", type=Path, help="where the disks are; default: a temporary directory")
-    asked = parser.parse_args()
-    first, _, behind = asked.seeds.partition(":")
-    base = asked.directory or Path(tempfile.mkdtemp(prefix="power-loss-"))
+    args = parser.parse_args()
+    first, _, behind = args.seeds.partition(":")
+    base = args.directory or Path(tempfile.mkdtemp(prefix="power-loss-"))
     failed = cuts = kills = promised = 0
-    snapshot = save_snapshot(base) if asked.what == "storage" else None
+    snapshot = save_snapshot(base) if args.what == "storage" else None
     for seed in range(int(first), int(behind)):
         began = time.monotonic()
         try:
-            outcome = run(asked.what, seed, base / str(seed), snapshot)
+            outcome = run(args.what, seed, base / str(seed), snapshot)
         except CannotMount as why:
             print(f"power loss cannot be tested here: {why}", file=sys.stderr)
             return 1
@@ -60,7 +60,7 @@ def main() -> int:
         cuts, kills, promised = cuts + outcome.cuts, kills + outcome.kills, promised + outcome.promised
         if outcome.wrong:
             failed += 1
-            print("\n".join(["  " + line for line in outcome.wrong[:10] + outcome.told]), flush=True)
+            print("\n".join(["  " + line for line in outcome.wrong[:10] + outcome.events]), flush=True)
         else:
             shutil.rmtree(base / str(seed))
     print(f"{failed} failed; {cuts} power cuts, {kills} kills, {promised} promised entries or writes; {base}")

@@ -31,7 +31,7 @@ FRESH = ("linearizable", "lease")
 NO_ANSWER = (OSError, http.client.HTTPException)
 
 
-class Watch(Background):
+class StaleReadChecker(Background):
     """A writer and a reader for each node, each on a thread, until the end of the `with` block."""
 
     FIRST_WRITES = 10
@@ -57,13 +57,13 @@ class Watch(Background):
         while not self.ended.wait(PACE_S):
             node = self._nodes[turn % len(self._nodes)]
             try:
-                known = self._look(node) if known is None else self._count_up(node, *known)
+                known = self._read_counter(node) if known is None else self._count_up(node, *known)
             except NO_ANSWER:
                 known = None
             turn += known is None       # a node that has no answer for us may be paused
 
     @staticmethod
-    def _look(node: Node) -> tuple[int, int] | None:
+    def _read_counter(node: Node) -> tuple[int, int] | None:
         """Value and revision; None where the node does not say."""
         status, answer = node.request("GET", f"/kv/{KEY}", timeout_s=1)
         if status == 404:
@@ -93,7 +93,7 @@ class Watch(Background):
                     self.answered[node.node_id] += 1
 
 
-class Questions:
+class PendingReads:
     """Reads that are sent to a node at a moment of the test's choice, and may wait in its sockets: over HTTP, and many
     on one binary connection, which is opened here, while the node answers."""
 

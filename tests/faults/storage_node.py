@@ -31,7 +31,7 @@ from fastkv.storage.directory import DataDirectory
 from tests.postgres.engines import LMDB, Engine
 
 NODE_ID = "node-1"
-LIFE_TIMEOUT_S = 60.0
+RUN_TIMEOUT_S = 60.0
 STORAGE = StorageSettings(
     segment_bytes=8192, memtable_bytes=4096, checkpoint_wal_bytes=16_384, lmdb_map_bytes=16 << 20
 )
@@ -89,7 +89,7 @@ class Plan:
     engine: Engine = LMDB
 
 
-class SmallNode:
+class StorageNode:
     """The storage half of a node, from its start on."""
 
     def __init__(self, path: Path, node_id: str = NODE_ID, engine: Engine = LMDB) -> None:
@@ -121,9 +121,9 @@ class SmallNode:
         run = entries(self.log.last_index + 1, count, self.hard_state.term)
         self.log.wait(self.log.append(None, [run]))
         self.machine.apply(run, run.first_index, run.last_index, None)
-        self.turn()
+        self.run_maintenance()
 
-    def turn(self) -> None:
+    def run_maintenance(self) -> None:
         """What a node does besides."""
         self.machine.tick()
         self.log.poll()
@@ -134,17 +134,17 @@ class SmallNode:
         self.log.compact(self.machine.durable_applied_index)
 
     def _run_posted(self) -> None:
-        callback, arguments = self._posted.get(timeout=LIFE_TIMEOUT_S)
+        callback, arguments = self._posted.get(timeout=RUN_TIMEOUT_S)
         callback(*arguments)
 
-    def settle(self) -> None:
+    def wait_for_checkpoint(self) -> None:
         """Wait for the checkpoint under way."""
         while self.machine.checkpointing:
             self._run_posted()
 
     def install(self, info: SnapshotInfo, content: bytes) -> None:
         """Take in a snapshot and go on from there, where it is ahead: as `node.installation` does."""
-        self.settle()
+        self.wait_for_checkpoint()
         if info.applied_index <= self.machine.applied_index:
             return
         incoming = self.store.receive(info)
@@ -182,13 +182,13 @@ class SmallNode:
 # -- lives -------------------------------------------------------------------------------------------------------------
 
 
-def _live(path: Path, pipe: Connection, plan: Plan) -> None:
+def _run_workload(path: Path, pipe: Connection, plan: Plan) -> None:
     """Start, promise, write, and be killed."""
 
     def say(**what: object) -> None:
         pipe.send_bytes(json.dumps(what).encode())
 
-    node = SmallNode(path, engine=plan.engine)
+    node = StorageNode(path, engine=plan.engine)
     # A node that is a cluster of its own counts as committed what its log has, and says so.
     say(disk=node.directory.disk, joins=node.directory.joins, index=node.log.last_index, term=node.hard_state.term)
     node.vote(node.hard_state.term + 1)
@@ -201,7 +201,7 @@ def _live(path: Path, pipe: Connection, plan: Plan) -> None:
             node.install(*load_snapshot(Path(plan.snapshot)))
             say(index=node.machine.applied_index)
         if plan.idle:
-            node.turn()
+            node.run_maintenance()
         else:
             node.write(plan.batch)
             say(index=node.log.last_index)
@@ -210,7 +210,7 @@ def _live(path: Path, pipe: Connection, plan: Plan) -> None:
 
 def _check(path: Path, pipe: Connection, promises: Promises, engine: Engine) -> None:
     """Start, and say what is not as was promised."""
-    node = SmallNode(path, engine=engine)
+    node = StorageNode(path, engine=engine)
     wrong = []
     last = node.machine.applied_index
     if last < promises.index:
@@ -228,11 +228,11 @@ def _check(path: Path, pipe: Connection, promises: Promises, engine: Engine) -> 
     pipe.send_bytes(json.dumps({"wrong": wrong}).encode())
 
 
-def _tables_of(node: SmallNode, engine: Engine) -> int:
+def _tables_of(node: StorageNode, engine: Engine) -> int:
     """The entry whose state the tables have after one more checkpoint; -1 where it is no entry's. The node ends."""
     while not node.machine.checkpoints:
-        node.turn()
-        node.settle()
+        node.run_maintenance()
+        node.wait_for_checkpoint()
     node.machine.close()
     node.store.close()
     meta, contents = engine.contents(cluster=ClusterSettings().name, disk=node.directory.disk)
@@ -241,11 +241,11 @@ def _tables_of(node: SmallNode, engine: Engine) -> int:
 
 
 def _save(path: Path, pipe: Connection, target: Path, steps: int) -> None:
-    node = SmallNode(path, "node-2")
+    node = StorageNode(path, "node-2")
     node.vote(100)
     for _ in range(steps):
         node.write(4)
-    node.settle()
+    node.wait_for_checkpoint()
     snapshot = node.snapshot()
     target.write_bytes(json.dumps(asdict(snapshot.info)).encode() + b"\n" + snapshot.read(0, snapshot.info.nbytes))
     pipe.send_bytes(b"{}")
@@ -275,13 +275,13 @@ def _process(
     there.close()
 
     def said() -> Iterator[dict[str, Any]]:
-        while here.poll(LIFE_TIMEOUT_S):
+        while here.poll(RUN_TIMEOUT_S):
             try:
                 yield json.loads(here.recv_bytes())
             except EOFError:
-                process.join(LIFE_TIMEOUT_S)
+                process.join(RUN_TIMEOUT_S)
                 return
-        raise AssertionError(f"nothing was heard from a life for {LIFE_TIMEOUT_S} s")
+        raise AssertionError(f"nothing was heard from a life for {RUN_TIMEOUT_S} s")
 
     try:
         yield said(), process
@@ -291,15 +291,15 @@ def _process(
         here.close()
 
 
-def said_by(work: Callable[..., None], path: Path, *arguments: object) -> tuple[list[dict[str, Any]], int]:
+def run_in_process(work: Callable[..., None], path: Path, *arguments: object) -> tuple[list[dict[str, Any]], int]:
     """Run `work(path, pipe, *arguments)` in a process of its own: what it said, and its exit status."""
     with _process(work, path, *arguments) as (said, process):
         return list(said), process.exitcode
 
 
-def live(path: Path, plan: Plan, promises: Promises) -> bool:
+def run_until_killed(path: Path, plan: Plan, promises: Promises) -> bool:
     """One life, until it is killed. What it promised is added. False where it did not start, or broke by itself."""
-    with _process(_live, path, plan) as (said, process):
+    with _process(_run_workload, path, plan) as (said, process):
         for promise in said:
             promises.take(promise)
         return process.exitcode == -signal.SIGKILL
@@ -307,13 +307,13 @@ def live(path: Path, plan: Plan, promises: Promises) -> bool:
 
 def check(path: Path, promises: Promises, engine: Engine = LMDB) -> list[str]:
     """Start once more; what is not as was promised."""
-    said, status = said_by(_check, path, promises, engine)
+    said, status = run_in_process(_check, path, promises, engine)
     return said[0]["wrong"] if said else [f"it did not start (exit status {status})"]
 
 
 def save_snapshot(directory: Path, steps: int = 60) -> Path:
     """A snapshot of another node with 4 entries a step, as a file."""
     target = directory / "snapshot"
-    said, status = said_by(_save, directory / "sender", target, steps)
+    said, status = run_in_process(_save, directory / "sender", target, steps)
     assert said, status
     return target

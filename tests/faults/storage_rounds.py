@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount
-from tests.faults.storage_node import Plan, Promises, check, live
+from tests.faults.storage_node import Plan, Promises, check, run_until_killed
 from tests.postgres.engines import LMDB, Engine
 
 CYCLES = 3
@@ -28,7 +28,7 @@ class Outcome:
 
     wrong: list[str] = field(default_factory=list)
     """What was not as it must be; empty where all is well."""
-    told: list[str] = field(default_factory=list)
+    events: list[str] = field(default_factory=list)
     """What happened."""
     promised: int = 0
     cuts: int = 0
@@ -78,9 +78,9 @@ def _kill(
     at, kinds = _moment(rng)
     plan = plan_of(rng.randint(1, 40))
     disk.arm_kill(at, kinds)
-    killed = live(data, plan, promises)
+    killed = run_until_killed(data, plan, promises)
     outcome.kills += killed
-    outcome.told.append(f"{plan}, killed at change {at} of {kinds}: {disk.changes()}, {promises}")
+    outcome.events.append(f"{plan}, killed at change {at} of {kinds}: {disk.changes()}, {promises}")
     if not killed:
         outcome.wrong.append("a life ended by itself")
 
@@ -94,8 +94,8 @@ def _cut(
     loss, seed = rng.choice(list(Loss)), rng.getrandbits(32)
     plan = plan_of(rng.randint(0, 20))
     disk.arm_cut(at, loss, seed, kinds)
-    live(data, plan, promises)
-    outcome.told.append(f"{plan}, power cut ({loss}, {seed}) at change {at} of {kinds}: {disk.changes()}, {promises}")
+    run_until_killed(data, plan, promises)
+    outcome.events.append(f"{plan}, power cut ({loss}, {seed}) at change {at} of {kinds}: {disk.changes()}, {promises}")
     outcome.cuts += 1
     disk.cut(loss, seed)        # does nothing where it is off already
     disk.power_on()

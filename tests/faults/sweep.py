@@ -23,7 +23,7 @@ from fastkv.offline.check import COPY, check, locked
 from tests.faults.corruption import NODE, Mutation, State, copied, files_of, make, mutate, start
 
 
-class Fooled(Exception):
+class UndetectedCorruption(Exception):
     """A start has believed what is damaged, or the check does not say what a start does."""
 
 
@@ -40,14 +40,14 @@ def one(pristine: Path, acknowledged: State, scratch: Path, seed: int) -> tuple[
         found = start(path)
     except StorageError as error:
         if "fastkv check" not in str(error) and "belongs to" not in str(error) and "format" not in str(error):
-            raise Fooled(f"seed {seed}, {mutation}: the message does not say what to do: {error}") from error
+            raise UndetectedCorruption(f"seed {seed}, {mutation}: the message does not say what to do: {error}") from error
         if not damaged:
-            raise Fooled(f"seed {seed}, {mutation}: the check finds nothing, and a start says: {error}") from error
+            raise UndetectedCorruption(f"seed {seed}, {mutation}: the check finds nothing, and a start says: {error}") from error
         return mutation, "refused"
     if found != acknowledged:
-        raise Fooled(f"seed {seed}, {mutation}: {found} instead of {acknowledged}")
+        raise UndetectedCorruption(f"seed {seed}, {mutation}: {found} instead of {acknowledged}")
     if damaged:
-        raise Fooled(f"seed {seed}, {mutation}: the check finds damage of {damaged}, and a start does not mind it")
+        raise UndetectedCorruption(f"seed {seed}, {mutation}: the check finds damage of {damaged}, and a start does not mind it")
     return mutation, "recovered"
 
 

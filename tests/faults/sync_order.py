@@ -32,7 +32,7 @@ from tests.e2e.trace import SENDS, SYNCS, WRITES, Call
 TRACED = ("openat", "close", "rename", "mkdir", "unlink")
 """What is traced besides writes, syncs and sends."""
 NAMES = ("rename", "mkdir", "unlink")
-FOR_A_WHILE = (".tmp", "store.part", "store.old", "LOCK")
+TEMPORARY_NAMES = (".tmp", "store.part", "store.old", "LOCK")
 """Names that nothing depends on: a start removes them, or makes them anew."""
 _RECORD = struct.Struct("<IBBHQQIIQ")
 
@@ -84,7 +84,7 @@ class Files:
                 self.path[call] = opened[call.fd]
 
 
-def judge(calls: Sequence[Call], data: Path, node_id: str) -> Verdict:
+def check_order(calls: Sequence[Call], data: Path, node_id: str) -> Verdict:
     """Look at all that one process did, from its first start on; `calls` are by the time when they began."""
     verdict, files = Verdict(), Files(calls)
     left = deque(sorted(durable_records(calls, files), key=lambda record: record.since))
@@ -104,7 +104,7 @@ def judge(calls: Sequence[Call], data: Path, node_id: str) -> Verdict:
             verdict.violations.append(f"voted in term {promise.term} before that was durable")
         elif promise.kind == APPEND_REPLY and promise.index > last_index:
             verdict.violations.append(f"acknowledged entry {promise.index} while {last_index} was durable")
-    verdict.names, unsynced = judge_names(calls, files, data)
+    verdict.names, unsynced = check_directory_syncs(calls, files, data)
     verdict.violations += unsynced
     return verdict
 
@@ -163,7 +163,7 @@ def promises(calls: Sequence[Call], files: Files) -> Iterator[Promise]:
                         yield Promise(call.began, kind, term, index)
 
 
-def judge_names(calls: Sequence[Call], files: Files, data: Path) -> tuple[int, list[str]]:
+def check_directory_syncs(calls: Sequence[Call], files: Files, data: Path) -> tuple[int, list[str]]:
     """How many names came or went for good, and those whose directory its thread did not sync before the next."""
     changes: dict[int, list[tuple[Call, Path]]] = defaultdict(list)
     seen: set[Path] = set()
@@ -171,7 +171,7 @@ def judge_names(calls: Sequence[Call], files: Files, data: Path) -> tuple[int, l
         path = Path(call.texts[-1].decode()) if call.texts and call.name in (*NAMES, "openat") else None
         if path is None or call.result < 0 or data not in (path, *path.parents):
             continue
-        lasting = not any(part.endswith(FOR_A_WHILE) for part in path.relative_to(data).parts)
+        lasting = not any(part.endswith(TEMPORARY_NAMES) for part in path.relative_to(data).parts)
         made = call.name == "openat" and "O_CREAT" in call.arguments and path not in seen
         if lasting and (call.name in NAMES or made):
             changes[call.thread].append((call, path))

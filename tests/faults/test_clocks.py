@@ -20,7 +20,7 @@ from tests.e2e.cluster import Cluster, Node, eventually, paused, running_cluster
 from tests.e2e.load import Writers
 from tests.faults.clocks import COMPILER, Clocks, compile_shim
 from tests.faults.network import LinkedCluster
-from tests.faults.stale_reads import Questions, Watch
+from tests.faults.stale_reads import PendingReads, StaleReadChecker
 from tests.faults.test_pauses import write
 
 pytestmark = [
@@ -97,19 +97,19 @@ def test_jumps_of_the_time_of_day_change_nothing(tmp_path: Path, shim: Path, rea
     with Shifted.started(Cluster(tmp_path, extra=patient), shim) as shifted:
         cluster = shifted.cluster
         once = put_once(cluster)
-        with Watch(cluster) as watch, Writers(cluster.endpoints, 2) as writers:
+        with StaleReadChecker(cluster) as checker, Writers(cluster.endpoints, 2) as writers:
             leader = cluster.leader()
             follower = next(node for node in cluster if node is not leader)
             for victims in ([leader], [follower], list(cluster)):
                 for shift_s in (YEAR_S, -YEAR_S, 0.0):
-                    jump(shifted, victims, shift_s, watch)
+                    jump(shifted, victims, shift_s, checker)
             assert put_once(cluster) == once, "forgotten because a clock said so"
-        assert watch.stale == []
+        assert checker.stale == []
         assert writers.failures == []
         assert writers.lost() == []
 
 
-def jump(shifted: Shifted, victims: list[Node], shift_s: float, watch: Watch) -> None:
+def jump(shifted: Shifted, victims: list[Node], shift_s: float, checker: StaleReadChecker) -> None:
     """Clocks jump there, and no election comes of it. On a busy machine one may come by itself, but not each time."""
     for _ in range(5):
         before = terms(shifted.cluster)
@@ -117,7 +117,7 @@ def jump(shifted: Shifted, victims: list[Node], shift_s: float, watch: Watch) ->
             shifted.clocks[node.node_id].set_wall(shift_s)
         with ThreadPoolExecutor() as threads:
             list(threads.map(outlast_election_timeout, shifted.cluster))
-        watch.until(20)
+        checker.until(20)
         if terms(shifted.cluster) == before:
             return
         shift_s = -shift_s
@@ -222,12 +222,12 @@ def suspend_leader(shifted: Shifted, number: int, *, also_boot_time: bool = Fals
     assert write(cluster, "k", f"{number} before")
     old = cluster.leader()
     others = [node for node in cluster if node is not old]
-    questions = Questions(old)
+    questions = PendingReads(old)
     with cluster.network.cut_off(old, others):
         with paused(old):
             began = time.monotonic()
             cluster.leader(among=others)
             assert write(cluster, "k", f"{number} after", among=others)
             questions.ask("k")
-            shifted.clocks[old.node_id].stand_still(time.monotonic() - began, also_boot_time=also_boot_time)
+            shifted.clocks[old.node_id].simulate_suspend(time.monotonic() - began, also_boot_time=also_boot_time)
         return {value for _, value in questions.answers()}

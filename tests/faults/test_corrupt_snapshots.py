@@ -21,7 +21,7 @@ from fastkv.storage.lmdb.snapshot import KIND, pending_install
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
 from fastkv.wire.peer import SnapshotRequest, encode_snapshot_request
 from tests.node.test_snapshot_fetch import parameters
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
 PAGE = 4096
 RECORDS = {b"key %05d" % n: b"value %d " % n * (1000 if n % 50 == 0 else 20) for n in range(600)}
@@ -46,7 +46,7 @@ def alter(path: Path, *, subdir: bool = True) -> None:
             transaction.put(b"key 00007", transaction.get(b"key 00007")[:-1] + b"?")
 
 
-def snapshot_of(opened: Opened) -> tuple[Snapshot | None, BaseException | None]:
+def snapshot_of(opened: OpenStore) -> tuple[Snapshot | None, BaseException | None]:
     answers: list[tuple[Snapshot | None, BaseException | None]] = []
     opened.store.snapshot(lambda snapshot, error: answers.append((snapshot, error)))
     if not answers:
@@ -55,13 +55,13 @@ def snapshot_of(opened: Opened) -> tuple[Snapshot | None, BaseException | None]:
 
 
 @pytest.fixture
-def full(tmp_path: Path) -> Opened:
-    opened = Opened(tmp_path / "one" / "store")
+def full(tmp_path: Path) -> OpenStore:
+    opened = OpenStore(tmp_path / "one" / "store")
     assert opened.checkpoint(KEYS, META) is None
     return opened
 
 
-def test_a_store_that_is_damaged_while_it_is_open_is_not_handed_on(full: Opened, tmp_path: Path) -> None:
+def test_a_store_that_is_damaged_while_it_is_open_is_not_handed_on(full: OpenStore, tmp_path: Path) -> None:
     with full:
         damage(tmp_path / "one" / "store" / "data.mdb")
         snapshot, error = snapshot_of(full)
@@ -70,7 +70,7 @@ def test_a_store_that_is_damaged_while_it_is_open_is_not_handed_on(full: Opened,
         assert not list((tmp_path / "one").glob("snapshots/*.image"))
 
 
-def test_its_node_serves_nothing_from_then_on(full: Opened, tmp_path: Path) -> None:
+def test_its_node_serves_nothing_from_then_on(full: OpenStore, tmp_path: Path) -> None:
     sent: list[bytes] = []
     audit = HashChecker("node-1", timeout_ticks=10)
     with full:
@@ -90,14 +90,14 @@ def test_its_node_serves_nothing_from_then_on(full: Opened, tmp_path: Path) -> N
         server.close()
 
 
-def test_an_altered_store_is_not_believed(full: Opened, tmp_path: Path) -> None:
+def test_an_altered_store_is_not_believed(full: OpenStore, tmp_path: Path) -> None:
     full.store.close()
     alter(tmp_path / "one" / "store")
     with pytest.raises(DamagedStore, match="state hash mismatch"):
-        Opened(tmp_path / "one" / "store")
+        OpenStore(tmp_path / "one" / "store")
 
 
-def test_an_altered_meta_record_is_not_believed(full: Opened, tmp_path: Path) -> None:
+def test_an_altered_meta_record_is_not_believed(full: OpenStore, tmp_path: Path) -> None:
     """One that says another applied index would have entries applied twice, or never."""
     full.store.close()
     file = tmp_path / "one" / "store" / "data.mdb"
@@ -106,10 +106,10 @@ def test_an_altered_meta_record_is_not_believed(full: Opened, tmp_path: Path) ->
     assert wanted in data
     file.write_bytes(data.replace(wanted, (69).to_bytes(8, "little") + wanted[8:]))
     with pytest.raises(DamagedStore, match="wrong checksum"):
-        Opened(tmp_path / "one" / "store")
+        OpenStore(tmp_path / "one" / "store")
 
 
-def received(opened: Opened, info: SnapshotInfo, content: bytes) -> BaseException | None:
+def received(opened: OpenStore, info: SnapshotInfo, content: bytes) -> BaseException | None:
     incoming = opened.store.receive(info)
     incoming.write(content)
     outcome: list[BaseException | None] = []
@@ -119,7 +119,7 @@ def received(opened: Opened, info: SnapshotInfo, content: bytes) -> BaseExceptio
 
 
 @pytest.mark.parametrize("how", ["damaged", "altered"])
-def test_a_snapshot_of_a_store_that_is_not_whole_is_not_taken_in(full: Opened, tmp_path: Path, how: str) -> None:
+def test_a_snapshot_of_a_store_that_is_not_whole_is_not_taken_in(full: OpenStore, tmp_path: Path, how: str) -> None:
     """Its checksum is right: it was made of a damaged store, by a node that has not noticed."""
     with full:
         snapshot, _ = snapshot_of(full)
@@ -130,19 +130,19 @@ def test_a_snapshot_of_a_store_that_is_not_whole_is_not_taken_in(full: Opened, t
     damage(file) if how == "damaged" else alter(file, subdir=False)
     content = file.read_bytes()
     info = SnapshotInfo(70, 3, len(content), xxh3_64_intdigest(content), KIND)
-    with Opened(tmp_path / "two" / "store") as opened:
+    with OpenStore(tmp_path / "two" / "store") as opened:
         error = received(opened, info, content)
         assert isinstance(error, SnapshotRefused)
         assert "is corrupt" in str(error)
         assert sorted(path.name for path in (tmp_path / "two").iterdir()) == ["store"]
 
 
-def test_a_snapshot_that_was_ready_and_is_damaged_is_not_installed(full: Opened, tmp_path: Path) -> None:
+def test_a_snapshot_that_was_ready_and_is_damaged_is_not_installed(full: OpenStore, tmp_path: Path) -> None:
     with full:
         snapshot, _ = snapshot_of(full)
         assert snapshot is not None
         content = snapshot.read(0, snapshot.info.nbytes)
-        with Opened(tmp_path / "two" / "store") as opened:
+        with OpenStore(tmp_path / "two" / "store") as opened:
             assert received(opened, snapshot.info, content) is None
         snapshot.close()
     assert pending_install(tmp_path / "two" / "store") == (70, 3)
@@ -151,7 +151,7 @@ def test_a_snapshot_that_was_ready_and_is_damaged_is_not_installed(full: Opened,
         pending_install(tmp_path / "two" / "store")
 
 
-def test_a_store_longer_than_what_is_verified_is_looked_at_all_the_same(full: Opened, tmp_path: Path) -> None:
+def test_a_store_longer_than_what_is_verified_is_looked_at_all_the_same(full: OpenStore, tmp_path: Path) -> None:
     """Its content is not, but its pages are: LMDB must never follow one that leads nowhere."""
     full.store.close()
     file = tmp_path / "one" / "store" / "data.mdb"

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.faults.crash_points import SCENARIOS, Sweep, Tally
+from tests.faults.crash_points import SCENARIOS, Sweep, SweepResult
 from tests.faults.injection import MUTATING, Place, needs_strace, places
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace, pytest.mark.timeout(600)]
@@ -14,9 +14,9 @@ pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace, pytest.mark.timeo
 SEED = 11
 
 
-def sweep_some(directory: Path, counts: dict[str, int]) -> Tally:
+def sweep_some(directory: Path, counts: dict[str, int]) -> SweepResult:
     """So many points of each scenario."""
-    tally = Tally()
+    tally = SweepResult()
     for name, count in counts.items():
         sweep = Sweep(SCENARIOS[name], directory / name)
         for point in sweep.draw(SEED, count):

@@ -16,7 +16,7 @@ import pytest
 from tests.faults import component_runs
 from tests.faults.lossy_disk import Kind, Loss
 from tests.faults.lossy_mount import LossyMount, mounted_or_skipped
-from tests.faults.storage_node import Plan, Promises, check, live, said_by, save_snapshot
+from tests.faults.storage_node import Plan, Promises, check, run_in_process, run_until_killed, save_snapshot
 from tests.faults.storage_rounds import storage_round
 from tests.postgres.engines import Engine
 
@@ -59,9 +59,9 @@ def test_names_that_a_killed_start_had_not_synced(disk: LossyMount) -> None:
     for number in range(1, 17):
         promises, data = Promises(), durable_directory(disk.path / str(number)) / "data"
         disk.arm_kill(number, [Kind.SYNC_NAMES])
-        assert live(data, Plan(4, joins_at=1), promises)
+        assert run_until_killed(data, Plan(4, joins_at=1), promises)
         assert disk.changes()["fired"] or number > BEFORE_THE_FIRST_ENTRY
-        assert live(data, Plan(3), promises)
+        assert run_until_killed(data, Plan(3), promises)
         assert promises.index >= 6
         lives[data] = promises
     lose_power(disk)
@@ -74,13 +74,13 @@ def test_a_segment_whose_name_a_killed_process_had_not_synced(disk: LossyMount) 
     path = durable_directory(disk.path / "wal")
     # The first sync is the start's, the second the first segment's, the third the prepared one's.
     disk.arm_kill(3, [Kind.SYNC_NAMES])
-    assert said_by(component_runs.prepare, path)[1] == -signal.SIGKILL
+    assert run_in_process(component_runs.prepare, path)[1] == -signal.SIGKILL
     assert disk.changes()["fired"]
     assert sorted(file.name for file in path.iterdir()) == [f"{1:016x}.wal", f"{2:016x}.wal"]
-    said, _ = said_by(component_runs.roll, path)
+    said, _ = run_in_process(component_runs.roll, path)
     acknowledged = said[-1]["index"]
     lose_power(disk)
-    assert said_by(component_runs.last_index, path) == ([{"index": acknowledged}], 0)
+    assert run_in_process(component_runs.last_index, path) == ([{"index": acknowledged}], 0)
 
 
 def test_a_checkpoint_that_was_killed_between_its_write_and_its_sync(disk: LossyMount) -> None:
@@ -89,34 +89,34 @@ def test_a_checkpoint_that_was_killed_between_its_write_and_its_sync(disk: Lossy
     for number in range(6, 20):     # of syncs: those before made the store
         path = durable_directory(disk.path / str(number))
         disk.arm_kill(number, [Kind.SYNC])
-        before, status = said_by(component_runs.checkpoints, path, 6)
+        before, status = run_in_process(component_runs.checkpoints, path, 6)
         assert status == -signal.SIGKILL
         assert disk.changes()["fired"]
-        said, _ = said_by(component_runs.checkpoints, path, 0)
+        said, _ = run_in_process(component_runs.checkpoints, path, 0)
         believed[path] = (before[-1]["applied"] if before else 0, said[0]["applied"])
     assert any(seen > completed for completed, seen in believed.values()), "none was cut short where it matters"
     lose_power(disk)
     for path, (_, seen) in believed.items():
-        assert said_by(component_runs.checkpoints, path, 0)[0][0]["applied"] >= seen, path
+        assert run_in_process(component_runs.checkpoints, path, 0)[0][0]["applied"] >= seen, path
 
 
 def test_a_snapshot_whose_name_was_not_synced(disk: LossyMount, snapshot: Path) -> None:
     """The log restarts behind it once a start has found it."""
     path = durable_directory(disk.path / "data") / "store"
-    said_by(component_runs.checkpoints, path, 1)
+    run_in_process(component_runs.checkpoints, path, 1)
     killed = 0
     while True:
         killed += 1
         disk.arm_kill(killed, [Kind.SYNC_NAMES])
-        said_by(component_runs.receive, path, snapshot)
+        run_in_process(component_runs.receive, path, snapshot)
         if path.with_name("store.ready").exists():
             break
         assert disk.changes()["fired"]
     assert disk.changes()["fired"], "it was not cut short between its rename and the sync of that"
-    ((said,), _) = said_by(component_runs.pending, path)
+    ((said,), _) = run_in_process(component_runs.pending, path)
     assert said["pending"]
     lose_power(disk)
-    assert said_by(component_runs.pending, path) == ([said], 0)
+    assert run_in_process(component_runs.pending, path) == ([said], 0)
 
 
 def test_a_first_start_that_loses_power_starts_again(disk: LossyMount) -> None:
@@ -124,10 +124,10 @@ def test_a_first_start_that_loses_power_starts_again(disk: LossyMount) -> None:
     for seed in range(8):
         path = durable_directory(disk.path / str(seed))
         disk.arm_cut(1, Loss.SECTORS, seed, [Kind.SYNC])
-        said_by(component_runs.checkpoints, path, 1)
+        run_in_process(component_runs.checkpoints, path, 1)
         assert disk.changes()["off"]
         disk.power_on()
-        said, status = said_by(component_runs.checkpoints, path, 1)
+        said, status = run_in_process(component_runs.checkpoints, path, 1)
         assert status == -signal.SIGKILL, "it did not start"
         assert said[-1]["applied"] >= 1
 
@@ -139,14 +139,14 @@ def test_a_snapshot_that_was_being_removed_does_not_stop_a_start(
     """The log has overtaken it. Killed at each name that goes, with the power lost on top or not."""
     for number in range(1, 20):
         path = durable_directory(disk.path / str(number)) / "store"
-        said_by(component_runs.checkpoints, path, 1)
-        said_by(component_runs.receive, path, snapshot, True)
+        run_in_process(component_runs.checkpoints, path, 1)
+        run_in_process(component_runs.receive, path, snapshot, True)
         disk.arm_kill(number, [Kind.NAME])
-        said_by(component_runs.pending, path)
+        run_in_process(component_runs.pending, path)
         fired = disk.changes()["fired"]
         if power_goes:
             lose_power(disk, Loss.SECTORS, number)
-        assert said_by(component_runs.pending, path) == ([{"pending": None}], 0), number
+        assert run_in_process(component_runs.pending, path) == ([{"pending": None}], 0), number
         if not fired:
             break
     assert not fired
@@ -157,5 +157,5 @@ def test_a_snapshot_that_was_being_removed_does_not_stop_a_start(
 def test_any_kills_and_power_cuts(disk: LossyMount, snapshot: Path, seed: int, engine: Engine) -> None:
     """Rounds of them; `python -m tests.faults.power_loss storage` runs more."""
     outcome = storage_round(seed, disk, snapshot, engine)
-    assert not outcome.wrong, "\n".join(outcome.wrong + outcome.told)
+    assert not outcome.wrong, "\n".join(outcome.wrong + outcome.events)
     assert outcome.cuts

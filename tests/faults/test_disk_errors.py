@@ -103,7 +103,7 @@ def test_what_cannot_be_trusted_any_more_ends_the_node_and_is_not_tried_again(
     assert node.process.returncode == EXIT_BROKEN, node.log_text()[-2000:]
     assert len(injected(output)) == 1, "what failed is not tried again"
     node.start()
-    journal.check_and_go_on(node)
+    journal.check_and_write(node)
 
 
 @pytest.mark.parametrize("kind", REFUSING, ids=str)
@@ -117,7 +117,7 @@ def test_a_want_of_room_is_said_and_reads_go_on(tmp_path: Path, single: tuple[No
         write_until_refused(node, journal)      # a segment that a checkpoint has given back may have taken some
         node.kill()
     node.start()
-    journal.check_and_go_on(node)
+    journal.check_and_write(node)
 
 
 @pytest.mark.parametrize(
@@ -132,10 +132,10 @@ def test_a_want_of_room_passes(tmp_path: Path, single: tuple[Node, Journal], kin
             lambda: answered(node, journal) and len(injected(output)) >= times,
             within_s=DEADLINE_S, what="the end of the want of room",
         )  # fmt: skip
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)
         assert node.stop() == 0
     node.start()
-    journal.check_and_go_on(node)
+    journal.check_and_write(node)
 
 
 def write_until_refused(node: Node, journal: Journal) -> None:
@@ -185,8 +185,8 @@ def test_a_node_whose_log_fails_costs_the_cluster_nothing(
             assert victim.process is not None
             assert victim.process.returncode == EXIT_BROKEN
         else:
-            journal.check_and_go_on(victim)
+            journal.check_and_write(victim)
             assert victim.stop() == 0
     victim.start()
     for node in three:
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)

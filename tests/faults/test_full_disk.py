@@ -70,7 +70,7 @@ def refused(node: Node, journal: Journal) -> bool:
     return status == REFUSED
 
 
-def reads_go_on(node: Node, journal: Journal) -> None:
+def reads_continue(node: Node, journal: Journal) -> None:
     for write in (journal.acknowledged[0], journal.acknowledged[-1]):
         assert settled(node, write.key)[1]["value"] == write.value
 
@@ -87,23 +87,23 @@ def test_a_disk_that_writes_fill_refuses_more_and_recovers(disk: Path, settings:
         node.start()
         cluster.leader(within_s=DEADLINE_S)
         eventually(lambda: refused(node, journal), within_s=DEADLINE_S, what="a write that is refused")
-        reads_go_on(node, journal)
+        reads_continue(node, journal)
         fill(disk / "more")             # whatever else there is: not a block is left
         for _ in range(3):
             refused(node, journal)
-        reads_go_on(node, journal)
+        reads_continue(node, journal)
         node.kill()
         node.start()                    # a restart on a full disk serves what is there
         cluster.leader(within_s=DEADLINE_S)
         journal.check(node)
         (disk / "more").unlink()
         ballast.unlink()
-        journal.check_and_go_on(node)   # without another restart
+        journal.check_and_write(node)   # without another restart
         for _ in range(20):             # now and then one is refused while the store catches up
             eventually(lambda: journal.write(node) == 201, within_s=DEADLINE_S, what="a write that is taken")
         assert node.stop() == 0
         node.start()
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)
     finally:
         cluster.close()
 
@@ -125,16 +125,16 @@ def test_a_full_disk_of_one_node_of_three(tmp_path: Path, disk: Path, role: str)
         eventually(lambda: journal.write(other) in (200, 201), within_s=DEADLINE_S, what="a first write")
         fill(disk / "ballast")
 
-        def writes_go_on() -> bool:
+        def writes_continue() -> bool:
             status = journal.write(other)
             assert victim.running, f"a full disk has ended {victim.node_id}: {victim.log_text()[-2000:]}"
             return status in (200, 201)
 
         for _ in range(12):
-            eventually(writes_go_on, within_s=DEADLINE_S, what="a write that the others acknowledge")
+            eventually(writes_continue, within_s=DEADLINE_S, what="a write that the others acknowledge")
         (disk / "ballast").unlink()
         for node in cluster:
-            journal.check_and_go_on(node)
+            journal.check_and_write(node)
         assert victim.stop() == 0
     finally:
         cluster.close()
@@ -169,7 +169,7 @@ def test_no_room_for_a_snapshot_is_said_and_passes(tmp_path: Path, disk: Path) -
         eventually(lambda: scenario.caught_up(receiver, before["kept"]), within_s=DEADLINE_S, what="the snapshot")
         journal = Journal("run")
         for node in cluster:
-            journal.check_and_go_on(node)
+            journal.check_and_write(node)
 
 
 @pytest.mark.needs("prlimit")
@@ -182,12 +182,12 @@ def test_a_limit_on_the_size_of_files_is_a_full_disk(tmp_path: Path) -> None:
         node.start(wrap=("prlimit", "--fsize=400000:unlimited"))
         cluster.leader(within_s=DEADLINE_S)
         eventually(lambda: refused(node, journal), within_s=DEADLINE_S, what="a write that is refused")
-        reads_go_on(node, journal)
+        reads_continue(node, journal)
         assert node.process is not None
         run("prlimit", f"--pid={node.process.pid}", "--fsize=unlimited:unlimited")
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)
         assert node.stop() == 0
         node.start()
-        journal.check_and_go_on(node)
+        journal.check_and_write(node)
     finally:
         cluster.close()

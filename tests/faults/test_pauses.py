@@ -19,7 +19,7 @@ from fastkv.loadgen import runner
 from fastkv.wire.client import decode_stale_prefix, encode_get
 from tests.e2e.background import LIMIT_S
 from tests.e2e.cluster import FAST_ELECTIONS, Cluster, Node, eventually, paused, running_cluster
-from tests.faults.stale_reads import Questions, Watch
+from tests.faults.stale_reads import PendingReads, StaleReadChecker
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long]
 
@@ -37,7 +37,7 @@ def test_a_leader_that_was_paused_serves_nothing_stale(tmp_path: Path, reads: st
             assert write(cluster, "k", before)
             old = cluster.leader()
             others = [node for node in cluster if node is not old]
-            questions = Questions(old)
+            questions = PendingReads(old)
             with paused(old):
                 cluster.leader(among=others)
                 assert write(cluster, "k", after, among=others)
@@ -58,36 +58,36 @@ def write(cluster: Cluster, key: str, value: str, *, among: list[Node] | None = 
 @both_kinds_of_reads
 @pytest.mark.timeout(240)
 def test_whoever_was_paused_serves_nothing_stale(tmp_path: Path, reads: str) -> None:
-    with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster, Watch(cluster) as watch:
+    with running_cluster(tmp_path, extra=f"{FAST_ELECTIONS}  reads: {reads}\n") as cluster, StaleReadChecker(cluster) as checker:
         for _ in range(2):
-            pause(cluster, watch, [cluster.leader()])
+            pause(cluster, checker, [cluster.leader()])
         for follower in cluster.followers():
-            pause(cluster, watch, [follower])
+            pause(cluster, checker, [follower])
         for pair in itertools.combinations(cluster, 2):
-            pause(cluster, watch, list(pair))
+            pause(cluster, checker, list(pair))
         for _ in range(2):
-            pause(cluster, watch, list(cluster))
+            pause(cluster, checker, list(cluster))
         eventually(
-            lambda: all(watch.answered[node.node_id] for node in cluster), within_s=LIMIT_S, what="reads of every node"
+            lambda: all(checker.answered[node.node_id] for node in cluster), within_s=LIMIT_S, what="reads of every node"
         )
-    assert watch.stale == []
+    assert checker.stale == []
 
 
-def pause(cluster: Cluster, watch: Watch, victims: list[Node]) -> None:
+def pause(cluster: Cluster, checker: StaleReadChecker, victims: list[Node]) -> None:
     """Have some nodes stand still, the others go on if they can; and ask all of them before anybody wakes up."""
-    everybody = [Questions(node) for node in cluster]
+    everybody = [PendingReads(node) for node in cluster]
     with paused(*victims):
         if len(victims) == 1:
             cluster.leader(among=[node for node in cluster if node not in victims])
-            watch.until(10)
+            checker.until(10)
         time.sleep(PAUSE_S)             # there is nothing to wait for but the time itself
-        floor = watch.floor
+        floor = checker.floor
         for questions in everybody:
             questions.ask()
     for questions in everybody:
         for how, value in questions.answers():
-            watch.saw(int(value), floor, f"{how} on {questions.node.node_id}, asked while it was paused")
-    watch.until(10)
+            checker.saw(int(value), floor, f"{how} on {questions.node.node_id}, asked while it was paused")
+    checker.until(10)
 
 
 def test_a_stale_read_is_told_of_the_pause_in_which_it_waited(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import pytest
 from tests.faults.lossy_disk import Loss
 from tests.faults.lossy_mount import mounted_or_skipped
 from tests.faults.node_rounds import LossyCluster, Writers, lost, node_round
-from tests.faults.storage_node import Plan, Promises, check, live
+from tests.faults.storage_node import Plan, Promises, check, run_until_killed
 
 pytestmark = [pytest.mark.long, pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -32,7 +32,7 @@ def lossy(tmp_path: Path) -> Iterator[Callable[[int], LossyCluster]]:
 def test_acknowledged_writes_survive_power_loss(lossy: Callable[[int], LossyCluster], nodes: int) -> None:
     """Rounds of one seed; `python -m tests.faults.power_loss one` (or `three`) runs more."""
     outcome = node_round(nodes, lossy(nodes), cuts=2)
-    assert not outcome.wrong, "\n".join(outcome.wrong[:20] + outcome.told)
+    assert not outcome.wrong, "\n".join(outcome.wrong[:20] + outcome.events)
     assert outcome.cuts >= 2
     assert outcome.promised >= 50
 
@@ -58,7 +58,7 @@ def test_where_syncs_lie_a_node_s_storage_loses_what_it_promised(tmp_path: Path)
     with mounted_or_skipped(tmp_path) as disk:
         promises, data = Promises(), disk.path / "data"
         disk.lie()
-        assert live(data, Plan(10), promises)
+        assert run_until_killed(data, Plan(10), promises)
         disk.cut(Loss.ALL, 0)
         disk.power_on()
         assert check(data, promises)

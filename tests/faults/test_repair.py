@@ -195,7 +195,7 @@ def test_a_damaged_log_makes_it_a_new_member(cluster: Cluster) -> None:
         eventually(lambda: roles(kv) == dict.fromkeys(cluster.nodes, "voter"), within_s=LIMIT_S, what="its vote")
 
 
-def told_that_it_is_another(node: Node) -> bool:
+def rejected_as_other_member(node: Node) -> bool:
     return any("another data directory" in problem for problem in health(node)["problems"])
 
 
@@ -207,7 +207,7 @@ def test_without_the_cluster_it_is_set_aside_and_waits(cluster: Cluster) -> None
     damage_log(odd)
     fastkv_command("repair", str(odd.data_path), "--yes")
     odd.start()
-    eventually(lambda: told_that_it_is_another(odd), within_s=LIMIT_S, what="a refusal that it tells of")
+    eventually(lambda: rejected_as_other_member(odd), within_s=LIMIT_S, what="a refusal that it tells of")
     endpoints = ",".join(node.endpoint for node in others)
     fastkv_command("member", "remove", odd.node_id, "--endpoints", endpoints)
     fastkv_command("member", "add", odd.node_id, odd.endpoint, f"127.0.0.1:{odd.http_port}", "--endpoints", endpoints)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.faults.crash_points import SCENARIOS, Sweep, Tally
+from tests.faults.crash_points import SCENARIOS, Sweep, SweepResult
 from tests.faults.injection import Place, failing_at, needs_strace
 
 pytestmark = [pytest.mark.e2e, pytest.mark.long, needs_strace, pytest.mark.timeout(600)]
@@ -30,7 +30,7 @@ def maker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sweep]:
 
 def test_whoever_takes_a_snapshot_in_may_be_killed_at_any_step(receiver: Sweep) -> None:
     """The one that is made again after the start is whole, and nothing that it stands for is lost."""
-    tally = Tally()
+    tally = SweepResult()
     for point in receiver.draw(SEED, 3):
         tally.take(receiver, point)
     assert tally.failures == []
@@ -38,7 +38,7 @@ def test_whoever_takes_a_snapshot_in_may_be_killed_at_any_step(receiver: Sweep) 
 
 
 def test_whoever_makes_a_snapshot_may_be_killed_at_any_step(maker: Sweep) -> None:
-    tally = Tally()
+    tally = SweepResult()
     for point in maker.draw(SEED, 2):
         tally.take(maker, point)
     assert tally.failures == []

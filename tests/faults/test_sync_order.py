@@ -18,7 +18,7 @@ from tests.e2e.test_ack_after_sync import WRITES_EACH, early_acks, write
 from tests.faults.crash_points import SETTINGS
 from tests.faults.injection import needs_strace
 from tests.faults.journal import DEADLINE_S, Journal
-from tests.faults.sync_order import TRACED, Files, judge
+from tests.faults.sync_order import TRACED, Files, check_order
 
 pytestmark = [pytest.mark.e2e, needs_strace]
 
@@ -64,7 +64,7 @@ Traced = tuple[Path, str, dict[str, list[trace.Call]]]
 
 def test_every_promise_comes_after_the_sync_that_it_relies_on(traced: Traced) -> None:
     directory, leader, calls = traced
-    verdicts = {name: judge(of_node, directory / "data", name) for name, of_node in calls.items()}
+    verdicts = {name: check_order(of_node, directory / "data", name) for name, of_node in calls.items()}
     assert [verdict.violations for verdict in verdicts.values()] == [[], [], []]
     said = sum((verdict.promises for verdict in verdicts.values()), start=Counter[int]())
     assert said[VOTE] >= 2, "the first election, and the one after the leader was killed"
@@ -88,9 +88,9 @@ def test_a_sync_of_the_log_that_is_left_out_would_be_seen(traced: Traced) -> Non
     syncs = [n for n, call in enumerate(calls[name]) if call in files.path and call.name == "fdatasync"
              and files.path[call].suffix == ".wal"]     # fmt: skip
     drawn = random.Random(5).sample(syncs, min(DROPPED, len(syncs)))
-    caught = [bool(judge(without(calls[name], {n}), directory / "data", name).violations) for n in drawn]
+    caught = [bool(check_order(without(calls[name], {n}), directory / "data", name).violations) for n in drawn]
     assert any(caught)
-    assert judge(without(calls[name], set(syncs)), directory / "data", name).violations
+    assert check_order(without(calls[name], set(syncs)), directory / "data", name).violations
 
 
 def test_a_sync_of_a_directory_that_is_left_out_would_be_seen(traced: Traced) -> None:
@@ -101,4 +101,4 @@ def test_a_sync_of_a_directory_that_is_left_out_would_be_seen(traced: Traced) ->
         for where in (data, data / "wal"):
             syncs = {n for n, call in enumerate(of_node) if call.name == "fsync" and files.path.get(call) == where}
             assert syncs, f"{name} never syncs {where}"
-            assert judge(without(of_node, syncs), directory / "data", name).violations
+            assert check_order(without(of_node, syncs), directory / "data", name).violations

@@ -17,7 +17,7 @@ with contextlib.redirect_stderr(io.StringIO()), atheris.instrument_imports(inclu
 
 LONGEST = 4096
 """Longer inputs find nothing more, and slowly."""
-ANEW_EVERY = 4
+RESEED_EVERY = 4
 """One of so many inputs is made from a file of the corpus, whatever libFuzzer has chosen."""
 
 
@@ -29,23 +29,23 @@ def main() -> int:
     parser.add_argument("--again", type=Path, help="only give this file to the decoder, and show what it does")
     parser.add_argument("--list", action="store_true", help="name all decoders")
     parser.add_argument("--into", type=Path, default=Path("build/fuzzed"), help=argparse.SUPPRESS)
-    asked = parser.parse_args()
-    if asked.list:
+    args = parser.parse_args()
+    if args.list:
         print("\n".join(DECODERS))
         return 0
-    if unknown := set(asked.decoder) - set(DECODERS):
+    if unknown := set(args.decoder) - set(DECODERS):
         parser.error(f"there is no decoder {min(unknown)!r}; --list names them")
     broken = []
-    for name in asked.decoder or DECODERS:
+    for name in args.decoder or DECODERS:
         print(f"== {name}", flush=True)
         child = os.fork()
         if not child:
-            fuzz(name, DECODERS[name], asked.seconds, asked.again, asked.into)
+            fuzz(name, DECODERS[name], args.seconds, args.again, args.into)
         _, status, used = os.wait4(child, 0)
         print(f"{name}: {used.ru_utime + used.ru_stime:.1f} s of processor time", flush=True)
         if status:
             broken.append(name)
-    print(f"broken: {', '.join(broken)}; see {asked.into}/found" if broken else "nothing found")
+    print(f"broken: {', '.join(broken)}; see {args.into}/found" if broken else "nothing found")
     return bool(broken)
 
 
@@ -62,8 +62,8 @@ def fuzz(name: str, decoder: Decoder, seconds: int, again: Path | None, into: Pa
     def mutate(data: bytes, most_bytes: int, chance: int) -> bytes:
         # libFuzzer drops a file that reaches nothing new as far as it sees. It sees no compiled code, and beside gcc's
         # sanitizer nothing at all: then it begins with a single byte, and never comes past a decoder's first check.
-        if len(data) <= 1 or chance % ANEW_EVERY == 0:
-            data = known[chance // ANEW_EVERY % len(known)][:most_bytes]
+        if len(data) <= 1 or chance % RESEED_EVERY == 0:
+            data = known[chance // RESEED_EVERY % len(known)][:most_bytes]
         return bytes(atheris.Mutate(data, most_bytes))
 
     def decode(data: bytes) -> None:

@@ -18,7 +18,7 @@ NEVER = 10**9
 
 
 @dataclass(frozen=True)
-class Question:
+class ScanParameters:
     """A SCAN request."""
 
     start: bytes = b""
@@ -97,7 +97,7 @@ class Harness:
         self.store.complete()
 
     def scan(self, *, max_items: int = 1000, max_bytes: int = 1 << 20, **question: object) -> Page:
-        return self.machine.scan(Question(**question), max_items=max_items, max_bytes=max_bytes)  # type: ignore[arg-type]
+        return self.machine.scan(ScanParameters(**question), max_items=max_items, max_bytes=max_bytes)  # type: ignore[arg-type]
 
     def contents(self) -> list[tuple[bytes, bytes]]:
         with self.machine.open_view() as view:

@@ -26,16 +26,16 @@ def rules(base: int, document: bytes) -> tuple[int, bytes]:
 
 
 def test_of_two_changes_at_once_the_first_counts_and_a_restart_knows_it() -> None:
-    machine, twin = Harness(), State()
+    machine, reference = Harness(), State()
     entries = [rules(0, b"first"), rules(0, b"too late"), put(b"k"), rules(1, b"second")]
-    assert machine.apply(*entries) == twin.apply(entries)
+    assert machine.apply(*entries) == reference.apply(entries)
     machine.checkpoint()
     again = Harness(machine.disk)
     for each in (machine, again):
         assert (each.machine.table.auth.version, each.machine.table.auth.document) == (2, b"second")
-        assert each.machine.state_hash == twin.state_hash
-    assert again.apply(rules(2, b"third")) == twin.apply([rules(2, b"third")])
-    assert again.machine.state_hash == twin.state_hash
+        assert each.machine.state_hash == reference.state_hash
+    assert again.apply(rules(2, b"third")) == reference.apply([rules(2, b"third")])
+    assert again.machine.state_hash == reference.state_hash
 
 
 def test_what_somebody_may_do_is_what_any_of_their_roles_allows() -> None:

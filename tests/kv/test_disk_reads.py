@@ -37,14 +37,14 @@ def apply(machine: Harness, *entries: tuple[int, bytes]) -> tuple[bytes, int]:
 def test_cold_keys_change_no_result(seed: int, is_cold: Callable[[bytes], bool]) -> None:
     rng = random.Random(seed)
     random.seed(seed)
-    twin, cold = State(), Harness(is_cold=is_cold)
-    assert apply(cold, time(1000))[0] == twin.apply([time(1000)])
+    reference, cold = State(), Harness(is_cold=is_cold)
+    assert apply(cold, time(1000))[0] == reference.apply([time(1000)])
     fetched = 0
     for _ in range(150):
-        entries = [random_entry(rng, twin) for _ in range(rng.randint(1, 4))]
+        entries = [random_entry(rng, reference) for _ in range(rng.randint(1, 4))]
         results, fetches = apply(cold, *entries)
-        assert results == twin.apply(entries)
-        assert cold.machine.state_hash == twin.state_hash
+        assert results == reference.apply(entries)
+        assert cold.machine.state_hash == reference.state_hash
         fetched += fetches
         if rng.random() < 0.4:
             cold.checkpoint()
@@ -81,30 +81,30 @@ def test_a_checkpoint_knows_nothing_of_an_entry_that_waits() -> None:
     """Neither of its session: a start takes the state hash for what the rest does not explain."""
     entries = [(Kind.ENTRY_SESSION, struct.pack("<II", 1, 9)), put(b"k"), put(b"other")]
     write = Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"new", session=(1, 1))
-    machine, twin = Harness(is_cold=lambda key: True), State()
-    assert apply(machine, *entries)[0] == twin.apply(entries)
+    machine, reference = Harness(is_cold=lambda key: True), State()
+    assert apply(machine, *entries)[0] == reference.apply(entries)
     for again in put(b"y"), put(b"z"):
         machine.checkpoint()                # what the checkpoint before has written is in no memtable then
-        assert apply(machine, again)[0] == twin.apply([again])
+        assert apply(machine, again)[0] == reference.apply([again])
     machine.apply(write)
     assert machine.machine.waiting_for_fetch
     machine.checkpoint()
-    assert machine.machine.state_hash == twin.state_hash
+    assert machine.machine.state_hash == reference.state_hash
 
     restarted = Harness(machine.disk)
-    assert restarted.apply(write) == twin.apply([write])
-    assert restarted.machine.state_hash == twin.state_hash
+    assert restarted.apply(write) == reference.apply([write])
+    assert restarted.machine.state_hash == reference.state_hash
 
 
 def test_a_transaction_that_waits_does_not_see_what_it_had_deleted_before() -> None:
     not_deleted = Compare(CompareTarget.DELETION_OF, Relation.LESS, b"k", 3)
-    machine, twin = Harness(is_cold=lambda key: key == b"cold"), State()
+    machine, reference = Harness(is_cold=lambda key: key == b"cold"), State()
     entries = [put(b"k"), put(b"cold"), transaction([not_deleted], [])]
-    assert apply(machine, *entries)[0] == twin.apply(entries)
+    assert apply(machine, *entries)[0] == reference.apply(entries)
     machine.checkpoint()
     entry = transaction([not_deleted], [do(Opcode.DELETE, b"k"), get(b"cold")])
-    assert apply(machine, entry) == (twin.apply([entry]), 1)
-    assert (machine.machine.key_count, machine.machine.state_hash) == (1, twin.state_hash)
+    assert apply(machine, entry) == (reference.apply([entry]), 1)
+    assert (machine.machine.key_count, machine.machine.state_hash) == (1, reference.state_hash)
 
 
 def ending(key: bytes, lease_field: int) -> tuple[int, bytes]:

@@ -15,7 +15,7 @@ from fastkv.kv.auth import parse_key_range
 from fastkv.kv.entry_format import describe
 from fastkv.wire.transactions import encode_lease_argument, encode_transaction, write_step
 from tests.kv.machine import Harness
-from tests.reference.entry import may_be_asked_for
+from tests.reference.entry import is_valid_client_entry
 from tests.reference.state_machine import State
 
 LogEntry = tuple[int, bytes]
@@ -33,8 +33,8 @@ def sent_by(name: str | None, entry: LogEntry) -> LogEntry:
     return Kind.ENTRY_AS_USER, user + bytes([entry[0]]) + entry[1]
 
 
-def lease_entry(deed: int, lease: int = 0) -> LogEntry:
-    argument = encode_lease_argument(deed, lease, 0 if lease else 60_000)
+def lease_entry(op: int, lease: int = 0) -> LogEntry:
+    argument = encode_lease_argument(op, lease, 0 if lease else 60_000)
     return Kind.ENTRY_LEASE, encode_command(Kind.ENTRY_LEASE, b"", argument)
 
 
@@ -129,7 +129,7 @@ def test_the_leader_rejects_a_damaged_forwarded_entry() -> None:
     for each in [body, *damaged]:
         builder = BatchBuilder()
         builder.append(kind, each)
-        if may_be_asked_for(kind, each, 100):
+        if is_valid_client_entry(kind, each, 100):
             builder.take().check_commands(100)
         else:
             with pytest.raises(InvalidCommand):

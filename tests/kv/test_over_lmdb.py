@@ -12,13 +12,13 @@ from fastkv._core.buffer import WriteBuffer
 from fastkv._core.codes import Kind
 from fastkv.errors import CursorExpired
 from fastkv.kv.state_machine import Page, StateMachine
-from tests.kv.machine import NEVER, Question, delete, put, segment
+from tests.kv.machine import NEVER, ScanParameters, delete, put, segment
 from tests.postgres.engines import LMDB, Engine
 from tests.reference.state_machine import State, StateCopy
-from tests.storage.stores import MAP_BYTES, Opened
+from tests.storage.stores import MAP_BYTES, OpenStore
 
 
-class Life:
+class RestartableState:
     """A state machine over its store, from a start to a stop."""
 
     def __init__(
@@ -34,7 +34,7 @@ class Life:
     ) -> None:
         """With `lost`, the store's file is made anew from PostgreSQL."""
         copy = engine.copy(cluster=cluster)
-        self.opened = Opened(path, map_bytes=map_bytes, cluster=cluster, copy=copy)
+        self.opened = OpenStore(path, map_bytes=map_bytes, cluster=cluster, copy=copy)
         if lost and copy is not None:
             copy.read(self.opened.store.fill)
         self.machine = StateMachine(
@@ -69,7 +69,7 @@ class Life:
 
     def page(self, cursor: bytes, limit: int, reverse: bool) -> Page:
         return self.machine.scan(
-            Question(cursor=cursor, limit=limit, reverse=reverse), max_items=1000, max_bytes=1 << 20
+            ScanParameters(cursor=cursor, limit=limit, reverse=reverse), max_items=1000, max_bytes=1 << 20
         )
 
     def contents(self) -> list[tuple[bytes, bytes]]:
@@ -96,22 +96,22 @@ def test_any_life_is_the_twins(tmp_path: Path, seed: int, engine: Engine) -> Non
     With PostgreSQL, the node's own file is lost at some of them.
     """
     rng = random.Random(seed)
-    twin, log = State(), list[tuple[int, bytes]]()
-    life = Life(tmp_path, engine=engine)
+    reference, log = State(), list[tuple[int, bytes]]()
+    life = RestartableState(tmp_path, engine=engine)
     listing: tuple[bytes, bool, list[bytes], StateCopy] | None = None
     for _ in range(120):
         dice = rng.random()
         if dice < 0.6:
             entries = [random_entry(rng) for _ in range(rng.randint(1, 5))]
             log += entries
-            assert life.apply(*entries) == twin.apply(entries)
+            assert life.apply(*entries) == reference.apply(entries)
         elif dice < 0.7 and not life.writing:
             life.start_checkpoint()
         elif dice < 0.78:
             life.finish_checkpoint()
         elif dice < 0.95:
             if listing is None:
-                listing = b"", rng.random() < 0.5, [], twin.view()
+                listing = b"", rng.random() < 0.5, [], reference.view()
             cursor, reverse, items, state = listing
             page = life.page(cursor, rng.randint(1, 4), reverse)
             items.append(page.items)
@@ -123,18 +123,18 @@ def test_any_life_is_the_twins(tmp_path: Path, seed: int, engine: Engine) -> Non
             life.stop()  # a checkpoint under way may be in the store now, or not
             if lost := engine.postgres is not None and rng.random() < 0.5:
                 shutil.rmtree(tmp_path)
-            life, listing = Life(tmp_path, engine=engine, lost=lost), None
+            life, listing = RestartableState(tmp_path, engine=engine, lost=lost), None
             assert life.machine.applied_index <= len(log)
             if rest := log[life.machine.applied_index :]:
                 life.apply(*rest)
-        assert (life.machine.revision, life.machine.key_count) == (twin.revision, len(twin.records))
-    assert life.contents() == [(key, record.encode()) for key, record in twin.view().items()]
+        assert (life.machine.revision, life.machine.key_count) == (reference.revision, len(reference.records))
+    assert life.contents() == [(key, record.encode()) for key, record in reference.view().items()]
     life.stop()
 
 
 def test_writes_go_on_beside_a_client_that_never_stops_listing(tmp_path: Path) -> None:
     """The map grows only while nothing is read through it; but there is always a listing that is not finished."""
-    life = Life(tmp_path, map_bytes=1 << 17, memtable_bytes=300_000, retry_ticks=10)
+    life = RestartableState(tmp_path, map_bytes=1 << 17, memtable_bytes=300_000, retry_ticks=10)
     refused = expired = 0
     cursor = b""
     for _ in range(400):

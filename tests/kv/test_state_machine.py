@@ -20,9 +20,9 @@ from tests.sim.memory_store import StoredState
 
 
 def test_results_are_those_of_the_twin() -> None:
-    harness, twin = Harness(), State()
+    harness, reference = Harness(), State()
     entries = [put(b"a", b"1"), (Kind.NOOP, b""), delete(b"b"), put(b"a", b"2"), delete(b"a")]
-    assert harness.apply(*entries) == twin.apply(entries)
+    assert harness.apply(*entries) == reference.apply(entries)
     machine = harness.machine
     assert (machine.applied_index, machine.applied_term, machine.revision, machine.key_count) == (5, 1, 3, 0)
 
@@ -193,9 +193,9 @@ def test_a_checkpoint_is_the_state_as_it_was_at_its_start() -> None:
 
 def test_a_restart_goes_on_from_the_last_checkpoint() -> None:
     """Replay from the applied index gives the same state, and no command counts twice."""
-    harness, twin = Harness(), State()
+    harness, reference = Harness(), State()
     entries = [put(b"a", b"1"), put(b"b"), delete(b"a"), put(b"b", b"2"), put(b"c")]
-    twin.apply(entries)
+    reference.apply(entries)
     harness.apply(*entries[:2])
     harness.checkpoint()
     harness.apply(*entries[2:4])
@@ -205,19 +205,19 @@ def test_a_restart_goes_on_from_the_last_checkpoint() -> None:
     again = Harness(harness.disk)
     assert (again.machine.applied_index, again.machine.durable_applied_index, again.machine.revision) == (2, 2, 2)
     again.apply(*entries[2:])
-    assert again.contents() == [(key, record.encode()) for key, record in twin.view().items()]
-    assert (again.machine.revision, again.machine.key_count) == (twin.revision, len(twin.records))
-    assert again.machine.state_hash == twin.state_hash
+    assert again.contents() == [(key, record.encode()) for key, record in reference.view().items()]
+    assert (again.machine.revision, again.machine.key_count) == (reference.revision, len(reference.records))
+    assert again.machine.state_hash == reference.state_hash
 
 
 @pytest.mark.parametrize("seed", range(10))
 def test_equal_entries_make_equal_states_whatever_the_checkpoints(seed: int) -> None:
     rng = random.Random(seed)
-    twin, harness = State(), Harness()
+    reference, harness = State(), Harness()
     for _ in range(80):
         key = b"%d" % rng.randrange(12)
         entry = delete(key) if rng.random() < 0.3 else put(key, bytes(rng.randrange(20)))
-        assert harness.apply(entry) == twin.apply([entry])
+        assert harness.apply(entry) == reference.apply([entry])
         dice = rng.random()
         if dice < 0.1 and not harness.store.pending:
             harness.machine.start_checkpoint()
@@ -225,7 +225,7 @@ def test_equal_entries_make_equal_states_whatever_the_checkpoints(seed: int) -> 
             harness.store.complete()
         elif dice < 0.3 and harness.store.pending:
             harness.store.fail(StoreFull("no room"))
-        assert harness.contents() == [(key, record.encode()) for key, record in twin.view().items()]
+        assert harness.contents() == [(key, record.encode()) for key, record in reference.view().items()]
         assert harness.machine.state_hash == hash_of(harness.contents())
 
 

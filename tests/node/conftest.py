@@ -172,7 +172,7 @@ class Bench:
             self.node.tick()
             self.node.pump()
 
-    def hear(self, message: Message) -> None:
+    def receive(self, message: Message) -> None:
         """A Raft message arrives, through its encoding."""
         for opcode, _, code, request_id, body in FrameReader(1 << 26).feed(encode_message(message)):
             self.node.peer_frame(message.frm, opcode, code, request_id, body)
@@ -196,12 +196,12 @@ class Bench:
         self.node.raft.campaign()
         self.node.pump()
         if self.node.raft.peers:
-            self.hear(Message(PRE_VOTE_REPLY, "node-2", "node-1", 1))
+            self.receive(Message(PRE_VOTE_REPLY, "node-2", "node-1", 1))
             self.sync()
-            self.hear(Message(VOTE_REPLY, "node-2", "node-1", 1))
+            self.receive(Message(VOTE_REPLY, "node-2", "node-1", 1))
             self.sync()
             for follower in self.node.raft.peers if acknowledged else ():
-                self.hear(Message(APPEND_REPLY, follower, "node-1", 1, index=1))
+                self.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=1))
         else:
             self.sync()
             self.sync()
@@ -209,7 +209,7 @@ class Bench:
 
     def follow(self, leader: str = "node-2", term: int = 1) -> None:
         """Hear a heartbeat of a leader."""
-        self.hear(Message(HEARTBEAT, leader, "node-1", term))
+        self.receive(Message(HEARTBEAT, leader, "node-1", term))
         self.wire.sent.clear()
 
 

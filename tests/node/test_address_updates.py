@@ -6,7 +6,7 @@ import pytest
 
 from fastkv.raft import Member
 from tests.node.conftest import Bench
-from tests.node.test_versions import acknowledge, hear_status
+from tests.node.test_versions import acknowledge, receive_status
 
 OLD, NEW, MAPPED = "old:9001", "new:9001", "gate:31001"
 
@@ -33,29 +33,29 @@ def address_of(bench: Bench, node_id: str = "node-2") -> tuple[str, str]:
 def test_a_member_that_all_find_where_it_says_is_there(leader: Bench) -> None:
     leader.wire.reached = {"node-2": NEW}
     assert address_of(leader) == (OLD, "old:8081"), "it has said nothing yet"
-    hear_status(leader, "node-2", raft=NEW, http="new:8081")
+    receive_status(leader, "node-2", raft=NEW, http="new:8081")
     assert address_of(leader) == (NEW, "new:8081")
 
 
 def test_a_member_that_knows_itself_by_another_address_stays(leader: Bench) -> None:
     leader.wire.reached = {"node-2": MAPPED}
-    hear_status(leader, "node-2", raft="localhost:9001", http="localhost:8081")
+    receive_status(leader, "node-2", raft="localhost:9001", http="localhost:8081")
     assert address_of(leader) == (OLD, "old:8081")
 
 
 def test_a_member_that_others_find_elsewhere_stays(leader: Bench) -> None:
     leader.wire.reached = {"node-2": NEW}
-    hear_status(leader, "node-2", raft=NEW)
-    hear_status(leader, "node-3", reached={"node-2": MAPPED}, applied=1)
+    receive_status(leader, "node-2", raft=NEW)
+    receive_status(leader, "node-3", reached={"node-2": MAPPED}, applied=1)
     assert address_of(leader) == (OLD, "old:8081")
-    hear_status(leader, "node-3", reached={"node-2": NEW}, applied=1)
+    receive_status(leader, "node-3", reached={"node-2": NEW}, applied=1)
     assert address_of(leader)[0] == NEW
 
 
 def test_two_that_have_exchanged_their_addresses(leader: Bench) -> None:
     leader.wire.reached = {"node-2": "node-3:9001", "node-3": OLD}
-    hear_status(leader, "node-2", raft="node-3:9001", http="node-3:8081")
-    hear_status(leader, "node-3", raft=OLD, http="old:8081")
+    receive_status(leader, "node-2", raft="node-3:9001", http="node-3:8081")
+    receive_status(leader, "node-3", raft=OLD, http="old:8081")
     leader.ticks(1)
     acknowledge(leader)
     assert address_of(leader, "node-3") == (OLD, "old:8081")

@@ -34,7 +34,7 @@ def begin(bench: Bench, request: dict[str, Any], *, alive: tuple[str, ...] = ("n
     raft = bench.node.raft
     for _ in range(2 * raft.parameters.heartbeat_ticks):
         for peer in alive:
-            bench.hear(Message(HEARTBEAT_REPLY, peer, "node-1", raft.term))
+            bench.receive(Message(HEARTBEAT_REPLY, peer, "node-1", raft.term))
         bench.ticks(1)
     return answers
 
@@ -43,7 +43,7 @@ def commit(bench: Bench) -> None:
     """The node's disk and the two followers have everything."""
     bench.sync()
     for peer in ("node-2", "node-3"):
-        bench.hear(Message(APPEND_REPLY, peer, "node-1", bench.node.raft.term, index=bench.node.raft.log.last_index))
+        bench.receive(Message(APPEND_REPLY, peer, "node-1", bench.node.raft.term, index=bench.node.raft.log.last_index))
 
 
 def roles(answer: dict[str, Any]) -> dict[str, str]:
@@ -163,7 +163,7 @@ def test_a_transfer_that_does_not_come_about_is_refused(three: Bench) -> None:
     answers = ask(three, {"do": "transfer", "to": "node-2"})
     for _ in range(20):
         three.ticks(1)
-        three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", three.node.raft.term))
+        three.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", three.node.raft.term))
     ((status, answer),) = answers
     assert status == Status.CHANGE_REFUSED
     assert "node-1 is still the leader" in answer["error"]
@@ -209,10 +209,10 @@ def test_removing_the_leader_is_answered_even_if_its_reply_is_lost(three: Bench)
         entry = BatchBuilder()
         entry.append(Kind.ENTRY_CONFIG, membership.encode())
         segments.append(Segment(index, 1, entry.take()))
-    three.hear(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=segments))
+    three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=segments))
     three.sync()
     assert answers == [], "the second half is not committed"
-    three.hear(Message(HEARTBEAT, "node-3", "node-1", 2, index=2, commit=2))
+    three.receive(Message(HEARTBEAT, "node-3", "node-1", 2, index=2, commit=2))
     three.sync()
     three.node.peer_lost("node-2")
     assert [(status, sorted(roles(answer))) for status, answer in answers] == [(Status.OK, ["node-1", "node-3"])]

@@ -9,7 +9,7 @@ from fastkv._core.log.command import encode_command
 from fastkv._core.log.entry import BatchBuilder
 from fastkv.wire.peer import encode_forward
 from tests.node.conftest import Bench
-from tests.node.test_versions import acknowledge, hear_status
+from tests.node.test_versions import acknowledge, receive_status
 
 PUT = encode_command(1, b"k", b"v")
 
@@ -31,7 +31,7 @@ def leader(former: Bench) -> Bench:
 
 def finish_upgrade(bench: Bench) -> None:
     for other in ("node-2", "node-3"):
-        hear_status(bench, other, protocol=3)
+        receive_status(bench, other, protocol=3)
     bench.ticks(1)
     acknowledge(bench)
 

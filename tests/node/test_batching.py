@@ -22,11 +22,11 @@ def leader():
     for _ in range(SMALL_BATCH_WRITES + 1):
         bench.put(b"first")
     bench.node.pump()
-    assert under_way(bench) == 1
+    assert in_flight(bench) == 1
     return bench
 
 
-def under_way(bench):
+def in_flight(bench):
     """How many batches are in the log, and not committed."""
     return len(bench.node.entries(bench.node.commit_index + 1, 1 << 20, 100))
 
@@ -36,7 +36,7 @@ def test_writes_of_several_turns_become_one_batch(leader):
     for key in (b"a", b"b", b"c"):
         answers.append(leader.put(key))
         leader.node.pump()
-    assert (under_way(leader), leader.wakes) == (1, wakes)
+    assert (in_flight(leader), leader.wakes) == (1, wakes)
     acknowledge(leader)
     assert [run.batch.count for run in leader.node.entries(leader.node.machine.applied_index, 1000, 10)][-1] == 3
     acknowledge(leader)
@@ -47,7 +47,7 @@ def test_with_processors_to_spare_nothing_waits(leader):
     leader.node.batcher.enabled = False
     leader.put(b"a")
     leader.node.pump()
-    assert under_way(leader) == 2
+    assert in_flight(leader) == 2
 
 
 def test_nor_behind_a_few_writes(leader):
@@ -55,7 +55,7 @@ def test_nor_behind_a_few_writes(leader):
     for key in (b"a", b"b"):
         leader.put(key)
         leader.node.pump()
-    assert under_way(leader) == 2
+    assert in_flight(leader) == 2
 
 
 def test_a_batch_that_is_large_enough_does_not_wait(leader):
@@ -63,18 +63,18 @@ def test_a_batch_that_is_large_enough_does_not_wait(leader):
     leader.put(b"a", bytes(TARGET_BATCH_BYTES))
     assert leader.wakes > wakes
     leader.node.pump()
-    assert under_way(leader) == 2
+    assert in_flight(leader) == 2
 
 
 def test_writes_do_not_wait_for_a_slow_majority(leader):
     leader.put(b"a")
     leader.ticks(MAX_DELAY_TICKS - 1)
-    assert under_way(leader) == 1
+    assert in_flight(leader) == 1
     wakes = leader.wakes
     leader.node.tick()
     assert leader.wakes > wakes
     leader.node.pump()
-    assert under_way(leader) == 2
+    assert in_flight(leader) == 2
 
 
 def test_a_read_does_not_wait_for_them(leader):
@@ -86,7 +86,7 @@ def test_a_read_does_not_wait_for_them(leader):
 
 def test_they_go_to_the_next_leader(leader):
     leader.put(b"a")
-    leader.hear(Message(HEARTBEAT, "node-2", "node-1", 2))
+    leader.receive(Message(HEARTBEAT, "node-2", "node-1", 2))
     assert [to for to, _ in leader.wire.take(Opcode.FORWARD)] == ["node-2"]
 
 

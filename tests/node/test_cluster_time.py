@@ -74,7 +74,7 @@ class Peer:
             if peer is not self and self.group.linked:
                 peer.take(self.node_id, self.status())
 
-    def hear(self, other: Peer) -> None:
+    def receive(self, other: Peer) -> None:
         """Another one's status arrives."""
         self.take(other.node_id, other.status())
 
@@ -136,7 +136,7 @@ class Group:
         self.elect(self.peers[0])
         for peer in self.peers:
             peer.catch_up()
-            self.peers[0].hear(peer)
+            self.peers[0].receive(peer)
         self.peers[0].time.tick(1)
         assert self.peers[0].time.can_propose
         self.spread(self.peers[0])
@@ -147,7 +147,7 @@ class Group:
         for peer in self.peers:
             peer.catch_up()
             if peer is not leader:
-                peer.hear(leader)
+                peer.receive(leader)
 
     def put(self, leader: Peer, key: bytes, ttl_ms: int) -> None:
         leader.time.propose_time()
@@ -224,7 +224,7 @@ def test_a_clock_that_is_faster_than_it_may_be_gains_no_more_than_a_status_takes
     second.rate = 1 + 3 * DRIFT
     for _ in range(1000):
         group.now_ms += 10
-        first.hear(second)
+        first.receive(second)
         group.spread(first)
         assert second.time.now_ms <= first.time.now_ms + 2 * ROUNDED_MS
 
@@ -267,7 +267,7 @@ def test_a_restarted_node_learns_the_time_from_another() -> None:
     third.catch_up()
     assert third.time.time_and_term()[1] == 0, "a guess"
     group.now_ms = 5_000
-    third.hear(second)
+    third.receive(second)
     assert 0 <= BEGIN_MS + 5_000 - third.time.now_ms <= 5_000 * DRIFT + 1
     group.elect(third)
     third.catch_up()
@@ -282,7 +282,7 @@ def test_a_leader_that_hears_the_time_after_its_first_entry_needs_no_other_one_t
     third.catch_up()
     third.time.tick(1)
     assert not third.time.can_propose
-    third.hear(first)
+    third.receive(first)
     assert not third.time.can_propose, "that is the time of an earlier leader"
     third.time.tick(2)
     assert third.time.can_propose
@@ -303,7 +303,7 @@ def test_when_all_were_down_the_middle_wall_clock_counts(ahead_ms: tuple[int, ..
     assert not first.time.can_propose, "it has heard from nobody"
     for peer in group.peers[1:]:
         peer.catch_up()
-        first.hear(peer)
+        first.receive(peer)
     first.time.tick(2)
     assert 60_000 <= group.gone_at(first, 10) <= 60_020 + LAG_MARGIN_MS
 
@@ -320,7 +320,7 @@ def restart_all(group: Group, leader: Peer) -> None:
     leader.catch_up()
     for peer in group.peers:
         if peer is not leader:
-            leader.hear(peer)
+            leader.receive(peer)
     leader.time.tick(1)
     assert leader.time.can_propose
 
@@ -344,7 +344,7 @@ def run_for(group: Group, leader: Peer, duration_ms: int) -> None:
         group.now_ms += 50
         for peer in group.peers:
             if peer is not leader:
-                leader.hear(peer)
+                leader.receive(peer)
         leader.time.tick(1)
         leader.time.expire_due()
         group.spread(leader)
@@ -382,7 +382,7 @@ def test_the_next_leader_uses_the_best_time_that_any_node_has() -> None:
     second.start()
     second.take(first.node_id, old)
     group.elect(second)
-    second.hear(third)
+    second.receive(third)
     second.catch_up()
     assert 0 <= lag_ms(second) <= 3 + ROUNDED_MS
 
@@ -399,7 +399,7 @@ def test_a_restarted_node_ignores_a_time_from_before_the_last_one_in_its_log() -
     group.put(second, b"k", 5_000)
     third.start()
     third.catch_up()
-    third.hear(first)               # which is cut off, and three seconds ahead
+    third.receive(first)               # which is cut off, and three seconds ahead
     assert not third.time.known
 
 
@@ -433,7 +433,7 @@ def test_the_time_catches_up_as_soon_as_no_deadline_is_pending() -> None:
 def test_the_time_does_not_catch_up_while_a_ttl_waits_to_be_applied() -> None:
     group, leader = lagging_group(3_000)
     for peer in group.peers[::2]:
-        leader.hear(peer)
+        leader.receive(peer)
     leader.time.propose_time()
     group.write(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k", b"", lease=TTL_FLAG | 10_000))
     leader.catch_up(1)
@@ -473,7 +473,7 @@ def test_clocks_of_fewer_than_half_end_nothing_early_whoever_is_heard_first() ->
         first.catch_up()
         for heard, peer in enumerate(group.peers[1:], 2):
             assert not first.time.can_propose
-            first.hear(peer)
+            first.receive(peer)
             first.time.tick(heard)
             if first.time.can_propose:
                 break
@@ -506,7 +506,7 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
     for peer in group.peers:
         peer.rate = 1 + rng.random() * DRIFT / 2        # slower than the fastest by less than DRIFT
     leader = group.begin()[0]
-    under_way: list[tuple[Peer, str, Status]] = []
+    in_flight: list[tuple[Peer, str, Status]] = []
     deadlines: dict[bytes, float] = {}
     for number in range(600):
         group.now_ms += rng.choice([0, 1, 10, 10, 300])
@@ -518,11 +518,11 @@ def test_whatever_happens_no_key_ends_early_and_the_time_never_runs_backwards(se
         elif what < 0.08 and peer is not leader:
             peer.start()            # the others know the time: at most one is down
             peer.catch_up()
-            peer.hear(next(p for p in (leader, *group.peers) if p.time.time_and_term()[1]))
+            peer.receive(next(p for p in (leader, *group.peers) if p.time.time_and_term()[1]))
         elif what < 0.4:
-            under_way += [(other, peer.node_id, peer.status()) for other in group.peers if other is not peer]
-        elif what < 0.7 and under_way:
-            to, sender, told = under_way.pop(rng.randrange(len(under_way)))
+            in_flight += [(other, peer.node_id, peer.status()) for other in group.peers if other is not peer]
+        elif what < 0.7 and in_flight:
+            to, sender, told = in_flight.pop(rng.randrange(len(in_flight)))
             to.take(sender, told)
         elif what < 0.8:
             peer.catch_up(rng.randint(1, 5))

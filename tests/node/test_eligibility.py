@@ -14,9 +14,9 @@ PATIENCE = 150
 """Ticks, as `NodeParameters` has it."""
 
 
-def hear_from_both(bench: Bench, *, index: int) -> None:
+def receive_from_both(bench: Bench, *, index: int) -> None:
     for peer in ("node-2", "node-3"):
-        bench.hear(Message(APPEND_REPLY, peer, "node-1", bench.node.raft.term, index=index))
+        bench.receive(Message(APPEND_REPLY, peer, "node-1", bench.node.raft.term, index=index))
 
 
 def told_to_campaign(bench: Bench) -> list[str]:
@@ -29,14 +29,14 @@ def alive(bench: Bench, ticks: int) -> None:
     for _ in range(ticks):
         bench.ticks(1)
         for peer in ("node-2", "node-3"):
-            bench.hear(Message(HEARTBEAT_REPLY, peer, "node-1", bench.node.raft.term, index=1))
+            bench.receive(Message(HEARTBEAT_REPLY, peer, "node-1", bench.node.raft.term, index=1))
 
 
 def put_on_the_others_disks(bench: Bench) -> list[Answer]:
     """A write that this node's own disk does not answer for."""
     answers = bench.put(b"k")
     bench.node.pump()
-    hear_from_both(bench, index=bench.node.raft.log.last_index)
+    receive_from_both(bench, index=bench.node.raft.log.last_index)
     return answers
 
 
@@ -55,7 +55,7 @@ def test_time_in_which_the_others_stall_too_does_not_count_against_it(three: Ben
     put_on_the_others_disks(three)
     three.put(b"on no disk")
     alive(three, 2 * PATIENCE)
-    hear_from_both(three, index=three.node.raft.log.last_index)
+    receive_from_both(three, index=three.node.raft.log.last_index)
     alive(three, PATIENCE * 3 // 4)
     assert told_to_campaign(three) == []
     alive(three, PATIENCE // 4)
@@ -98,11 +98,11 @@ def test_a_disk_that_always_lags_loses_leadership_though_it_answers_now_and_then
 def test_where_leadership_has_just_moved_for_a_disk_the_next_leader_bears_with_its_own(three: Bench) -> None:
     raft = three.node.raft
     three.follow("node-2")
-    three.hear(Message(TIMEOUT_NOW, "node-2", "node-1", 1, context=TransferReason.SLOW_DISK))
+    three.receive(Message(TIMEOUT_NOW, "node-2", "node-1", 1, context=TransferReason.SLOW_DISK))
     three.sync()
-    three.hear(Message(VOTE_REPLY, "node-2", "node-1", 2))
+    three.receive(Message(VOTE_REPLY, "node-2", "node-1", 2))
     three.sync()
-    hear_from_both(three, index=1)
+    receive_from_both(three, index=1)
     assert (raft.role, three.node.status().election_reason) == (LEADER, "slow_disk")
     three.wire.sent.clear()
     put_on_the_others_disks(three)
@@ -114,7 +114,7 @@ def test_where_leadership_has_just_moved_for_a_disk_the_next_leader_bears_with_i
 
 def test_a_follower_whose_disk_is_silent_does_not_campaign(three: Bench) -> None:
     three.follow()
-    three.hear(Message(VOTE, "node-2", "node-1", 2, index=5, log_term=1, context=TRANSFERRED))
+    three.receive(Message(VOTE, "node-2", "node-1", 2, index=5, log_term=1, context=TRANSFERRED))
     three.ticks(100)
     assert three.node.raft.role == FOLLOWER
     three.sync()

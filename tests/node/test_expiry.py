@@ -14,7 +14,7 @@ from fastkv.raft.messages import APPEND_REPLY, TIMEOUT_NOW
 from fastkv.wire.peer import encode_forward
 from fastkv.wire.transactions import TTL_FLAG
 from tests.node.conftest import Answer, Bench
-from tests.node.test_versions import acknowledge, hear_status
+from tests.node.test_versions import acknowledge, receive_status
 
 NEWEST = 3
 BEGIN_MS = 1_000_000_000
@@ -41,7 +41,7 @@ def leader() -> Bench:
     bench.wall_ms = BEGIN_MS
     bench.lead()
     for other in ("node-2", "node-3"):
-        hear_status(bench, other, protocol=NEWEST)
+        receive_status(bench, other, protocol=NEWEST)
     bench.ticks(1)
     acknowledge(bench)
     assert bench.node.versions.cluster == NEWEST
@@ -61,7 +61,7 @@ def test_a_write_that_counts_from_now_waits_until_the_time_is_known(leader: Benc
     assert kinds(leader) == [Kind.ENTRY_PUT], "others need not wait"
     assert len(plain) == 1
     assert answers == []
-    hear_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT]
     acknowledge(leader)
@@ -85,7 +85,7 @@ def test_one_that_was_forwarded_waits_too_and_the_log_has_the_time_before_it(lea
     leader.node.peer_frame("node-2", Opcode.FORWARD, 0, 7, frame[16:])
     leader.node.pump()
     assert kinds(leader) == []
-    hear_status(leader, "node-3", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-3", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     assert kinds(leader) == [Kind.ENTRY_TIME, Kind.ENTRY_PUT]
     acknowledge(leader)
@@ -95,7 +95,7 @@ def test_one_that_was_forwarded_waits_too_and_the_log_has_the_time_before_it(lea
 
 
 def test_what_is_due_ends_in_the_same_tick_and_once(leader: Bench) -> None:
-    hear_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
     leader.node.pump()
@@ -114,7 +114,7 @@ def test_what_is_due_ends_in_the_same_tick_and_once(leader: Bench) -> None:
 
 
 def test_a_command_behind_the_deadline_does_not_find_the_key(leader: Bench) -> None:
-    hear_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     put(leader, 100)
     leader.node.pump()
@@ -132,7 +132,7 @@ def test_a_command_behind_the_deadline_does_not_find_the_key(leader: Bench) -> N
 
 
 def test_a_leader_that_hands_over_writes_neither_the_time_nor_the_command(leader: Bench) -> None:
-    hear_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
+    receive_status(leader, "node-2", protocol=NEWEST, time=[BEGIN_MS, 0])
     leader.ticks(1)
     leader.node.raft.transfer("node-2")
     last_index = leader.node.raft.log.last_index
@@ -141,7 +141,7 @@ def test_a_leader_that_hands_over_writes_neither_the_time_nor_the_command(leader
     assert TIMEOUT_NOW in [message.kind for message in leader.wire.messages()]
     assert leader.node.raft.log.last_index == last_index
     assert answers == []
-    leader.hear(Message(APPEND_REPLY, "node-2", "node-1", 2))
+    leader.receive(Message(APPEND_REPLY, "node-2", "node-1", 2))
     assert leader.node.raft.log.last_index == last_index
     leader.follow("node-2", 2)
     leader.ticks(1)
@@ -151,7 +151,7 @@ def test_a_leader_that_hands_over_writes_neither_the_time_nor_the_command(leader
 def test_a_cluster_of_the_former_version_gets_no_entry_that_it_does_not_know() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), protocol_version=NEWEST)
     bench.lead()
-    hear_status(bench, "node-2", protocol=2, time=[BEGIN_MS, 0])
+    receive_status(bench, "node-2", protocol=2, time=[BEGIN_MS, 0])
     bench.ticks(1)
     answers = put(bench, 100)
     bench.ticks(35)

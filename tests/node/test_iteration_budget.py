@@ -13,46 +13,46 @@ from fastkv.raft_log_types import Segment
 from tests.node.conftest import Bench
 
 VALUE = b"v" * 80
-TURN_BYTES = 1000
+ITERATION_BYTES = 1000
 ENTRIES = 100
 
 
 def test_a_follower_answers_heartbeats_between_parts_of_what_it_applies() -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=TURN_BYTES)
+    bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=ITERATION_BYTES)
     bench.follow()
     puts = BatchBuilder()
     for number in range(ENTRIES):
         puts.append(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, b"k%d" % number, VALUE))
-    bench.hear(Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, puts.take())]))
+    bench.receive(Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, puts.take())]))
     bench.sync()
-    turns = 0
+    iterations = 0
     while bench.machine.applied_index < ENTRIES:
         before, flushes, wakes = bench.machine.applied_index, bench.wire.flushes, bench.wakes
         bench.wire.sent.clear()
-        bench.hear(Message(HEARTBEAT, "node-2", "node-1", 1, index=ENTRIES, commit=ENTRIES, context=turns))
-        assert [(answer.kind, answer.context) for answer in bench.wire.messages()] == [(HEARTBEAT_REPLY, turns)]
+        bench.receive(Message(HEARTBEAT, "node-2", "node-1", 1, index=ENTRIES, commit=ENTRIES, context=iterations))
+        assert [(answer.kind, answer.context) for answer in bench.wire.messages()] == [(HEARTBEAT_REPLY, iterations)]
         assert bench.wire.flushes > flushes
-        assert 0 < bench.machine.applied_index - before <= TURN_BYTES // len(VALUE)
+        assert 0 < bench.machine.applied_index - before <= ITERATION_BYTES // len(VALUE)
         assert bench.wakes >= wakes + 2 or bench.machine.applied_index == ENTRIES, "it goes on by itself"
-        turns += 1
-    assert turns >= ENTRIES * len(VALUE) // TURN_BYTES
+        iterations += 1
+    assert iterations >= ENTRIES * len(VALUE) // ITERATION_BYTES
 
 
 def test_a_leader_sends_much_in_parts_and_goes_on_by_itself() -> None:
-    bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=TURN_BYTES)
+    bench = Bench(("node-1", "node-2", "node-3"), max_append_bytes=ITERATION_BYTES)
     bench.lead()
     for number in range(ENTRIES // 2):
         bench.put(b"k%d" % number, VALUE)
     sent: Counter[str] = Counter()
-    turns = 0
+    iterations = 0
     while sent["node-2"] < ENTRIES // 2:
         wakes = bench.wakes
         bench.node.pump()
         entries = Counter({"node-2": 0, "node-3": 0})
         for message in bench.wire.messages():
             entries[message.to] += sum(segment.batch.count for segment in message.segments)
-        assert 0 < entries["node-2"] == entries["node-3"] <= 2 * TURN_BYTES // len(VALUE)
+        assert 0 < entries["node-2"] == entries["node-3"] <= 2 * ITERATION_BYTES // len(VALUE)
         sent += entries
         assert bench.wakes > wakes or sent["node-2"] == ENTRIES // 2
-        turns += 1
-    assert turns > 2
+        iterations += 1
+    assert iterations > 2

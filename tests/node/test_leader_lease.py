@@ -24,7 +24,7 @@ def renew(bench: Bench, at_ns: int) -> None:
     bench.clock_ns = at_ns
     bench.ticks(5)
     context = max(m.context for m in bench.wire.messages() if m.kind == HEARTBEAT)
-    bench.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", bench.node.raft.term, context=context))
+    bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", bench.node.raft.term, context=context))
     bench.wire.sent.clear()
 
 
@@ -55,7 +55,7 @@ def test_it_counts_from_when_the_round_was_sent(leased: Bench) -> None:
     leased.ticks(5)
     context = max(m.context for m in leased.wire.messages() if m.kind == HEARTBEAT)
     leased.clock_ns = 5000 + LEASE_NS
-    leased.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term, context=context))
+    leased.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term, context=context))
     assert not leased.node.raft.has_leader_lease(leased.clock_ns)
 
 
@@ -65,7 +65,7 @@ def test_a_transfer_gives_it_up_for_the_whole_term(leased: Bench) -> None:
     assert not leased.node.raft.has_leader_lease(5001)
     for _ in range(20):
         leased.ticks(1)
-        leased.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term))
+        leased.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", leased.node.raft.term))
     assert not leased.node.raft.transferee      # it did not come about, and the word to campaign may still be under way
     renew(leased, 9000)
     assert not leased.node.raft.has_leader_lease(9001)
@@ -76,7 +76,7 @@ def test_a_new_leader_has_none_before_a_commit_of_its_term() -> None:
     bench.lead(acknowledged=False)
     renew(bench, 5000)
     assert not bench.node.raft.has_leader_lease(5001)
-    bench.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=1))
+    bench.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=1))
     assert bench.node.raft.has_leader_lease(5001)
 
 
@@ -110,7 +110,7 @@ def test_reads_that_ask_for_a_lease_share_the_round_where_there_is_none(careful:
     careful.node.pump()
     assert answers == [[], []]
     (context,) = {m.context for m in careful.wire.messages() if m.kind == HEARTBEAT}
-    careful.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", careful.node.raft.term, context=context))
+    careful.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", careful.node.raft.term, context=context))
     assert [answer[0] for answer, in answers] == [Status.KEY_NOT_FOUND] * 2
 
 

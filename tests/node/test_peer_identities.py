@@ -91,18 +91,18 @@ def test_one_who_may_have_moved_is_followed_and_does_not_count(three: Bench) -> 
     assert three.addresses["node-2"] == ("there:2", "elsewhere:2")
     assert "if it has moved" in three.node.status().identity_warnings[0].lower()
     for kind in (PRE_VOTE, VOTE):
-        three.hear(Message(kind, "node-2", "node-1", 7, index=9, log_term=6))
+        three.receive(Message(kind, "node-2", "node-1", 7, index=9, log_term=6))
     assert (raft.term, raft.vote, three.wire.messages()) == (0, "", [])
     raft.campaign()
     three.node.pump()
-    three.hear(Message(PRE_VOTE_REPLY, "node-2", "node-1", 1))
+    three.receive(Message(PRE_VOTE_REPLY, "node-2", "node-1", 1))
     assert raft.role == PRE_CANDIDATE
-    three.hear(Message(HEARTBEAT, "node-2", "node-1", 3))
+    three.receive(Message(HEARTBEAT, "node-2", "node-1", 3))
     assert (raft.term, raft.leader) == (3, "node-2")
     raft.membership = raft.membership.with_member(Member("node-2", "elsewhere:2"))
     three.node._members.changed()
     assert three.node.status().identity_warnings == ()
-    three.hear(Message(HEARTBEAT, "node-2", "node-1", 4))
+    three.receive(Message(HEARTBEAT, "node-2", "node-1", 4))
     assert raft.term == 4
 
 
@@ -161,9 +161,9 @@ def test_whoever_others_vouch_for_is_let_in_and_followed_and_does_not_count(thre
     assert three.node.handle_hello("node-2", 99, "there:2") == (Status.OK, "")
     assert three.node.peer_linked("node-2", 99)
     assert three.addresses["node-2"] == ("there:2",)
-    three.hear(Message(VOTE, "node-2", "node-1", 7, index=9, log_term=6))
+    three.receive(Message(VOTE, "node-2", "node-1", 7, index=9, log_term=6))
     assert (raft.term, raft.vote) == (0, "")
-    three.hear(Message(HEARTBEAT, "node-2", "node-1", 3))
+    three.receive(Message(HEARTBEAT, "node-2", "node-1", 3))
     assert (raft.term, raft.leader) == (3, "node-2")
 
 

@@ -58,7 +58,7 @@ def test_a_leader_needs_a_majority_on_disk(three: Bench) -> None:
     assert sorted(message.to for message in appends) == ["node-2", "node-3"], "sent before the own disk has it"
     three.sync()
     assert answer == [], "one of three"
-    three.hear(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
+    three.receive(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
 
 
@@ -67,7 +67,7 @@ def test_two_fast_followers_commit_before_a_slow_leader_disk(three: Bench) -> No
     answer = three.put(b"a")
     three.node.pump()
     for follower in ("node-2", "node-3"):
-        three.hear(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
+        three.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
     assert three.log.durable_ticket < three.log.submitted_ticket
 
@@ -86,7 +86,7 @@ def test_a_lost_leadership_leaves_the_outcome_unknown(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
     three.node.pump()
-    three.hear(Message(HEARTBEAT, "node-3", "node-1", 2))
+    three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
     assert three.node.raft.role == FOLLOWER
     assert [status for status, *_ in answer] == [Status.OUTCOME_UNKNOWN]
 
@@ -114,7 +114,7 @@ def test_a_write_that_waits_is_proposed_once_there_is_a_leader(three: Bench) -> 
     three.lead()
     assert three.node.raft.log.last_index == 2
     three.sync()
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
     assert answer == [(Status.OK, FrameFlag.CREATED, 1, b"")]
 
 
@@ -184,7 +184,7 @@ def test_long_answers_are_sent_on_before_the_rest_is_applied(three: Bench) -> No
         three.node.peer_frame("node-3", opcode, code, forward_id, body)
         three.node.pump()
         three.sync()
-        three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=three.node.raft.log.last_index))
+        three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=three.node.raft.log.last_index))
 
     for key in keys:
         forward(Kind.ENTRY_PUT, encode_command(Kind.ENTRY_PUT, key, bytes(300_000)))
@@ -284,10 +284,10 @@ def test_a_leader_answers_a_forwarded_batch_once_it_is_applied(three: Bench) -> 
     three.node.pump()
     three.sync()
     # The commit index may fall within the batch: nothing is answered before all of it is applied.
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=3))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=3))
     assert local == [(Status.OK, FrameFlag.CREATED, 1, b"")]
     assert three.wire.take(Opcode.FORWARD_REPLY) == []
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
     ((to, (_, code, forward_id, body)),) = three.wire.take(Opcode.FORWARD_REPLY)
     assert (to, code, forward_id) == ("node-3", Status.OK, 9)
     assert [RESULT.unpack_from(body, at)[::4] for at in (0, 16)] == [(Status.OK, 2), (Status.KEY_NOT_FOUND, 2)]
@@ -314,7 +314,7 @@ def test_overload_is_refused_as_not_done() -> None:
     assert accepted == []
     assert {answer[0][0] for answer in refused} == {Status.OVERLOADED}
     bench.sync()
-    bench.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
+    bench.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
     assert accepted[0][0] == Status.OK
     again = bench.put(b"c")
     bench.node.pump()
@@ -353,7 +353,7 @@ def test_writes_wait_for_a_store_that_is_behind_in_their_order(three: Bench, mon
     three.node.pump()
     assert three.node.raft.log.last_index == 4
     three.sync()
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
     assert [answer[0][2] for answer in answers] == [2, 3]
     ((_, (_, code, forward_id, _)),) = three.wire.take(Opcode.FORWARD_REPLY)
     assert (code, forward_id) == (Status.OK, 4)
@@ -402,11 +402,11 @@ def test_a_follower_with_a_full_disk_acknowledges_nothing(three: Bench) -> None:
     builder.append(0, b"")
     append = Message(APPEND, "node-2", "node-1", 1, segments=[Segment(1, 1, builder.take())])
     three.disk.full = True
-    three.hear(append)
+    three.receive(append)
     assert three.node.raft.log.last_index == 0
     assert three.wire.messages() == []
     three.disk.full = False
-    three.hear(append)
+    three.receive(append)
     three.sync()
     (reply,) = three.wire.messages()
     assert (reply.kind, reply.index, reply.reject) == (APPEND_REPLY, 1, False)

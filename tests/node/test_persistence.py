@@ -26,7 +26,7 @@ def told(bench: Bench) -> None:
 
 def test_a_follower_is_told_and_acknowledges(three: Bench) -> None:
     three.follow()
-    three.hear(Message(APPEND, "node-2", "node-1", 1, segments=[run(1, 1, b"a")]))
+    three.receive(Message(APPEND, "node-2", "node-1", 1, segments=[run(1, 1, b"a")]))
     assert three.wire.messages() == []
     told(three)
     assert [(message.kind, message.index) for message in three.wire.messages()] == [(APPEND_REPLY, 1)]
@@ -37,7 +37,7 @@ def test_a_leader_without_an_answer_is_not_told(three: Bench) -> None:
     answer = three.put(b"a")
     three.node.pump()
     assert not synced(three), "its disk is one of three"
-    three.hear(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
+    three.receive(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
     assert answer == [CREATED], "counted when the answer came"
 
 
@@ -45,7 +45,7 @@ def test_a_leader_behind_a_follower_is_told(three: Bench) -> None:
     three.lead()
     answer = three.put(b"a")
     three.node.pump()
-    three.hear(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
+    three.receive(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
     assert answer == []
     told(three)
     assert answer == [CREATED]
@@ -64,7 +64,7 @@ def test_what_became_durable_in_between_is_not_waited_for(three: Bench) -> None:
 
     three.log.notify_at = too_late  # type: ignore[method-assign]
     wakes = three.wakes
-    three.hear(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
+    three.receive(Message(APPEND_REPLY, "node-3", "node-1", 1, index=2))
     assert three.wakes > wakes
     three.node.pump()
     assert answer == [CREATED]

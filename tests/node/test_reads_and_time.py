@@ -41,7 +41,7 @@ def test_a_leader_confirms_a_turn_s_reads_with_one_round(three: Bench) -> None:
     sent = heartbeats(three)
     assert sorted(message.to for message in sent) == ["node-2", "node-3"]
     assert answers == [[] for _ in range(10)]
-    three.hear(Message(HEARTBEAT_REPLY, "node-3", "node-1", 1, context=sent[0].context))
+    three.receive(Message(HEARTBEAT_REPLY, "node-3", "node-1", 1, context=sent[0].context))
     assert [answer[0][0] for answer in answers] == [Status.KEY_NOT_FOUND] * 10
 
 
@@ -53,19 +53,19 @@ def test_a_read_that_comes_during_a_round_waits_for_the_next(three: Bench) -> No
     second = three.get(b"a")
     three.node.pump()
     assert heartbeats(three) == []
-    three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_one.context))
+    three.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_one.context))
     assert len(first) == 1
     assert second == [], "that round began before it was asked"
     (round_two,) = heartbeats(three)
     assert round_two.context > round_one.context
-    three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_two.context))
+    three.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=round_two.context))
     assert len(second) == 1
 
 
 def test_the_question_of_a_doubtful_member_confirms_nothing(three: Bench) -> None:
     three.lead()
     three.node._members.unverified_ids = {"node-2"}
-    three.hear(Message(READ_INDEX, "node-2", "node-1", 1, context=7))
+    three.receive(Message(READ_INDEX, "node-2", "node-1", 1, context=7))
     assert {message.kind for message in three.wire.messages()} == {HEARTBEAT}
 
 
@@ -77,9 +77,9 @@ def test_a_follower_asks_the_leader_and_waits_until_it_has_applied(three: Bench)
     assert (question.kind, question.to) == (READ_INDEX, "node-2")
     builder = BatchBuilder()
     builder.append(1, encode_command(1, b"a", b"1"))
-    three.hear(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=1, commit=1, context=question.context))
+    three.receive(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=1, commit=1, context=question.context))
     assert answer == [], "confirmed, but not applied here"
-    three.hear(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, builder.take())]))
+    three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, builder.take())]))
     assert answer == [(Status.OK, 0, 0, RECORD.pack(1, 1, 1, 0) + b"1")]
 
 
@@ -94,7 +94,7 @@ def questions(bench: Bench, ticks: int) -> list[Message]:
 
 
 def confirm(bench: Bench, question: Message) -> None:
-    bench.hear(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=0, context=question.context))
+    bench.receive(Message(READ_INDEX_REPLY, "node-2", "node-1", 1, index=0, context=question.context))
 
 
 def test_a_lost_question_is_put_again_under_a_fresh_context(three: Bench) -> None:
@@ -145,10 +145,10 @@ def test_a_leader_whose_followers_are_that_far_away_ends_its_reads(three: Bench)
     rounds: list[Message] = []
     for _ in range(60):
         rounds += heartbeats(three)
-        three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=0))     # one that left long ago
+        three.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=0))     # one that left long ago
         three.ticks(1)
     assert answer == []
-    three.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=rounds[0].context))
+    three.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=rounds[0].context))
     assert [status for status, *_ in answer] == [Status.KEY_NOT_FOUND]
 
 
@@ -217,7 +217,7 @@ def test_a_leader_that_slept_is_as_old_as_what_it_last_heard_of_a_majority() -> 
     bench.lead()
     bench.ticks(5)
     context = max(message.context for message in heartbeats(bench))
-    bench.hear(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context))
+    bench.receive(Message(HEARTBEAT_REPLY, "node-2", "node-1", 1, context=context))
     bench.clock_ns += 70_000_000
     bench.node.pump()
     assert age_ms(bench) == 0, "nobody else can lead"
@@ -232,7 +232,7 @@ def test_no_checkpoint_of_what_the_own_log_may_lose(three: Bench) -> None:
     three.follow()
     builder = BatchBuilder()
     builder.append(1, encode_command(1, b"a", b"1"))
-    three.hear(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, builder.take())]))
+    three.receive(Message(APPEND, "node-2", "node-1", 1, commit=1, segments=[Segment(1, 1, builder.take())]))
     assert three.machine.applied_index == 1, "committed by the others, applied here"
     for _ in range(60):
         three.follow()

@@ -38,7 +38,7 @@ def store_at(index: int, *, keys: int = 100) -> MemoryStore:
     return store
 
 
-class Ways:
+class Links:
     """One node that fetches, `a`, and others that serve; frames wait in `frames` until the test lets them arrive."""
 
     def __init__(self, **indexes: int) -> None:
@@ -106,166 +106,166 @@ class Ways:
 
 
 def test_it_comes_in_pieces_and_whole() -> None:
-    ways = Ways(b=7, c=7)
-    ways.fetch.start(5, "c", ["b"])
-    ways.run()
-    (info,) = ways.ready
-    assert (info.applied_index, ways.installed()) == (7, 7)
-    assert ways.disk.records == dict(ways.stores["b"].view().range(b"", b"", False))
-    assert ways.servers["b"].sent_bytes == info.nbytes == ways.fetch.received_bytes
-    assert ways.servers["c"].sent_bytes == 0, "the leader comes last"
+    links = Links(b=7, c=7)
+    links.fetch.start(5, "c", ["b"])
+    links.run()
+    (info,) = links.ready
+    assert (info.applied_index, links.installed()) == (7, 7)
+    assert links.disk.records == dict(links.stores["b"].view().range(b"", b"", False))
+    assert links.servers["b"].sent_bytes == info.nbytes == links.fetch.received_bytes
+    assert links.servers["c"].sent_bytes == 0, "the leader comes last"
 
 
 def test_no_more_is_asked_for_than_the_window_allows() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(2)                      # the question, and the first chunk
-    assert ways.asked() == [("b", CHUNK_BYTES * n) for n in (1, 2, 3)]
-    ways.arrive(4)                      # the three questions, and one answer
-    assert ways.asked() == [("b", CHUNK_BYTES * 4)]
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(2)                      # the question, and the first chunk
+    assert links.asked() == [("b", CHUNK_BYTES * n) for n in (1, 2, 3)]
+    links.arrive(4)                      # the three questions, and one answer
+    assert links.asked() == [("b", CHUNK_BYTES * 4)]
 
 
 def test_pieces_may_come_twice_and_in_any_order() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(2)
-    while ways.fetch.active:
-        ways.arrive(len(ways.asked()))
-        ways.frames = deque([frame for frame in reversed(ways.frames) for _ in range(2)])
-        ways.arrive(len(ways.frames) - len(ways.asked()))
-    assert ways.installed() == 7
-    assert ways.ready[0].nbytes == ways.fetch.received_bytes
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(2)
+    while links.fetch.active:
+        links.arrive(len(links.asked()))
+        links.frames = deque([frame for frame in reversed(links.frames) for _ in range(2)])
+        links.arrive(len(links.frames) - len(links.asked()))
+    assert links.installed() == 7
+    assert links.ready[0].nbytes == links.fetch.received_bytes
 
 
 def test_after_a_break_it_goes_on_where_it_was_also_in_another_life() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(5)
-    here, total = ways.fetch.progress
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(5)
+    here, total = links.fetch.progress
     assert 0 < here < total
-    ways.frames.clear()
-    ways.fetch.peer_lost("b")                # the link broke, and comes up again
-    assert ways.asked() == [("b", here + CHUNK_BYTES * n) for n in range(3)]
-    ways.frames.clear()
-    ways.restart()                      # a stop, with what was written on the disk
-    ways.fetch.start(5, "b", [])
-    ways.run()
-    assert ways.installed() == 7
-    assert ways.fetch.received_bytes == total - here
+    links.frames.clear()
+    links.fetch.peer_lost("b")                # the link broke, and comes up again
+    assert links.asked() == [("b", here + CHUNK_BYTES * n) for n in range(3)]
+    links.frames.clear()
+    links.restart()                      # a stop, with what was written on the disk
+    links.fetch.start(5, "b", [])
+    links.run()
+    assert links.installed() == 7
+    assert links.fetch.received_bytes == total - here
 
 
 def test_a_frame_that_was_lost_is_asked_for_again_of_the_same_node() -> None:
-    ways = Ways(b=7, c=7)
-    ways.fetch.start(5, "c", ["b"])
-    ways.arrive(2)
-    ways.frames.clear()
+    links = Links(b=7, c=7)
+    links.fetch.start(5, "c", ["b"])
+    links.arrive(2)
+    links.frames.clear()
     for _ in range(TIMEOUT_TICKS):
-        ways.fetch.tick()
-    assert [to for to, _ in ways.asked()] == ["b"] * 3, "another's would be another copy"
-    ways.frames.clear()
+        links.fetch.tick()
+    assert [to for to, _ in links.asked()] == ["b"] * 3, "another's would be another copy"
+    links.frames.clear()
     for _ in range(TIMEOUT_TICKS):
-        ways.fetch.tick()
-    assert {to for to, _ in ways.asked()} == {"c"}
-    ways.run()
-    assert ways.installed() == 7
+        links.fetch.tick()
+    assert {to for to, _ in links.asked()} == {"c"}
+    links.run()
+    assert links.installed() == 7
 
 
 def test_a_first_question_that_was_lost_is_asked_again_of_the_same_node_and_does_no_harm_twice() -> None:
-    ways = Ways(b=7, c=7)
-    ways.fetch.start(5, "c", ["b"])
-    (first,) = ways.frames
-    ways.frames.clear()
+    links = Links(b=7, c=7)
+    links.fetch.start(5, "c", ["b"])
+    (first,) = links.frames
+    links.frames.clear()
     for _ in range(TIMEOUT_TICKS):
-        ways.fetch.tick()
-    assert ways.asked() == [("b", 0)]
-    ways.frames.appendleft(first)       # it was only late: both are answered
-    ways.run()
-    (info,) = ways.ready
-    assert ways.installed() == 7
-    assert ways.fetch.received_bytes == info.nbytes
-    assert ways.servers["c"].sent_bytes == 0
+        links.fetch.tick()
+    assert links.asked() == [("b", 0)]
+    links.frames.appendleft(first)       # it was only late: both are answered
+    links.run()
+    (info,) = links.ready
+    assert links.installed() == 7
+    assert links.fetch.received_bytes == info.nbytes
+    assert links.servers["c"].sent_bytes == 0
 
 
 def test_whoever_does_not_answer_at_all_is_passed_over() -> None:
-    ways = Ways(b=7, c=7)
-    ways.fetch.start(5, "c", ["b"])
-    ways.frames.clear()
+    links = Links(b=7, c=7)
+    links.fetch.start(5, "c", ["b"])
+    links.frames.clear()
     for _ in range(FIRST_CHUNK_TIMEOUTS * TIMEOUT_TICKS):
-        assert ways.asked() in ([], [("b", 0)]), "it may have to make a snapshot first, and the question may be lost"
-        ways.frames.clear()
-        ways.fetch.tick()
-    assert ways.asked() == [("c", 0)]
-    ways.down.add("b")
-    ways.run()
-    assert ways.installed() == 7
+        assert links.asked() in ([], [("b", 0)]), "it may have to make a snapshot first, and the question may be lost"
+        links.frames.clear()
+        links.fetch.tick()
+    assert links.asked() == [("c", 0)]
+    links.down.add("b")
+    links.run()
+    assert links.installed() == 7
 
 
 def test_whoever_cannot_be_reached_is_passed_over_at_once() -> None:
-    ways = Ways(b=7, c=7)
-    ways.down.add("b")
-    ways.fetch.start(5, "c", ["b"])
-    ways.fetch.tick()
-    assert ways.asked() == [("c", 0)]
+    links = Links(b=7, c=7)
+    links.down.add("b")
+    links.fetch.start(5, "c", ["b"])
+    links.fetch.tick()
+    assert links.asked() == [("c", 0)]
 
 
 def test_whoever_has_none_that_is_new_enough_is_passed_over() -> None:
-    ways = Ways(b=4, c=7)
-    ways.fetch.start(5, "c", ["b"])
-    ways.arrive(2)
-    assert "b has no snapshot of entry 5 or later" in ways.fetch.problem
-    ways.run()
-    assert ways.installed() == 7
-    assert ways.fetch.problem == ""
+    links = Links(b=4, c=7)
+    links.fetch.start(5, "c", ["b"])
+    links.arrive(2)
+    assert "b has no snapshot of entry 5 or later" in links.fetch.problem
+    links.run()
+    assert links.installed() == 7
+    assert links.fetch.problem == ""
 
 
 def test_one_that_is_gone_at_its_source_is_begun_anew_with_the_next() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(4)
-    ways.stores["b"] = store_at(9)      # it has made another, and let go of the first
-    ways.servers["b"] = SnapshotServer(ways.stores["b"], ways._sender("b"), parameters())
-    ways.run()
-    assert ways.installed() == 9
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(4)
+    links.stores["b"] = store_at(9)      # it has made another, and let go of the first
+    links.servers["b"] = SnapshotServer(links.stores["b"], links._sender("b"), parameters())
+    links.run()
+    assert links.installed() == 9
 
 
 def test_a_newer_one_that_is_needed_takes_its_place() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(3)
-    ways.stores["b"] = store_at(12)
-    ways.servers["b"] = SnapshotServer(ways.stores["b"], ways._sender("b"), parameters())
-    ways.fetch.start(10, "b", [])
-    ways.run()
-    assert (ways.installed(), len(ways.ready)) == (12, 1)
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(3)
+    links.stores["b"] = store_at(12)
+    links.servers["b"] = SnapshotServer(links.stores["b"], links._sender("b"), parameters())
+    links.fetch.start(10, "b", [])
+    links.run()
+    assert (links.installed(), len(links.ready)) == (12, 1)
 
 
 def test_the_same_wish_again_changes_nothing_and_another_leader_only_who_is_asked() -> None:
-    ways = Ways(b=7, c=7)
-    ways.fetch.start(5, "b", ["c"])
-    ways.arrive(2)
-    before = ways.asked()
-    ways.fetch.start(5, "b", ["c"])
-    ways.fetch.start(5, "c", ["b"])
-    assert ways.asked() == before
-    ways.frames.clear()
-    ways.fetch.start(6, "b", [])         # c is a member no more
-    assert ways.asked()[0] == ("b", CHUNK_BYTES)
+    links = Links(b=7, c=7)
+    links.fetch.start(5, "b", ["c"])
+    links.arrive(2)
+    before = links.asked()
+    links.fetch.start(5, "b", ["c"])
+    links.fetch.start(5, "c", ["b"])
+    assert links.asked() == before
+    links.frames.clear()
+    links.fetch.start(6, "b", [])         # c is a member no more
+    assert links.asked()[0] == ("b", CHUNK_BYTES)
 
 
 def test_bytes_that_were_altered_on_their_way_end_the_link() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive()
-    _, _, frame = ways.frames[0]
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive()
+    _, _, frame = links.frames[0]
     ((_, _, code, _, body),) = FrameReader(1 << 20).feed(frame)
     data_bytes = len(decode_snapshot_chunk(body).data)
     # What names the snapshot is checked when all of it is here; the rest in every frame.
     for at in (*range(40, 56), *range(len(body) - data_bytes, len(body))):
         with pytest.raises(ValueError, match="SNAPSHOT_CHUNK"):
-            ways.fetch.handle_chunk("b", code, body[:at] + bytes([body[at] ^ 1]) + body[at + 1 :])
+            links.fetch.handle_chunk("b", code, body[:at] + bytes([body[at] ^ 1]) + body[at + 1 :])
     with pytest.raises(ValueError, match="SNAPSHOT_CHUNK"):
-        ways.fetch.handle_chunk("b", code, body[:-1])
-    assert ways.fetch.progress == (0, 0)
+        links.fetch.handle_chunk("b", code, body[:-1])
+    assert links.fetch.progress == (0, 0)
 
 
 class Altering(MemoryStore):
@@ -278,54 +278,54 @@ class Altering(MemoryStore):
 
 
 def test_a_snapshot_that_is_not_what_was_announced_is_thrown_away_and_had_from_another() -> None:
-    ways = Ways(b=7, c=7)
-    ways.stores["b"].__class__ = Altering
-    ways.fetch.start(5, "c", ["b"])
-    ways.run()
-    assert ways.installed() == 7
-    assert ways.servers["b"].sent_bytes == ways.ready[0].nbytes, "all of it came, and was of no use"
-    assert ways.servers["c"].sent_bytes == ways.ready[0].nbytes
+    links = Links(b=7, c=7)
+    links.stores["b"].__class__ = Altering
+    links.fetch.start(5, "c", ["b"])
+    links.run()
+    assert links.installed() == 7
+    assert links.servers["b"].sent_bytes == links.ready[0].nbytes, "all of it came, and was of no use"
+    assert links.servers["c"].sent_bytes == links.ready[0].nbytes
 
 
 def test_a_full_disk_is_said_and_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(2)
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(2)
 
     def refuse(incoming: MemoryIncoming, data: bytes) -> None:
         raise OSError(28, "No space left on device")
 
     with monkeypatch.context() as patched:
         patched.setattr(MemoryIncoming, "write", refuse)
-        ways.arrive(6)
-        assert "cannot write the snapshot" in ways.fetch.problem
-    ways.run()
-    assert ways.installed() == 7
-    assert ways.fetch.problem == ""
+        links.arrive(6)
+        assert "cannot write the snapshot" in links.fetch.problem
+    links.run()
+    assert links.installed() == 7
+    assert links.fetch.problem == ""
 
 
 @pytest.mark.parametrize("status", [Status.KEY_NOT_FOUND, Status.NO_SPACE])
 def test_answers_of_others_and_late_ones_are_nobody_s(status: Status) -> None:
-    ways = Ways(b=7, c=7)
-    ways.fetch.handle_chunk("b", status, b"")
-    ways.fetch.start(5, "c", ["b"])
-    ways.fetch.handle_chunk("c", status, b"")
-    assert ways.asked() == [("b", 0)]
-    ways.run()
-    ways.fetch.handle_chunk("b", status, b"")
-    assert not ways.fetch.active
+    links = Links(b=7, c=7)
+    links.fetch.handle_chunk("b", status, b"")
+    links.fetch.start(5, "c", ["b"])
+    links.fetch.handle_chunk("c", status, b"")
+    assert links.asked() == [("b", 0)]
+    links.run()
+    links.fetch.handle_chunk("b", status, b"")
+    assert not links.fetch.active
 
 
 def test_what_is_given_up_stays_for_another_time() -> None:
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ways.arrive(5)
-    here, _ = ways.fetch.progress
-    ways.fetch.cancel()
-    ways.frames.clear()
-    ways.fetch.start(6, "b", [])
-    ways.arrive(2)
-    assert ways.fetch.progress[0] == here
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    links.arrive(5)
+    here, _ = links.fetch.progress
+    links.fetch.cancel()
+    links.frames.clear()
+    links.fetch.start(6, "b", [])
+    links.arrive(2)
+    assert links.fetch.progress[0] == here
 
 
 # -- the side that serves ----------------------------------------------------------------------------------------------
@@ -335,9 +335,9 @@ def test_a_snapshot_is_made_once_for_all_who_ask_and_let_go_when_nobody_does() -
     made: list[str] = []
     store = store_at(7)
     server = SnapshotServer(store, lambda to, frame: bool(made.append(to)) or True, parameters())
-    ways = Ways(b=7)
-    ways.fetch.start(5, "b", [])
-    ((_, _, frame),) = ways.frames
+    links = Links(b=7)
+    links.fetch.start(5, "b", [])
+    ((_, _, frame),) = links.frames
     ((_, _, _, _, body),) = FrameReader(1 << 20).feed(frame)
     for node in ("x", "y", "x"):
         server.handle_request(node, body)

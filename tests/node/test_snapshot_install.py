@@ -58,7 +58,7 @@ def test_entries_stay_in_memory_until_every_member_has_them(three):
     three.node.pump()
     three.sync()
     for follower, kept in (("node-2", True), ("node-3", False)):
-        three.hear(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
+        three.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=2))
         three.ticks(2 * raft.parameters.heartbeat_ticks)
         assert (raft.applied_index, raft.log.nbytes_in_memory > 0) == (2, kept)
     assert [segment.last_index for segment in three.node.entries(2, 1000, 10)] == [2]

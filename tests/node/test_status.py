@@ -19,7 +19,7 @@ def test_a_leader_knows_who_is_behind(three: Bench) -> None:
     answers = three.put(b"k")
     three.node.pump()
     three.sync()
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=2))
     assert len(answers) == 1
     status = three.node.status()
     assert (status.role, status.leader, status.term, status.election_reason) == (LEADER, "node-1", 1, "silence")

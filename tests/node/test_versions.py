@@ -22,7 +22,7 @@ STATUS: dict[str, Any] = {
 }  # fmt: skip
 
 
-def hear_status(bench: Bench, node_id: str, **said: object) -> None:
+def receive_status(bench: Bench, node_id: str, **said: object) -> None:
     """A node tells what it is; one of the former release says nothing of versions."""
     bench.node.peer_frame(node_id, Opcode.PEER_STATUS, 0, 0, orjson.dumps({**STATUS, **said}))
 
@@ -30,7 +30,7 @@ def hear_status(bench: Bench, node_id: str, **said: object) -> None:
 def acknowledge(bench: Bench) -> None:
     """Everybody has the whole log."""
     for follower in bench.node.raft.peers:
-        bench.hear(Message(APPEND_REPLY, follower, "node-1", 1, index=bench.node.raft.log.last_index))
+        bench.receive(Message(APPEND_REPLY, follower, "node-1", 1, index=bench.node.raft.log.last_index))
     bench.sync()
 
 
@@ -42,10 +42,10 @@ def leader() -> Bench:
 
 
 def test_raised_once_all_members_speak_it(leader: Bench) -> None:
-    hear_status(leader, "node-2", protocol=2, release="0.2.0")
+    receive_status(leader, "node-2", protocol=2, release="0.2.0")
     leader.ticks(1)
     assert leader.node.versions.in_log == 1, "node-3 was not heard from"
-    hear_status(leader, "node-3", protocol=2, release="0.2.0")
+    receive_status(leader, "node-3", protocol=2, release="0.2.0")
     leader.ticks(1)
     assert (leader.node.versions.in_log, leader.node.versions.cluster) == (2, 1), "not committed yet"
     acknowledge(leader)
@@ -57,8 +57,8 @@ def test_raised_once_all_members_speak_it(leader: Bench) -> None:
 
 
 def test_not_raised_while_a_member_is_of_the_former_release(leader: Bench) -> None:
-    hear_status(leader, "node-2", protocol=2)
-    hear_status(leader, "node-3")
+    receive_status(leader, "node-2", protocol=2)
+    receive_status(leader, "node-3")
     leader.ticks(3)
     assert leader.node.versions.in_log == 1
 
@@ -67,22 +67,22 @@ def test_not_raised_while_this_node_is_held_back() -> None:
     bench = Bench(("node-1", "node-2", "node-3"), protocol_version=1)
     bench.lead()
     for other in ("node-2", "node-3"):
-        hear_status(bench, other, protocol=2)
+        receive_status(bench, other, protocol=2)
     bench.ticks(3)
     assert bench.node.versions.in_log == 1
 
 
 def test_not_raised_beyond_what_this_node_speaks(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
-        hear_status(leader, other, protocol=3)
+        receive_status(leader, other, protocol=3)
     leader.ticks(1)
     assert leader.node.versions.in_log == 2
 
 
 def test_not_raised_on_what_a_member_said_long_ago(leader: Bench) -> None:
-    hear_status(leader, "node-2", protocol=2)
+    receive_status(leader, "node-2", protocol=2)
     leader.ticks(31)        # status_expiry_ticks is 30
-    hear_status(leader, "node-3", protocol=2)
+    receive_status(leader, "node-3", protocol=2)
     leader.ticks(1)
     assert leader.node.versions.in_log == 1
 
@@ -91,7 +91,7 @@ def test_a_learner_counts_too(leader: Bench) -> None:
     raft = leader.node.raft
     raft.membership = raft.membership.with_member(Member("node-4", "x:1", disk=9))
     for other in ("node-2", "node-3"):
-        hear_status(leader, other, protocol=2)
+        receive_status(leader, other, protocol=2)
     leader.ticks(1)
     assert leader.node.versions.in_log == 1
 
@@ -101,17 +101,17 @@ def test_not_raised_into_the_way_of_a_change_that_is_asked_for(leader: Bench) ->
     addition = {"do": "add", "id": "node-4", "raft": "h:1", "vote": False}
     leader.node.admin(addition, lambda status, answer: answers.append(status))
     for other in ("node-2", "node-3"):
-        hear_status(leader, other, protocol=2)
+        receive_status(leader, other, protocol=2)
     leader.ticks(1)
     assert leader.node.versions.in_log == 1
     for other in ("node-2", "node-3"):
-        leader.hear(Message(APPEND_REPLY, other, "node-1", 1, index=1))
+        leader.receive(Message(APPEND_REPLY, other, "node-1", 1, index=1))
     while leader.node.raft.membership.get("node-4") is None:
         leader.ticks(1)
     acknowledge(leader)
     assert answers == [Status.OK]
     for other in ("node-2", "node-3", "node-4"):
-        hear_status(leader, other, protocol=2)
+        receive_status(leader, other, protocol=2)
     leader.ticks(1)
     assert leader.node.versions.in_log == 2
 
@@ -133,7 +133,7 @@ def test_a_node_tells_what_it_speaks(leader: Bench) -> None:
 
 def test_a_node_stops_where_its_cluster_goes_beyond_what_it_speaks(leader: Bench) -> None:
     for other in ("node-2", "node-3"):
-        hear_status(leader, other, protocol=3)
+        receive_status(leader, other, protocol=3)
     leader.node.raft.change(RaiseVersion(3))        # as by a leader of a later release
     leader.node.pump()
     with pytest.raises(NewerVersion, match="a cluster that uses protocol version 3, but this node"):
@@ -166,7 +166,7 @@ def test_an_operation_waits_until_the_cluster_speaks_it(young: Bench) -> None:
     young.ticks(1)
     assert not answers
     for follower in young.node.raft.peers:
-        hear_status(young, follower, protocol=3)
+        receive_status(young, follower, protocol=3)
     young.ticks(1)
     acknowledge(young)
     young.ticks(1)
@@ -187,7 +187,7 @@ def test_an_operation_that_has_waited_as_long_as_it_may_is_done_if_it_can_be_now
         young.ticks(1)
         acknowledge(young)
     for follower in young.node.raft.peers:
-        hear_status(young, follower, protocol=3)
+        receive_status(young, follower, protocol=3)
     young.ticks(1)
     acknowledge(young)
     assert (young.node.versions.cluster, answers) == (3, [])

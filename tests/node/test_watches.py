@@ -36,14 +36,14 @@ class Node:
         self.watches = WatchRegistry(
             self.machine, limit=limit, unread_limit=unread_limit, progress_ticks=progress_ticks, leader_wait_ticks=9
         )
-        self.twin = State()
+        self.reference = State()
 
     def apply(self, kind: int, body: bytes) -> None:
         builder = BatchBuilder()
         builder.append(kind, body)
         index = self.machine.applied_index + 1
         self.machine.apply(Segment(index, 1, builder.take()), index, index, None)
-        self.twin.apply_one(kind, body)
+        self.reference.apply_one(kind, body)
 
     def put(self, *keys: bytes, value: bytes = b"v") -> None:
         """All of them in one transaction."""
@@ -69,14 +69,14 @@ class Watcher:
         self.calls = self.unread = 0
         self.reads = True
         self.on_told: Callable[[], None] = lambda: None
-        self.watch: Watch | None = node.watches.open(wanted, after, self.tell, self.left)
+        self.watch: Watch | None = node.watches.open(wanted, after, self.notify, self.left)
         self.begin = self.answers[0][1]
 
     def left(self) -> int:
         self.calls += 1
         return self.unread
 
-    def tell(self, status: int, revision: int, events: bytes) -> None:
+    def notify(self, status: int, revision: int, events: bytes) -> None:
         assert self.status == Status.OK, "nothing comes behind the end"
         assert status != Status.OK or revision >= self.revision
         heard = list(decode_events(events))
@@ -103,7 +103,7 @@ class Watcher:
         start, end = self.wanted.start, self.wanted.end
         assert self.heard() == [
             (event.cause, event.revision, event.key)
-            for event in self.node.twin.events
+            for event in self.node.reference.events
             if self.begin < event.revision <= self.revision
             and self.wanted.causes >> event.cause & 1
             and (event.key == start if end is None else event.key >= start and (not end or event.key < end))
@@ -130,7 +130,7 @@ def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, m
         elif what < 0.6:
             node.apply(Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, rng.choice(keys)))
         elif what < 0.7:
-            after = rng.choice([None, rng.randint(0, node.twin.revision)])
+            after = rng.choice([None, rng.randint(0, node.reference.revision)])
             watchers.append(Watcher(node, rng.choice(interests), after))
         elif what < 0.75 and watchers:
             watcher = rng.choice(watchers)
@@ -153,7 +153,7 @@ def test_every_change_comes_once_and_in_order_also_over_resumptions(seed: int, m
     for _ in range(10):
         node.watches.tick()
     for watcher in watchers:
-        assert watcher.revision == node.twin.revision or watcher.status != Status.OK
+        assert watcher.revision == node.reference.revision or watcher.status != Status.OK
         watcher.check()
     assert ended == node.watches.dropped_count
 
@@ -284,14 +284,14 @@ def test_thousands_who_come_back_at_once_share_a_turn(monkeypatch: pytest.Monkey
     for _ in range(100):
         node.put(b"k")
     watchers = [Watcher(node, after=0) for _ in range(200)]
-    turns = 1
+    iterations = 1
     node.watches.advance()
     while node.watches.has_backlog:
         before = sum(len(watcher.answers) for watcher in watchers)
         node.watches.advance()
         assert sum(len(watcher.answers) for watcher in watchers) - before <= module.CATCH_UP_CHUNKS_PER_PUMP
-        turns += 1
-    assert turns > 50
+        iterations += 1
+    assert iterations > 50
     assert all(len(watcher.events) == 100 for watcher in watchers)
 
 

@@ -21,9 +21,9 @@ def test_writes_are_pending_until_they_are_applied(three: Bench) -> None:
     three.node.pump()
     assert counts(three) == (3, 0)
     three.sync()
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=3))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=3))
     assert counts(three) == (1, 0), "the no-op of the term, a and b are committed"
-    three.hear(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
+    three.receive(Message(APPEND_REPLY, "node-2", "node-1", 1, index=4))
     assert counts(three) == (0, 0)
 
 
@@ -32,7 +32,7 @@ def test_what_is_lost_with_a_leadership_failed(three: Bench) -> None:
     for key in (b"a", b"b"):
         three.put(key)
     three.node.pump()
-    three.hear(Message(HEARTBEAT, "node-3", "node-1", 2))
+    three.receive(Message(HEARTBEAT, "node-3", "node-1", 2))
     assert counts(three) == (0, 2)
 
 

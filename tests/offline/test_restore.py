@@ -25,7 +25,7 @@ from fastkv.storage.directory import DataDirectory
 from fastkv.storage.wal.wal import Wal
 from tests.kv.test_over_lmdb import Life
 from tests.storage.logs import CLUSTER, NODE, write
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
 from tests.storage.test_archive import Kept, archived, the_run
 from tests.storage.test_backup_file import save
@@ -118,9 +118,9 @@ def meta_of(plan: RestorePlan) -> StoreMeta:
         return opened.store.meta
 
 
-def reopened(plan: RestorePlan) -> Opened:
+def reopened(plan: RestorePlan) -> OpenStore:
     config = plan.config
-    return Opened(config.data_dir / "store", cluster=config.cluster.name, node_id=config.node_id)
+    return OpenStore(config.data_dir / "store", cluster=config.cluster.name, node_id=config.node_id)
 
 
 def restored(plan: RestorePlan) -> tuple[int, list[tuple[bytes, bytes]], int]:

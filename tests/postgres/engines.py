@@ -9,7 +9,7 @@ from fastkv.kv.store import StoreMeta, StoreUnavailable
 from fastkv.storage.postgres.mirror import PostgresMirror
 from tests.e2e.cluster import eventually
 
-Whole = tuple[StoreMeta, dict[bytes, bytes | None]]
+Contents = tuple[StoreMeta, dict[bytes, bytes | None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,11 +22,11 @@ class Engine:
         """What has the checkpoints of a node before its file; None with LMDB alone."""
         return self.postgres and PostgresMirror(self.postgres, cluster=cluster, node_id=node_id, disk=disk)
 
-    def contents(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> Whole:
+    def contents(self, *, cluster: str = "c", node_id: str = "node-1", disk: int = 7) -> Contents:
         """What PostgreSQL has of a node that does not run, once it has noticed that."""
         copy = self.copy(cluster=cluster, node_id=node_id, disk=disk)
         assert copy is not None
-        found: list[Whole] = []
+        found: list[Contents] = []
 
         def has_read() -> bool:
             try:

@@ -68,7 +68,7 @@ class Disk:
         self.base_term = 0
         self.membership = Membership()
         """At the base."""
-        self.under_way: list[Ready] = []
+        self.in_flight: list[Ready] = []
 
     def write(self, ready: Ready) -> None:
         """One write has arrived."""
@@ -86,9 +86,9 @@ class Disk:
 
     def crash(self, survivors: int) -> None:
         """The power goes. Of what was under way, the first `survivors` records happen to be on the disk."""
-        for record in [record for ready in self.under_way for record in records(ready)][:survivors]:
+        for record in [record for ready in self.in_flight for record in records(ready)][:survivors]:
             self.write_record(record)
-        self.under_way.clear()
+        self.in_flight.clear()
 
     def cut(self, index: int, term: int) -> None:
         for at, body in self.configurations():
@@ -152,7 +152,7 @@ class Cluster:
     def start(self, name: str, *, in_memory: int | None = None) -> None:
         """Start, or start again, from what is on the disk; with only the newest `in_memory` runs in memory."""
         disk = self.disks[name]
-        disk.under_way.clear()
+        disk.in_flight.clear()
         parameters = RaftParameters(name, **self.parameters)  # type: ignore[arg-type]
         runs = [s.slice(max(s.first_index, disk.base_index + 1), s.last_index) for s in disk.segments
                 if s.last_index > disk.base_index]
@@ -175,27 +175,27 @@ class Cluster:
         index = other.applied_index
         term, membership = other.log.term(index), membership_at(other, index)
         assert term is not None, f"{source} does not know the term of entry {index}"
-        self.settle(name)
+        self.process_ready(name)
         self.sync(name)
         kept = self.keeps_log(raft, index, term)
         self.disks[name].install(index, term, membership, log_kept=kept)
         raft.restored(index, term, membership, log_kept=kept)
         self.applied[name] = index
-        self.settle(name)
+        self.process_ready(name)
         return index
 
     def keeps_log(self, raft: Raft, index: int, term: int) -> bool:
         """Whether a snapshot of that entry leaves the log behind it in place (thesis figure 5.3)."""
         return raft.log.matches(index, term)
 
-    def settle(self, name: str) -> None:
+    def process_ready(self, name: str) -> None:
         """Carry out what a member has ready; its writes stay under way until `sync`."""
         raft = self.rafts[name]
         while raft.has_ready():
             ready = raft.take_ready()
             self.readies[name].append(ready)
             self.wire += ready.send_now
-            self.disks[name].under_way.append(ready)
+            self.disks[name].in_flight.append(ready)
             for segment in ready.committed:
                 assert segment.first_index == self.applied[name] + 1
                 self.applied[name] = segment.last_index
@@ -204,13 +204,13 @@ class Cluster:
     def sync(self, name: str, writes: int | None = None) -> None:
         """The disk has the first `writes` writes (all of them by default): tell Raft, and send what waited."""
         disk, raft = self.disks[name], self.rafts[name]
-        for _ in range(len(disk.under_way) if writes is None else writes):
-            ready = disk.under_way.pop(0)
+        for _ in range(len(disk.in_flight) if writes is None else writes):
+            ready = disk.in_flight.pop(0)
             disk.write(ready)
             if ready.segments:
                 raft.persisted(ready.segments[-1].last_index, ready.segments[-1].term)
             self.wire += ready.send_after_persist
-        self.settle(name)
+        self.process_ready(name)
 
     def deliver(self, chosen: Callable[[Message], bool] = lambda message: True) -> list[Message]:
         """Deliver the messages on the wire that are `chosen`; answers to them stay on the wire."""
@@ -218,17 +218,17 @@ class Cluster:
         self.wire = [message for message in self.wire if not chosen(message)]
         for message in now:
             self.rafts[message.to].step(message)
-            self.settle(message.to)
+            self.process_ready(message.to)
         return now
 
-    def calm(self, *, without: Iterable[str] = ()) -> None:
+    def stabilize(self, *, without: Iterable[str] = ()) -> None:
         """Deliver and sync until nothing moves and no spare waits; messages from and to `without` are lost."""
         lost = set(without)
         for _ in range(1000):
             for name in self.names:
                 if name not in lost:
-                    self.settle(name)
-                    while self.disks[name].under_way:
+                    self.process_ready(name)
+                    while self.disks[name].in_flight:
                         self.sync(name)
                     self.resume_deferred(name)
             self.wire = [m for m in self.wire if m.frm not in lost and m.to not in lost]
@@ -242,15 +242,15 @@ class Cluster:
         raft = self.rafts[name]
         if raft.leader_state is not None:
             leader.resume_deferred(raft, raft.leader_state)
-            self.settle(name)
+            self.process_ready(name)
 
     def elect(self, name: str, *, without: Iterable[str] = ()) -> Raft:
         """Make a member leader, by its campaign."""
         self.rafts[name].campaign()
-        self.calm(without=without)
+        self.stabilize(without=without)
         return self.rafts[name]
 
     def ticks(self, name: str, count: int) -> None:
         for _ in range(count):
             self.rafts[name].tick()
-            self.settle(name)
+            self.process_ready(name)

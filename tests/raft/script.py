@@ -142,7 +142,7 @@ class Script:
     def do_restart(self, name: str) -> None:
         self.cluster.start(name)
         self.wait_out(name)
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
 
     def wait_out(self, name: str) -> None:
         """An election timeout passes in which nobody says anything: it votes again."""
@@ -155,7 +155,7 @@ class Script:
 
     def do_campaign(self, name: str) -> None:
         self.cluster.rafts[name].campaign()
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
 
     def do_tick(self, name: str, count: str) -> None:
         self.cluster.ticks(name, int(count))
@@ -169,12 +169,12 @@ class Script:
             return [f"refused: {error}"]
         except Transferring as error:
             return [f"refused: leadership is going to {error}"]
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
         return [f"{name} appends {first}..{first + len(keys) - 1}@{term}"]
 
     def do_read(self, name: str, context: str) -> None:
         self.cluster.rafts[name].read(int(context))
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
 
     def do_join(self, name: str) -> None:
         self.cluster.join(name)
@@ -202,12 +202,12 @@ class Script:
             return ["refused: not the leader"]
         except ChangeRefused as error:
             return [f"refused: {error}"]
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
         return []
 
     def do_step_down(self, name: str) -> None:
         self.cluster.rafts[name].step_down()
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
 
     def do_cut(self, name: str, index: str) -> None:
         raft, disk = self.cluster.rafts[name], self.cluster.disks[name]
@@ -219,7 +219,7 @@ class Script:
 
     def do_unreachable(self, name: str, peer: str) -> None:
         self.cluster.rafts[name].unreachable(peer)
-        self.cluster.settle(name)
+        self.cluster.process_ready(name)
 
     def do_sync(self, name: str, writes: str = "") -> None:
         self.cluster.sync(name, int(writes) if writes else None)
@@ -251,7 +251,7 @@ class Script:
 
     def do_calm(self, *words: str) -> list[str]:
         without = [word.split("=")[1] for word in words]
-        self.cluster.calm(without=without)
+        self.cluster.stabilize(without=without)
         return self.do_state()
 
     def do_state(self) -> list[str]:

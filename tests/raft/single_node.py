@@ -12,7 +12,7 @@ from tests.raft.harness import Disk, batch, members
 FIELDS = ("index", "log_term", "commit", "reject", "hint_index", "hint_term", "context", "low_water", "segments")
 
 
-class Alone:
+class SingleNode:
     """Member `name` with a durable log of these terms. Its disk is done before anybody hears of it again.
 
     An election timeout has passed since it started, so that it votes. `vote=None` keeps its `term` free.
@@ -46,7 +46,7 @@ class Alone:
         """Start, or start again, from what is on the disk."""
         parameters = RaftParameters(self.name, **self.parameters)  # type: ignore[arg-type]
         disk = self.disk
-        disk.under_way.clear()
+        disk.in_flight.clear()
         log = RaftLog(disk.base_index, disk.base_term, disk.segments, disk)
         self.raft = Raft(
             parameters,
@@ -73,7 +73,7 @@ class Alone:
         raft = self.raft
         while raft.has_ready():
             ready = raft.take_ready()
-            self.disk.under_way.append(ready)
+            self.disk.in_flight.append(ready)
             now += ready.send_now
             later += ready.send_after_persist
             self.reads += ready.reads
@@ -85,63 +85,63 @@ class Alone:
 
     def sync(self) -> None:
         """Its disk has everything."""
-        for ready in self.disk.under_way:
+        for ready in self.disk.in_flight:
             self.disk.write(ready)
             if ready.segments:
                 self.raft.persisted(ready.segments[-1].last_index, ready.segments[-1].term)
-        self.disk.under_way.clear()
+        self.disk.in_flight.clear()
 
     def act(self) -> list[Message]:
         """Carry out everything that is ready; what it has said."""
-        said: list[Message] = []
-        while self.raft.has_ready() or self.disk.under_way:
+        sent: list[Message] = []
+        while self.raft.has_ready() or self.disk.in_flight:
             now, later = self.decide()
             self.sync()
-            said += [*now, *later]
-        return said
+            sent += [*now, *later]
+        return sent
 
-    def hear(self, kind: int, frm: str, term: int, **fields: object) -> list[Message]:
+    def receive(self, kind: int, frm: str, term: int, **fields: object) -> list[Message]:
         """A message comes; what it says to that."""
         self.raft.step(Message(kind, frm, self.name, term, **fields))  # type: ignore[arg-type]
         return self.act()
 
-    def hear_append(self, frm: str, term: int, index: int, log_term: int, *new: int, commit: int = 0) -> list[Message]:
+    def receive_append(self, frm: str, term: int, index: int, log_term: int, *new: int, commit: int = 0) -> list[Message]:
         """An APPEND of entries of the terms `new` behind entry `index`; what it says to that."""
         segments = [entry(at, entry_term) for at, entry_term in enumerate(new, index + 1)]
-        return self.hear(APPEND, frm, term, index=index, log_term=log_term, commit=commit, segments=segments)
+        return self.receive(APPEND, frm, term, index=index, log_term=log_term, commit=commit, segments=segments)
 
-    def hear_leader(self, frm: str, term: int) -> list[Message]:
+    def receive_heartbeat(self, frm: str, term: int) -> list[Message]:
         """A heartbeat that says nothing but who leads."""
-        return self.hear(HEARTBEAT, frm, term)
+        return self.receive(HEARTBEAT, frm, term)
 
     def acknowledge(self, frm: str, index: int) -> list[Message]:
         """A follower has everything up to `index` on its disk; what this leader says to that."""
-        return self.hear(APPEND_REPLY, frm, self.raft.term, index=index)
+        return self.receive(APPEND_REPLY, frm, self.raft.term, index=index)
 
     def tick(self, count: int = 1) -> list[Message]:
         """Time passes; what it says meanwhile."""
-        said: list[Message] = []
+        sent: list[Message] = []
         for _ in range(count):
             self.raft.tick()
-            said += self.act()
-        return said
+            sent += self.act()
+        return sent
 
     def campaign(self) -> list[Message]:
         """It campaigns, and asks for votes; if need be it is told before that it would get them."""
         self.raft.campaign()
-        said = self.act()
+        sent = self.act()
         if self.raft.parameters.pre_vote and self.raft.role != LEADER:
             for other in self.others:
-                said = self.hear(PRE_VOTE_REPLY, other, self.raft.term + 1) or said
-        return said
+                sent = self.receive(PRE_VOTE_REPLY, other, self.raft.term + 1) or sent
+        return sent
 
     def lead(self) -> list[Message]:
         """It is elected by all; what it says in its first breath."""
-        said = self.campaign()
+        sent = self.campaign()
         for other in self.others:
-            said += self.hear(VOTE_REPLY, other, self.raft.term)
+            sent += self.receive(VOTE_REPLY, other, self.raft.term)
         assert self.raft.role == LEADER
-        return said
+        return sent
 
     def lead_safely(self) -> None:
         """It is elected by all, and its first entry is committed."""

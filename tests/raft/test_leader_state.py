@@ -9,15 +9,15 @@ import pytest
 from fastkv.raft import LEADER, Remove
 from fastkv.raft.messages import HEARTBEAT_REPLY
 from tests.raft.harness import batch
-from tests.raft.single_node import Alone
+from tests.raft.single_node import SingleNode
 from tests.raft.thesis import all_acknowledge, leader, state_of
 
 
-def busy_leader() -> Alone:
+def busy_leader() -> SingleNode:
     """It has a leader lease, a follower that lags, reads and writes that wait, and is handing over."""
     member = leader(leader_lease_ns=500)
     [_, beat] = member.tick(5)
-    member.hear(HEARTBEAT_REPLY, "b", 1, context=beat.context)
+    member.receive(HEARTBEAT_REPLY, "b", 1, context=beat.context)
     member.raft.transfer("b")
     member.raft.step_down()         # what it was handing over has come to nothing, and it is elected again
     member.lead_safely()
@@ -28,13 +28,13 @@ def busy_leader() -> Alone:
     return member
 
 
-def step_down(member: Alone, how: str) -> None:
+def step_down(member: SingleNode, how: str) -> None:
     if how == "by itself":
         member.raft.step_down()
     elif how == "without a majority":
         member.tick(2 * member.raft.parameters.election_ticks)
     else:
-        member.hear_leader("b", member.raft.term + 1)
+        member.receive_heartbeat("b", member.raft.term + 1)
 
 
 @pytest.mark.parametrize("how", ["by itself", "without a majority", "for a later leader"])
@@ -44,14 +44,14 @@ def test_the_next_term_begins_like_that_of_a_member_which_has_never_led(how: str
     step_down(member, how)
     assert (member.raft.leader_state, member.raft.transferee, member.raft.progress) == (None, "", {})
 
-    other = Alone(*member.terms, term=member.raft.term, pre_vote=False, leader_lease_ns=500)
+    other = SingleNode(*member.terms, term=member.raft.term, pre_vote=False, leader_lease_ns=500)
     other.raft.ticks = member.raft.ticks
     member.lead()
     other.lead()
-    assert office_of(member) == office_of(other)
+    assert leader_state_of(member) == leader_state_of(other)
 
 
-def office_of(member: Alone) -> Any:
+def leader_state_of(member: SingleNode) -> Any:
     """All of it but the number that rounds of heartbeats go on from."""
     state = state_of(member.raft)["leader_state"]  # type: ignore[index]
     del state["reads"]["_confirmed"]
@@ -64,5 +64,5 @@ def test_a_leader_that_is_removed_has_none_once_another_one_leads() -> None:
     member.act()
     all_acknowledge(member)
     assert member.raft.leader_state is not None, "it leads until its successor is elected"
-    member.hear_leader("b", 2)
+    member.receive_heartbeat("b", 2)
     assert member.raft.leader_state is None

@@ -24,22 +24,22 @@ from fastkv.raft.messages import (
     VOTE_REPLY,
 )
 from tests.raft.harness import Cluster
-from tests.raft.single_node import Alone, of_kind
+from tests.raft.single_node import SingleNode, of_kind
 
 LEADERS_WORDS = (APPEND, HEARTBEAT, SNAPSHOT)
 
 
-def in_role(role: int) -> Alone:
+def in_role(role: int) -> SingleNode:
     """Member a in term 1, in that role."""
-    member = Alone(1, check_quorum=False, pre_vote=role == PRE_CANDIDATE)
+    member = SingleNode(1, check_quorum=False, pre_vote=role == PRE_CANDIDATE)
     if role == PRE_CANDIDATE:
         member.raft.campaign()
     elif role != FOLLOWER:
-        member = Alone(check_quorum=False, pre_vote=False)
+        member = SingleNode(check_quorum=False, pre_vote=False)
         member.raft.campaign()
     member.act()
     if role == LEADER:
-        member.hear(VOTE_REPLY, "b", 1)
+        member.receive(VOTE_REPLY, "b", 1)
     assert (member.raft.role, member.raft.term) == (role, 1)
     return member
 
@@ -51,7 +51,7 @@ def in_role(role: int) -> Alone:
 @pytest.mark.parametrize("kind", [k for k in KIND_NAMES if k not in (PRE_VOTE, PRE_VOTE_REPLY)], ids=KIND_NAMES.get)
 def test_5_1_whoever_hears_of_a_later_term_moves_to_it_and_follows(role: int, kind: int) -> None:
     member = in_role(role)
-    member.hear(kind, "c", 7, index=9, log_term=6)
+    member.receive(kind, "c", 7, index=9, log_term=6)
     if kind == TIMEOUT_NOW:         # the leader of term 7 says: campaign
         assert (member.raft.role, member.raft.term) == (CANDIDATE, 8)
         return
@@ -68,15 +68,15 @@ def test_5_1_what_comes_from_an_earlier_term_is_refused(role: int, kind: int) ->
     member.raft.term = 3
     before = (member.raft.role, member.raft.vote, member.raft.leader, member.terms, member.raft.commit_index)
     member.act()
-    said = member.hear(kind, "c", 2, index=1, log_term=1, commit=1, context=1)
+    sent = member.receive(kind, "c", 2, index=1, log_term=1, commit=1, context=1)
     after = (member.raft.role, member.raft.vote, member.raft.leader, member.terms, member.raft.commit_index)
     assert (after, member.raft.term) == (before, 3)
     answers = {
         APPEND: HEARTBEAT_REPLY, HEARTBEAT: HEARTBEAT_REPLY, SNAPSHOT: HEARTBEAT_REPLY, TIMEOUT_NOW: HEARTBEAT_REPLY,
         VOTE: VOTE_REPLY, PRE_VOTE: PRE_VOTE_REPLY,
     }
-    assert [message.kind for message in said] == ([answers[kind]] if kind in answers else [])
-    for message in said:
+    assert [message.kind for message in sent] == ([answers[kind]] if kind in answers else [])
+    for message in sent:
         assert (message.term, message.to) == (3, "c"), "the sender hears of the later term"
         assert message.reject == (kind in (VOTE, PRE_VOTE))
 
@@ -84,11 +84,11 @@ def test_5_1_what_comes_from_an_earlier_term_is_refused(role: int, kind: int) ->
 @pytest.mark.parametrize("seed", range(20))
 def test_5_1_terms_never_fall(seed: int) -> None:
     rng = random.Random(seed)
-    member = Alone(1, 2, seed=seed)
+    member = SingleNode(1, 2, seed=seed)
     for _ in range(200):
         before = member.raft.term
         kind = rng.choice([PRE_VOTE, PRE_VOTE_REPLY, VOTE, VOTE_REPLY, HEARTBEAT_REPLY, APPEND_REPLY])
-        member.hear(kind, rng.choice("bc"), max(0, before + rng.randint(-2, 2)), index=rng.randint(0, 3), log_term=2)
+        member.receive(kind, rng.choice("bc"), max(0, before + rng.randint(-2, 2)), index=rng.randint(0, 3), log_term=2)
         if rng.random() < 0.2:
             member.tick(rng.randint(1, 30))
         assert member.raft.term >= before
@@ -96,11 +96,11 @@ def test_5_1_terms_never_fall(seed: int) -> None:
 
 
 def test_5_1_a_message_for_somebody_else_or_of_no_known_kind_changes_nothing() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.name = "b"               # the envelope says b
-    assert member.hear(APPEND, "c", 9) == []
+    assert member.receive(APPEND, "c", 9) == []
     member.name = "a"
-    assert member.hear(99, "c", 1) == []
+    assert member.receive(99, "c", 1) == []
     assert (member.raft.term, member.raft.leader) == (1, "")
 
 
@@ -108,15 +108,15 @@ def test_5_1_a_message_for_somebody_else_or_of_no_known_kind_changes_nothing() -
 
 
 def test_5_2_servers_start_as_followers() -> None:
-    for member in (Alone(), Alone(1, 2), Alone(term=4, vote="a")):
+    for member in (SingleNode(), SingleNode(1, 2), SingleNode(term=4, vote="a")):
         assert (member.raft.role, member.raft.leader) == (FOLLOWER, "")
 
 
 @pytest.mark.parametrize("kind", LEADERS_WORDS, ids=KIND_NAMES.get)
 def test_5_2_a_follower_stays_one_while_it_hears_its_leader(kind: int) -> None:
-    member = Alone(1, pre_vote=False)
+    member = SingleNode(1, pre_vote=False)
     for _ in range(30):
-        member.hear(kind, "b", 1, index=1, log_term=1)
+        member.receive(kind, "b", 1, index=1, log_term=1)
         member.tick(member.raft.parameters.election_ticks - 1)
         assert (member.raft.role, member.raft.term) == (FOLLOWER, 1)
 
@@ -125,10 +125,10 @@ def test_5_2_a_follower_stays_one_while_it_hears_its_leader(kind: int) -> None:
 def test_5_2_a_timeout_begins_an_election(role: int) -> None:
     """It increments its term, votes for itself, and asks every other server."""
     member = in_role(role)
-    said = member.tick(2 * member.raft.parameters.election_ticks - 1)
+    sent = member.tick(2 * member.raft.parameters.election_ticks - 1)
     assert (member.raft.role, member.raft.term, member.raft.vote) == (CANDIDATE, 2, "a")
     index = len(member.terms)
-    assert [(m.kind, m.to, m.term, m.index, m.log_term) for m in said] == [
+    assert [(m.kind, m.to, m.term, m.index, m.log_term) for m in sent] == [
         (VOTE, "b", 2, index, index), (VOTE, "c", 2, index, index)
     ]
     assert member.disk.hard_state[:2] == (2, "a"), "its own vote too is one that it must not forget"
@@ -145,11 +145,11 @@ def test_5_2_a_leader_never_campaigns() -> None:
 def test_5_2_it_wins_with_the_votes_of_a_majority_and_loses_without_hope(count: int) -> None:
     others = "bcdefgh"[: count - 1]
     for votes in itertools.product((True, False, None), repeat=count - 1):
-        member = Alone(1, others=others, pre_vote=False)
+        member = SingleNode(1, others=others, pre_vote=False)
         member.campaign()
         for other, vote in zip(others, votes, strict=True):
             if vote is not None:
-                member.hear(VOTE_REPLY, other, 2, reject=not vote)
+                member.receive(VOTE_REPLY, other, 2, reject=not vote)
         granted, refused = 1 + votes.count(True), votes.count(False)
         # Once it has won or lost, the rest comes too late to change anything.
         role = LEADER if 2 * granted > count else FOLLOWER if 2 * refused >= count else CANDIDATE
@@ -157,13 +157,13 @@ def test_5_2_it_wins_with_the_votes_of_a_majority_and_loses_without_hope(count: 
 
 
 def test_5_2_a_voter_counts_once_and_a_stranger_not_at_all() -> None:
-    member = Alone(others="bcde", pre_vote=False)
+    member = SingleNode(others="bcde", pre_vote=False)
     member.campaign()
     for frm in "bbbxyz":
-        member.hear(VOTE_REPLY, frm, 1)
+        member.receive(VOTE_REPLY, frm, 1)
     assert member.raft.role == CANDIDATE
-    member.hear(VOTE_REPLY, "b", 1, reject=True)
-    member.hear(VOTE_REPLY, "c", 1)
+    member.receive(VOTE_REPLY, "b", 1, reject=True)
+    member.receive(VOTE_REPLY, "c", 1)
     assert member.raft.role == LEADER
 
 
@@ -172,8 +172,8 @@ def test_5_2_a_voter_counts_once_and_a_stranger_not_at_all() -> None:
     [("", "b", True), ("", "c", True), ("b", "b", True), ("c", "c", True), ("b", "c", False), ("a", "c", False)],
 )
 def test_5_2_one_vote_a_term_first_come_first_served(voted: str, asks: str, granted: bool) -> None:
-    member = Alone(1, vote=voted)
-    [answer] = member.hear(VOTE, asks, 1, index=1, log_term=1)
+    member = SingleNode(1, vote=voted)
+    [answer] = member.receive(VOTE, asks, 1, index=1, log_term=1)
     assert (answer.kind, answer.to, answer.term, answer.reject) == (VOTE_REPLY, asks, 1, not granted)
     assert member.disk.hard_state[:2] == (1, asks if granted else voted)
 
@@ -182,51 +182,51 @@ def test_5_2_one_vote_a_term_first_come_first_served(voted: str, asks: str, gran
 @pytest.mark.parametrize("role", [PRE_CANDIDATE, CANDIDATE])
 def test_5_2_a_candidate_follows_a_leader_of_its_term(role: int, kind: int) -> None:
     member = in_role(role)
-    member.hear(kind, "c", member.raft.term)
+    member.receive(kind, "c", member.raft.term)
     assert (member.raft.role, member.raft.leader) == (FOLLOWER, "c")
 
 
 def test_5_2_a_candidate_goes_on_when_a_leader_of_an_earlier_term_speaks() -> None:
     member = in_role(CANDIDATE)
-    said = member.hear(APPEND, "c", 0)
+    sent = member.receive(APPEND, "c", 0)
     assert (member.raft.role, member.raft.leader) == (CANDIDATE, "")
-    assert [message.term for message in said] == [1]
+    assert [message.term for message in sent] == [1]
 
 
 def test_5_2_after_a_split_vote_it_tries_again_in_a_later_term() -> None:
-    member = Alone(others="bcd", pre_vote=False)
+    member = SingleNode(others="bcd", pre_vote=False)
     member.campaign()
-    member.hear(VOTE_REPLY, "b", 1)
-    member.hear(VOTE_REPLY, "c", 1, reject=True)
+    member.receive(VOTE_REPLY, "b", 1)
+    member.receive(VOTE_REPLY, "c", 1, reject=True)
     assert member.raft.role == CANDIDATE
-    said = member.tick(40)
+    sent = member.tick(40)
     assert (member.raft.role, member.raft.term) == (CANDIDATE, 2)
-    assert [message.to for message in of_kind(said, VOTE)] == ["b", "c", "d"]
-    member.hear(VOTE_REPLY, "b", 1)
-    member.hear(VOTE_REPLY, "d", 1)
+    assert [message.to for message in of_kind(sent, VOTE)] == ["b", "c", "d"]
+    member.receive(VOTE_REPLY, "b", 1)
+    member.receive(VOTE_REPLY, "d", 1)
     assert member.raft.role == CANDIDATE, "votes of the term before are none"
 
 
 def test_5_2_two_votes_of_one_term_for_a_leader_that_has_been_heard_of_elsewhere() -> None:
     """Who follows the leader of its term cannot help another one of that term."""
-    member = Alone(1)
-    member.hear_leader("b", 1)
-    [answer] = member.hear(VOTE, "c", 1, index=9, log_term=1)
+    member = SingleNode(1)
+    member.receive_heartbeat("b", 1)
+    [answer] = member.receive(VOTE, "c", 1, index=9, log_term=1)
     assert answer.reject
     assert member.raft.vote == ""
 
 
 def test_5_2_whoever_wins_says_so_at_once_and_every_heartbeat_interval() -> None:
-    member = Alone(1, pre_vote=False)
+    member = SingleNode(1, pre_vote=False)
     member.campaign()
-    said = member.hear(VOTE_REPLY, "b", 2)
-    assert [(m.kind, m.to, m.term) for m in said] == [(APPEND, "b", 2), (APPEND, "c", 2)]
-    said = member.tick(3 * member.raft.parameters.heartbeat_ticks)
-    assert [(m.kind, m.to) for m in said] == 3 * [(HEARTBEAT, "b"), (HEARTBEAT, "c")]
+    sent = member.receive(VOTE_REPLY, "b", 2)
+    assert [(m.kind, m.to, m.term) for m in sent] == [(APPEND, "b", 2), (APPEND, "c", 2)]
+    sent = member.tick(3 * member.raft.parameters.heartbeat_ticks)
+    assert [(m.kind, m.to) for m in sent] == 3 * [(HEARTBEAT, "b"), (HEARTBEAT, "c")]
 
 
 def test_5_2_timeouts_are_random_over_one_to_two_election_timeouts() -> None:
-    member = Alone(election_ticks=10, heartbeat_ticks=3, pre_vote=False)
+    member = SingleNode(election_ticks=10, heartbeat_ticks=3, pre_vote=False)
     drawn = set()
     for _ in range(400):
         ticks, term = 0, member.raft.term
@@ -250,7 +250,7 @@ def test_5_2_few_elections_are_split(size: int) -> None:
     for _ in range(200):
         for name in cluster.names:
             cluster.ticks(name, 1)
-        cluster.calm()
+        cluster.stabilize()
     assert sum(raft.role == LEADER for raft in cluster.rafts.values()) == 1
     assert max(raft.term for raft in cluster.rafts.values()) <= 3
 
@@ -259,7 +259,7 @@ def test_5_2_two_leaders_of_one_term_stop_the_node() -> None:
     """Election Safety is what everything rests on: where it is broken, nothing may be believed any more."""
     member = in_role(LEADER)
     with pytest.raises(AssertionError, match="c and a are both leaders in term 1"):
-        member.hear_leader("c", 1)
+        member.receive_heartbeat("c", 1)
 
 
 # -- 5.6: timing -------------------------------------------------------------------------------------------------------
@@ -283,7 +283,7 @@ def run(delay: int, ticks: int) -> Cluster:
         cluster.wire.clear()
         for message in on_the_way.pop(0):
             cluster.rafts[message.to].step(message)  # type: ignore[attr-defined]
-            cluster.settle(message.to)  # type: ignore[attr-defined]
+            cluster.process_ready(message.to)  # type: ignore[attr-defined]
     return cluster
 
 

@@ -12,12 +12,12 @@ import pytest
 from fastkv.raft import CANDIDATE, FOLLOWER, LEADER, Message
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPLY, VOTE, VOTE_REPLY
 from tests.raft.harness import Cluster, batch
-from tests.raft.single_node import Alone, of_kind, same
+from tests.raft.single_node import SingleNode, of_kind, same
 
 
-def leader(*terms: int, others: str = "bc", **parameters: int | bool) -> Alone:
+def leader(*terms: int, others: str = "bc", **parameters: int | bool) -> SingleNode:
     """Member a, just elected, with these entries and its own first one."""
-    member = Alone(*terms, others=others, pre_vote=False, **parameters)
+    member = SingleNode(*terms, others=others, pre_vote=False, **parameters)
     member.lead()
     return member
 
@@ -29,10 +29,10 @@ def test_5_3_the_leader_appends_a_command_and_sends_it_to_everybody_in_parallel(
     member = leader()
     member.acknowledge("b", 1)
     member.acknowledge("c", 1)
-    said = member.propose("x")
+    sent = member.propose("x")
     assert member.terms == [1, 1]
-    assert [(m.kind, m.to, m.index, m.log_term) for m in said] == [(APPEND, "b", 1, 1), (APPEND, "c", 1, 1)]
-    assert all(m.segments[0].last_index == 2 for m in said)
+    assert [(m.kind, m.to, m.index, m.log_term) for m in sent] == [(APPEND, "b", 1, 1), (APPEND, "c", 1, 1)]
+    assert all(m.segments[0].last_index == 2 for m in sent)
 
 
 @pytest.mark.parametrize("count", range(2, 8))
@@ -56,10 +56,10 @@ def test_5_3_what_is_committed_commits_all_that_precedes_it_also_of_earlier_lead
 
 
 def test_5_3_followers_hear_of_the_commit_index_and_apply_in_log_order() -> None:
-    member = Alone(1)
-    member.hear_append("b", 1, 1, 1, 1, 1, commit=1)
+    member = SingleNode(1)
+    member.receive_append("b", 1, 1, 1, 1, 1, commit=1)
     assert [s.first_index for s in member.applied] == [1]
-    member.hear(HEARTBEAT, "b", 1, index=3, commit=3)
+    member.receive(HEARTBEAT, "b", 1, index=3, commit=3)
     assert [s.first_index for s in member.applied] == [1, 2, 3]
 
 
@@ -68,11 +68,11 @@ def test_5_3_the_leader_retries_for_ever_also_after_it_has_answered_the_client()
     member.acknowledge("b", 1)
     assert member.raft.commit_index == 1
     for _ in range(20):
-        said = member.tick(member.raft.parameters.heartbeat_ticks)
-        assert of_kind(said, HEARTBEAT)
-        said = member.hear(HEARTBEAT_REPLY, "c", 1, index=0, context=of_kind(said, HEARTBEAT)[-1].context)
-        assert [(m.kind, m.to) for m in of_kind(said, APPEND)] == [(APPEND, "c")]
-        member.hear(HEARTBEAT_REPLY, "b", 1, index=1)
+        sent = member.tick(member.raft.parameters.heartbeat_ticks)
+        assert of_kind(sent, HEARTBEAT)
+        sent = member.receive(HEARTBEAT_REPLY, "c", 1, index=0, context=of_kind(sent, HEARTBEAT)[-1].context)
+        assert [(m.kind, m.to) for m in of_kind(sent, APPEND)] == [(APPEND, "c")]
+        member.receive(HEARTBEAT_REPLY, "b", 1, index=1)
 
 
 @pytest.mark.parametrize("index", range(5))
@@ -80,8 +80,8 @@ def test_5_3_the_leader_retries_for_ever_also_after_it_has_answered_the_client()
 def test_5_3_the_consistency_check(index: int, log_term: int) -> None:
     """A follower takes entries only behind an entry that it has with the same term."""
     log = (1, 1, 2)
-    member = Alone(*log, term=3)
-    [answer] = member.hear_append("b", 3, index, log_term, 3)
+    member = SingleNode(*log, term=3)
+    [answer] = member.receive_append("b", 3, index, log_term, 3)
     fits = (log_term == 0) if index == 0 else index <= len(log) and log[index - 1] == log_term
     assert answer.kind == APPEND_REPLY
     assert answer.reject == (not fits)
@@ -106,9 +106,9 @@ def test_5_3_conflicting_entries_are_deleted_and_all_that_follow_and_no_others(o
         agreed = min(len(own), len(leaders)) if shared is None else shared
         for first in range(agreed + 1):
             for last in range(first, len(leaders) + 1):
-                member = Alone(*own, term=3)
+                member = SingleNode(*own, term=3)
                 prev_term = leaders[first - 1] if first else 0
-                member.hear_append("b", 3, first, prev_term, *leaders[first:last])
+                member.receive_append("b", 3, first, prev_term, *leaders[first:last])
                 conflict = any(a != b for a, b in zip(own[:last], leaders[:last], strict=False))
                 expected = leaders[:last] if conflict or last > len(own) else own
                 assert tuple(member.terms) == expected, (leaders, first, last)
@@ -144,7 +144,7 @@ FIGURE_7_LEADER = (1, 1, 1, 4, 4, 5, 5, 6, 6, 6)
 def test_5_3_figure_7_whatever_a_follower_has_it_ends_with_the_leader_s_log(which: str) -> None:
     cluster = Cluster("x", "y", pre_vote=False)
     for name, terms in (("x", FIGURE_7_LEADER), ("y", FIGURE_7[which])):
-        cluster.disks[name] = Alone(*terms, name=name, term=7).disk
+        cluster.disks[name] = SingleNode(*terms, name=name, term=7).disk
         cluster.disks[name].membership = cluster.rafts[name].membership
         cluster.start(name)
     raft, follower = cluster.rafts["x"], cluster.rafts["y"]
@@ -152,7 +152,7 @@ def test_5_3_figure_7_whatever_a_follower_has_it_ends_with_the_leader_s_log(whic
     cluster.sync("x")
     cluster.wire.clear()                # (c) and (d) would not vote for it; others have
     raft.step(Message(VOTE_REPLY, "y", "x", 8))
-    cluster.settle("x")
+    cluster.process_ready("x")
     refusals = 0
     for _ in range(40):
         cluster.sync("x")
@@ -175,8 +175,8 @@ def test_5_4_1_a_vote_goes_only_to_logs_that_are_as_up_to_date(own: tuple[int, .
     own_last = (own[-1] if own else 0, len(own))
     for candidate in LOGS:
         last = (candidate[-1] if candidate else 0, len(candidate))
-        member = Alone(*own, term=3)
-        [answer] = member.hear(VOTE, "b", 4, index=last[1], log_term=last[0])
+        member = SingleNode(*own, term=3)
+        [answer] = member.receive(VOTE, "b", 4, index=last[1], log_term=last[0])
         assert answer.reject == (last < own_last), candidate
         assert member.raft.vote == ("" if answer.reject else "b")
 
@@ -198,7 +198,7 @@ def figure_8() -> Cluster:
     """Time (c): S1 leads term 4, and entry 2 of term 2 is on S1, S2 and S3; S5 has one of term 3 in its place."""
     cluster = Cluster("s1", "s2", "s3", "s4", "s5", pre_vote=False, check_quorum=False, max_append_entries=1)
     for name, terms in {"s1": (1, 2), "s2": (1, 2), "s3": (1,), "s4": (1,), "s5": (1, 3)}.items():
-        disk = Alone(*terms, name=name, term=3).disk
+        disk = SingleNode(*terms, name=name, term=3).disk
         disk.membership = cluster.disks[name].membership
         cluster.disks[name] = disk
         cluster.start(name)
@@ -214,7 +214,7 @@ def bring_all(cluster: Cluster, to: str) -> None:
     """Let messages between s1 and those arrive until no more come."""
     for _ in range(30):
         for name in cluster.names:
-            cluster.settle(name)
+            cluster.process_ready(name)
             cluster.sync(name)
         cluster.wire = [m for m in cluster.wire if m.to in to.split()]
         if not cluster.wire:
@@ -235,7 +235,7 @@ def test_5_4_2_figure_8_d_it_may_still_be_overwritten() -> None:
     s5 = cluster.rafts["s5"]
     for _ in range(2):                  # of term 4 the others have voted
         s5.campaign()
-        cluster.calm(without=["s1"])
+        cluster.stabilize(without=["s1"])
     assert (s5.role, s5.term, s5.commit_index) == (LEADER, 5, 3)
     for name in ("s2", "s3", "s4"):
         assert cluster.rafts[name].log.term(2) == 3
@@ -245,11 +245,11 @@ def test_5_4_2_figure_8_e_with_one_of_the_own_term_behind_it_it_is_committed_for
     cluster = figure_8()
     s1, s5 = cluster.rafts["s1"], cluster.rafts["s5"]
     cluster.ticks("s1", s1.parameters.heartbeat_ticks)
-    cluster.calm(without=["s4", "s5"])
+    cluster.stabilize(without=["s4", "s5"])
     assert s1.commit_index == 3
     for _ in range(3):
         s5.campaign()
-        cluster.calm(without=["s1"])
+        cluster.stabilize(without=["s1"])
         assert s5.role in (CANDIDATE, FOLLOWER), "S5 cannot win an election any more"
 
 
@@ -258,44 +258,44 @@ def test_5_4_2_figure_8_e_with_one_of_the_own_term_behind_it_it_is_committed_for
 
 @pytest.mark.parametrize("times", [2, 3])
 def test_5_5_a_request_that_arrives_again_does_no_harm(times: int) -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     for _ in range(times):
-        [answer] = member.hear_append("b", 1, 1, 1, 1, 1)
+        [answer] = member.receive_append("b", 1, 1, 1, 1, 1)
         assert same(answer, index=3)
         assert member.terms == [1, 1, 1]
     for _ in range(times):
-        [answer] = member.hear(VOTE, "c", 1, index=9, log_term=1)
+        [answer] = member.receive(VOTE, "c", 1, index=9, log_term=1)
         assert answer.reject, "it follows b"
 
 
 def test_5_5_a_follower_that_crashes_before_it_answers_takes_the_same_again_after_the_restart() -> None:
-    member = Alone(1)
-    member.hear_append("b", 1, 1, 1, 1)
+    member = SingleNode(1)
+    member.receive_append("b", 1, 1, 1, 1)
     member.start()
-    [answer] = member.hear_append("b", 1, 1, 1, 1)
+    [answer] = member.receive_append("b", 1, 1, 1, 1)
     assert same(answer, index=2)
     assert member.terms == [1, 1]
 
 
 def test_5_5_a_voter_that_crashes_remembers_its_vote() -> None:
-    member = Alone(1)
-    [answer] = member.hear(VOTE, "b", 2, index=1, log_term=1)
+    member = SingleNode(1)
+    [answer] = member.receive(VOTE, "b", 2, index=1, log_term=1)
     assert not answer.reject
     member.start()
-    [answer] = member.hear(VOTE, "c", 2, index=1, log_term=1)
+    [answer] = member.receive(VOTE, "c", 2, index=1, log_term=1)
     assert answer.reject
-    [answer] = member.hear(VOTE, "b", 2, index=1, log_term=1)
+    [answer] = member.receive(VOTE, "b", 2, index=1, log_term=1)
     assert not answer.reject
 
 
 def test_5_5_a_candidate_that_crashes_remembers_that_it_voted_for_itself() -> None:
-    member = Alone(1, pre_vote=False)
+    member = SingleNode(1, pre_vote=False)
     member.campaign()
     member.start()
     assert (member.raft.role, member.raft.term, member.raft.vote) == (FOLLOWER, 2, "a")
-    [answer] = member.hear(VOTE, "b", 2, index=9, log_term=1)
+    [answer] = member.receive(VOTE, "b", 2, index=9, log_term=1)
     assert answer.reject
-    member.hear(VOTE_REPLY, "c", 2)
+    member.receive(VOTE_REPLY, "c", 2)
     assert member.raft.role == FOLLOWER, "votes for a candidacy that a crash has ended are none"
 
 
@@ -304,11 +304,11 @@ def test_5_5_members_that_were_away_are_sent_what_they_missed() -> None:
     raft = cluster.elect("a")
     for number in range(50):
         raft.propose(batch(f"k{number}"))
-        cluster.calm(without=["c"])
+        cluster.stabilize(without=["c"])
     cluster.start("c")
     cluster.ticks("a", raft.parameters.heartbeat_ticks)
-    cluster.calm()
+    cluster.stabilize()
     assert cluster.rafts["c"].log.last_index == 51
     cluster.ticks("a", raft.parameters.heartbeat_ticks)
-    cluster.calm()
+    cluster.stabilize()
     assert cluster.applied["c"] == 51

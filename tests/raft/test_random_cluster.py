@@ -22,7 +22,7 @@ from tests.raft.harness import Cluster, batch
 from tests.seeds import seeds
 
 
-class Life(Cluster):
+class RandomRun(Cluster):
     """A cluster in the hands of a random number generator."""
 
     def __init__(self, seed: int, size: int) -> None:
@@ -43,9 +43,9 @@ class Life(Cluster):
         names = [f"n{i}" for i in range(size)]
         super().__init__(*names, seed=seed, max_append_bytes=60, max_append_entries=5, max_inflight_bytes=200)
 
-    def settle(self, name: str) -> None:
+    def process_ready(self, name: str) -> None:
         before = self.applied[name]
-        super().settle(name)
+        super().process_ready(name)
         raft = self.rafts[name]
         for ready in self.readies[name]:
             self.check_written(raft, ready.segments)
@@ -117,7 +117,7 @@ class Life(Cluster):
             raft.log.evict(raft.applied_index)
         elif action < 0.346:
             self.cut_log(name)
-        elif action < 0.6 and self.disks[name].under_way:
+        elif action < 0.6 and self.disks[name].in_flight:
             self.sync(name, 1)
         else:
             # A node can hear several messages before it carries out what came of them.
@@ -125,7 +125,7 @@ class Life(Cluster):
             for _ in range(self.rng.choice([1, 1, 1, 2, 4, 8])):
                 self.deliver_one(to, faults=faults)
         for member in self.names:
-            self.settle(member)
+            self.process_ready(member)
             assert (self.rafts[member].role == LEADER) == (self.rafts[member].leader_state is not None)
 
     def cut_log(self, name: str) -> None:
@@ -151,8 +151,8 @@ class Life(Cluster):
         self.rafts[message.to].step(message)
 
 
-def live(seed: int, size: int, steps: int) -> Life:
-    life = Life(seed, size)
+def live(seed: int, size: int, steps: int) -> RandomRun:
+    life = RandomRun(seed, size)
     for _ in range(steps):
         life.step(faults=True)
         if len(life.wire) > 400:
@@ -167,7 +167,7 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
     for _ in range(40):
         for name in life.names:
             life.ticks(name, 5)
-        life.calm()
+        life.stabilize()
         rafts = list(life.rafts.values())
         if any(r.role == LEADER for r in rafts) and len({r.commit_index for r in rafts}) == 1:
             break

@@ -29,11 +29,11 @@ from fastkv.raft import (
 )
 from fastkv.raft.membership import Change, Membership
 from tests.raft.harness import Disk
-from tests.raft.test_random_cluster import Life
+from tests.raft.test_random_cluster import RandomRun
 from tests.seeds import seeds
 
 
-class MemberLife(Life):
+class MembershipRun(RandomRun):
     """A life of a cluster that grows and shrinks between one and seven members."""
 
     def __init__(self, seed: int, size: int) -> None:
@@ -49,8 +49,8 @@ class MemberLife(Life):
 
     def check_leader(self, raft: Raft) -> None:
         super().check_leader(raft)
-        under_way = [index for index, _ in raft.history._entries if index > raft.commit_index]
-        assert len(under_way) <= 1, f"{raft.node_id} changes members twice at once: {under_way}"
+        in_flight = [index for index, _ in raft.history._entries if index > raft.commit_index]
+        assert len(in_flight) <= 1, f"{raft.node_id} changes members twice at once: {in_flight}"
 
     def step(self, *, faults: bool) -> None:
         action = self.rng.random()
@@ -77,7 +77,7 @@ class MemberLife(Life):
         with contextlib.suppress(ChangeRefused, NotLeader):
             self.rafts[name].change(self.draw_change(self.rafts[name].membership))
             self.changed += 1
-        self.settle(name)
+        self.process_ready(name)
 
     def draw_change(self, now: Membership) -> Change:
         rng = self.rng
@@ -106,7 +106,7 @@ class MemberLife(Life):
             with contextlib.suppress(ChangeRefused):
                 self.rafts[name].transfer(self.rng.choice(["", *self.rafts[name].peers]))
                 self.transferred += 1
-            self.settle(name)
+            self.process_ready(name)
 
     def restore_one(self) -> None:
         """A member that was told to fetch a snapshot has one, from anybody who has one that is new enough."""
@@ -123,8 +123,8 @@ class MemberLife(Life):
                 return
 
 
-def live(seed: int, size: int = 3, steps: int = 12_000) -> MemberLife:
-    life = MemberLife(seed, size)
+def live(seed: int, size: int = 3, steps: int = 12_000) -> MembershipRun:
+    life = MembershipRun(seed, size)
     for _ in range(steps):
         life.step(faults=True)
         if len(life.wire) > 400:
@@ -132,13 +132,13 @@ def live(seed: int, size: int = 3, steps: int = 12_000) -> MemberLife:
     return life
 
 
-def belongs(life: MemberLife) -> list[Raft]:
+def belongs(life: MembershipRun) -> list[Raft]:
     """Whoever the newest membership names."""
     newest = max(life.rafts.values(), key=lambda raft: (raft.commit_index, raft.role == LEADER))
     return [life.rafts[member.node_id] for member in newest.membership.members]
 
 
-def converged(life: MemberLife) -> bool:
+def converged(life: MembershipRun) -> bool:
     rafts = belongs(life)
     return (
         any(raft.role == LEADER for raft in rafts)
@@ -156,10 +156,10 @@ def test_safety_and_convergence(seed: int, size: int) -> None:
     for _ in range(80):
         for name in life.names:
             life.ticks(name, 5)
-        life.calm()
+        life.stabilize()
         for _ in life.names:
             life.restore_one()
-        life.calm()
+        life.stabilize()
         if converged(life):
             return
     raise AssertionError({raft.node_id: (raft.role, raft.commit_index, raft.membership) for raft in belongs(life)})
@@ -215,5 +215,5 @@ def test_two_changes_at_once_are_caught(monkeypatch: pytest.MonkeyPatch) -> None
 @pytest.mark.long
 @pytest.mark.interpreted
 def test_a_suffix_kept_behind_another_log_s_snapshot_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(MemberLife, "keeps_log", lambda self, raft, index, term: raft.log.last_index >= index)
+    monkeypatch.setattr(MembershipRun, "keeps_log", lambda self, raft, index, term: raft.log.last_index >= index)
     assert caught(first_seed=151)       # few lives show it, and this is one

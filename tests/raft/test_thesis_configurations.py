@@ -25,8 +25,8 @@ from fastkv.raft import (
 )
 from fastkv.raft.membership import Change, plan
 from fastkv.raft.messages import APPEND, APPEND_REPLY, VOTE, VOTE_REPLY
-from tests.raft.single_node import Alone, entry, same
-from tests.raft.thesis import all_acknowledge, leader, says, voters
+from tests.raft.single_node import SingleNode, entry, same
+from tests.raft.thesis import all_acknowledge, config_entry, leader, voters
 
 # -- 4.1: safety -------------------------------------------------------------------------------------------------------
 
@@ -35,19 +35,19 @@ def test_4_1_a_configuration_is_used_by_the_leader_as_soon_as_it_is_appended() -
     member = leader()
     assert member.raft.change(AddMember(Member("d"))) == 2
     assert member.raft.membership.learners == ("d",)
-    said = member.act()
-    assert [(m.kind, m.to, m.index, m.segments[0].last_index) for m in said] == [
+    sent = member.act()
+    assert [(m.kind, m.to, m.index, m.segments[0].last_index) for m in sent] == [
         (APPEND, "b", 1, 2), (APPEND, "c", 1, 2), (APPEND, "d", 1, 2)
     ], "the new one hears of it together with the others"
     assert member.raft.commit_index == 1
 
 
 def test_4_1_a_configuration_is_used_by_a_follower_as_soon_as_it_is_appended() -> None:
-    member = Alone(1, pre_vote=False)
-    member.hear(APPEND, "b", 1, index=1, log_term=1, segments=[says(2, 1, voters("abcde", "abc"))])
+    member = SingleNode(1, pre_vote=False)
+    member.receive(APPEND, "b", 1, index=1, log_term=1, segments=[config_entry(2, 1, voters("abcde", "abc"))])
     assert (member.raft.membership, member.raft.commit_index) == (voters("abcde", "abc"), 0)
-    said = member.campaign()
-    assert [(m.kind, m.to) for m in said] == [(VOTE, "b"), (VOTE, "c"), (VOTE, "d"), (VOTE, "e")]
+    sent = member.campaign()
+    assert [(m.kind, m.to) for m in sent] == [(VOTE, "b"), (VOTE, "c"), (VOTE, "d"), (VOTE, "e")]
 
 
 CONFIGURATIONS = [voters("abc"), voters("abcd", "abc"), voters("abcd"), voters("bcd", "abcd"), voters("bcd")]
@@ -56,12 +56,12 @@ CONFIGURATIONS = [voters("abc"), voters("abcd", "abc"), voters("abcd"), voters("
 @pytest.mark.parametrize("which", [w for n in range(5) for w in itertools.combinations(range(1, 6), n)], ids=str)
 def test_4_1_a_configuration_that_is_truncated_gives_way_to_the_one_before_it(which: tuple[int, ...]) -> None:
     """For logs of five entries, those of them `which` say who the members are, and every place to truncate."""
-    log = [says(i, 1, CONFIGURATIONS[which.index(i) + 1]) if i in which else entry(i, 1) for i in range(1, 6)]
+    log = [config_entry(i, 1, CONFIGURATIONS[which.index(i) + 1]) if i in which else entry(i, 1) for i in range(1, 6)]
     for length in range(6):
-        member = Alone(term=1)
-        member.hear(APPEND, "b", 1, segments=log)
+        member = SingleNode(term=1)
+        member.receive(APPEND, "b", 1, segments=log)
         assert member.raft.membership == CONFIGURATIONS[len(which)]
-        member.hear_append("c", 2, length, min(length, 1), *[2] * (length < 5))
+        member.receive_append("c", 2, length, min(length, 1), *[2] * (length < 5))
         assert member.terms == [1] * length + [2] * (length < 5)
         there = CONFIGURATIONS[: 1 + sum(index <= length for index in which)]
         assert member.raft.membership == there[-1]
@@ -72,19 +72,19 @@ def test_4_1_a_configuration_that_is_truncated_gives_way_to_the_one_before_it(wh
 
 
 def test_4_1_a_vote_that_is_truncated_is_lost() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.disk.membership = voters("bc", learners="a")
     member.start()
     assert member.raft.role == LEARNER
-    member.hear(APPEND, "b", 1, index=1, log_term=1, segments=[says(2, 1, voters("abc", "bc"))])
+    member.receive(APPEND, "b", 1, index=1, log_term=1, segments=[config_entry(2, 1, voters("abc", "bc"))])
     assert member.raft.role == FOLLOWER
-    member.hear_append("c", 2, 1, 1, 2)
+    member.receive_append("c", 2, 1, 1, 2)
     assert (member.raft.role, member.raft.membership) == (LEARNER, voters("bc", learners="a"))
 
 
 def test_4_1_a_change_begins_only_after_an_entry_of_the_leader_s_term_is_committed() -> None:
     """Ongaro's correction of 2015: two leaders' changes could otherwise meet that know nothing of each other."""
-    member = Alone(1, 1, commit=2, pre_vote=False)
+    member = SingleNode(1, 1, commit=2, pre_vote=False)
     member.lead()
     assert (member.raft.commit_index, member.raft.log.last_index) == (2, 3)
     with pytest.raises(ChangeRefused, match="has not committed an entry in its term yet"):
@@ -128,15 +128,15 @@ def test_4_1_the_next_change_begins_only_when_the_one_before_is_committed(
 def test_4_1_servers_vote_for_candidates_and_take_entries_of_leaders_that_are_in_no_configuration_of_theirs(
     own: str,
 ) -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.disk.membership = {
         "voter": voters("abc"), "learner": voters("bc", learners="a"), "not a member": voters("bc")
     }[own]
     member.start()
     member.raft.since_leader = 99
-    [answer] = member.hear(VOTE, "x", 2, index=1, log_term=1)
+    [answer] = member.receive(VOTE, "x", 2, index=1, log_term=1)
     assert (answer.kind, answer.to, answer.reject, member.raft.vote) == (VOTE_REPLY, "x", False, "x")
-    [answer] = member.hear_append("x", 2, 1, 1, 2)
+    [answer] = member.receive_append("x", 2, 1, 1, 2)
     assert (answer.kind, answer.to) == (APPEND_REPLY, "x")
     assert same(answer, index=2)
     assert (member.raft.leader, member.terms) == ("x", [1, 2])
@@ -144,29 +144,29 @@ def test_4_1_servers_vote_for_candidates_and_take_entries_of_leaders_that_are_in
 
 def test_4_1_a_server_that_knows_of_no_configuration_takes_entries_and_gives_no_vote() -> None:
     """It waits to be added, and may be a member's machine whose disk was lost: nobody can rightly count on its vote."""
-    member = Alone(others="")
+    member = SingleNode(others="")
     member.disk.membership = Membership()
     member.start()
     member.raft.since_leader = 99
     assert member.raft.role == LEARNER
     assert member.tick(200) == []
-    assert member.hear(VOTE, "b", 1, index=9, log_term=1) == []
+    assert member.receive(VOTE, "b", 1, index=9, log_term=1) == []
     assert member.raft.vote == ""
-    member.hear(APPEND, "b", 1, segments=[says(1, 1, voters("bc", learners="a"))])
+    member.receive(APPEND, "b", 1, segments=[config_entry(1, 1, voters("bc", learners="a"))])
     assert (member.raft.role, member.raft.leader) == (LEARNER, "b")
-    member.hear(APPEND, "b", 1, index=1, log_term=1, segments=[says(2, 1, voters("abc", "bc"))])
+    member.receive(APPEND, "b", 1, index=1, log_term=1, segments=[config_entry(2, 1, voters("abc", "bc"))])
     assert member.raft.role == FOLLOWER
 
 
 def test_4_1_a_founder_whom_the_cluster_does_not_know_waits_to_be_added() -> None:
-    member = Alone(pre_vote=False)
+    member = SingleNode(pre_vote=False)
     member.campaign()
     assert member.raft.role == CANDIDATE
     member.raft.discard_bootstrap_config()
     assert member.act() == []
     assert (member.raft.role, member.raft.membership, member.raft.peers) == (LEARNER, Membership(), ())
     assert member.tick(200) == []
-    started = Alone(1)
+    started = SingleNode(1)
     with pytest.raises(AssertionError, match="the log is not empty"):
         started.raft.discard_bootstrap_config()
 
@@ -205,8 +205,8 @@ def test_4_1_what_each_change_makes_of_a_configuration(change: Change, steps: li
 def test_4_1_a_member_is_bound_to_the_disk_with_which_it_was_first_met() -> None:
     member = leader()
     member.raft.change(RecordDisk("b", 77))
-    said = member.act()
-    assert [(m.kind, m.to) for m in said] == [(APPEND, "b"), (APPEND, "c")]
+    sent = member.act()
+    assert [(m.kind, m.to) for m in sent] == [(APPEND, "b"), (APPEND, "c")]
     all_acknowledge(member)
     assert member.raft.membership == Membership(
         (Member("a"), Member("b", disk=77), Member("c")), ("a", "b", "c")

@@ -16,8 +16,8 @@ from fastkv.raft.membership import Change
 from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT_REPLY, VOTE_REPLY
 from fastkv.raft.quorum import WON, tally
 from tests.raft.harness import Cluster, batch, members
-from tests.raft.single_node import Alone, of_kind
-from tests.raft.thesis import all_acknowledge, config_batch, leader, says, voters
+from tests.raft.single_node import SingleNode, of_kind
+from tests.raft.thesis import all_acknowledge, config_batch, config_entry, leader, voters
 
 CONFIGURATIONS = {
     "abc": voters("abc"),
@@ -51,10 +51,10 @@ def subsets(of: tuple[str, ...]) -> Iterator[set[str]]:
             yield set(chosen)
 
 
-def leader_under(now: Membership, **parameters: int | bool) -> Alone:
+def leader_under(now: Membership, **parameters: int | bool) -> SingleNode:
     """Member a leads. An entry of its term is committed; the one behind it says `now`, and nobody has that yet."""
     old = now.outgoing or now.voters
-    member = Alone(others="".join(name for name in old if name != "a"), pre_vote=False, **parameters)
+    member = SingleNode(others="".join(name for name in old if name != "a"), pre_vote=False, **parameters)
     member.lead_safely()
     member.raft.propose(config_batch(now))
     member.others = now.peers_of("a")
@@ -62,10 +62,10 @@ def leader_under(now: Membership, **parameters: int | bool) -> Alone:
     return member
 
 
-def candidate_under(now: Membership) -> Alone:
+def candidate_under(now: Membership) -> SingleNode:
     """Member a campaigns in term 2. Its log ends with an entry that says `now`, and that is not committed."""
-    member = Alone(1, pre_vote=False)
-    member.disk.write_record(says(2, 1, now))
+    member = SingleNode(1, pre_vote=False)
+    member.disk.write_record(config_entry(2, 1, now))
     member.start()
     member.raft.campaign()
     member.act()
@@ -80,7 +80,7 @@ def test_4_3_an_election(now: Membership) -> None:
     for yes in subsets(now.peers_of("a")):
         member = candidate_under(now)
         for voter in sorted(yes):
-            member.hear(VOTE_REPLY, voter, 2)
+            member.receive(VOTE_REPLY, voter, 2)
         assert (member.raft.role == LEADER) == agree(now, {"a", *yes}), yes
 
 
@@ -89,7 +89,7 @@ def test_4_3_an_election_is_lost_only_without_any_hope(now: Membership) -> None:
     for no in subsets(now.peers_of("a")):
         member = candidate_under(now)
         for voter in sorted(no):
-            member.hear(VOTE_REPLY, voter, 2, reject=True)
+            member.receive(VOTE_REPLY, voter, 2, reject=True)
         hope = agree(now, {"a", *now.peers_of("a")} - no)
         assert (member.raft.role == FOLLOWER) == (not hope), no
 
@@ -114,9 +114,9 @@ def test_4_3_confirming_a_read_and_a_lease(now: Membership) -> None:
         member.act()
         member.raft.now_ns = 1000
         member.raft.read(7)
-        said = member.act()
+        output = member.act()
         for peer in sorted(yes):
-            member.hear(HEARTBEAT_REPLY, peer, 1, context=said[-1].context if said else 0)
+            member.receive(HEARTBEAT_REPLY, peer, 1, context=output[-1].context if output else 0)
         assert bool(member.reads) == agree(now, {"a", *yes}), yes
         assert member.raft.has_leader_lease(1099) == agree(now, {"a", *yes}), yes
 
@@ -128,10 +128,10 @@ def test_4_3_leading_on(now: Membership) -> None:
         member = leader_under(now)
         member.tick(19)
         for peer in now.peers_of("a"):
-            member.hear(HEARTBEAT_REPLY, peer, 1)
+            member.receive(HEARTBEAT_REPLY, peer, 1)
         member.tick(10)
         for peer in sorted(yes):
-            member.hear(HEARTBEAT_REPLY, peer, 1)
+            member.receive(HEARTBEAT_REPLY, peer, 1)
         member.tick(10)
         assert member.raft.role == LEADER
         member.tick()
@@ -172,15 +172,15 @@ def test_4_3_once_the_joint_entry_is_committed_the_leader_appends_the_new_config
     member.act()
     assert member.raft.membership == joint
     old_and_new = [peer for peer in joint.peers_of("a") if joint.votes(peer)]
-    said = member.acknowledge(old_and_new[0], 3)
+    output = member.acknowledge(old_and_new[0], 3)
     if which == "remove the leader":
         assert member.raft.commit_index == 2
-        said = member.acknowledge(old_and_new[1], 3)
+        output = member.acknowledge(old_and_new[1], 3)
     elif which == "promote":
         assert member.raft.commit_index == 2, "two of three, and two of four"
-        said = member.acknowledge("d", 3)
+        output = member.acknowledge("d", 3)
     assert (member.raft.membership, member.raft.commit_index, member.raft.log.last_index) == (new, 3, 4)
-    sent = [m for m in of_kind(said, APPEND) if m.index == 3]
+    sent = [m for m in of_kind(output, APPEND) if m.index == 3]
     assert {m.to for m in sent} <= set(new.peers_of("a"))
     assert {m.segments[0].batch.config for m in sent} == {new.encode()}
 
@@ -214,9 +214,9 @@ def test_4_3_what_only_the_old_majority_was_missing_for_is_committed_with_the_st
 def test_4_3_the_next_leader_goes_on_with_a_change_that_it_finds_in_its_log(which: str) -> None:
     """It is one of an earlier term: it is committed together with the new leader's first entry, and then goes on."""
     _, joint, new = CHANGES[which]
-    member = Alone(1, pre_vote=False)
+    member = SingleNode(1, pre_vote=False)
     member.disk.membership = voters("abc", learners="d")
-    member.disk.write_record(says(2, 1, joint))
+    member.disk.write_record(config_entry(2, 1, joint))
     member.start()
     member.others = ("b", "c", "d")
     member.lead()
@@ -242,27 +242,27 @@ def test_4_3_a_leader_that_fails_in_the_middle_leaves_the_old_configuration_or_t
     raft = cluster.elect("a")
     cluster.join("d")
     raft.change(AddMember(Member("d")))
-    cluster.calm()
+    cluster.stabilize()
     raft.change(Promote("d"))
-    cluster.settle("a")
+    cluster.process_ready("a")
     cluster.deliver(lambda message: message.to in reached)
     cluster.elect(candidate, without="a")
-    heir, now = cluster.rafts[candidate], voters("abcd", "abc")
+    successor, now = cluster.rafts[candidate], voters("abcd", "abc")
     behind = candidate not in reached
     willing = set("bcd") - set(reached if behind else "")
     wins = agree(voters("abc") if behind else now, willing) and not (behind and candidate == "d")
-    assert (heir.role == LEADER) == wins
+    assert (successor.role == LEADER) == wins
     if wins:
-        heir.propose(batch("x"))
-        cluster.calm(without="a")
+        successor.propose(batch("x"))
+        cluster.stabilize(without="a")
         final = voters("abc", learners="d") if behind else members(*"abcd")
         assert {cluster.rafts[name].membership for name in "bcd"} == {final}
         cluster.ticks(candidate, 10)
-        cluster.calm()
+        cluster.stabilize()
         assert raft.membership == final, "the old leader too"
 
 
-def brought(member: Alone, change: Change) -> list[Membership]:
+def brought(member: SingleNode, change: Change) -> list[Membership]:
     """The configurations that one change brings into the log."""
     first = member.raft.change(change)
     member.act()

@@ -21,8 +21,8 @@ from fastkv.raft import (
 )
 from fastkv.raft.messages import APPEND, HEARTBEAT_REPLY, TIMEOUT_NOW, VOTE, VOTE_REPLY
 from tests.raft.harness import batch, members
-from tests.raft.single_node import Alone, of_kind
-from tests.raft.thesis import all_acknowledge, leader, says, voters
+from tests.raft.single_node import SingleNode, of_kind
+from tests.raft.thesis import all_acknowledge, config_entry, leader, voters
 
 # -- 4.2.1: catching up new servers ------------------------------------------------------------------------------------
 
@@ -97,7 +97,7 @@ def test_4_2_1_several_new_servers_are_promoted_one_after_another() -> None:
     seen = []
     for _ in range(4):
         for peer in member.raft.peers:
-            member.hear(HEARTBEAT_REPLY, peer, 1)
+            member.receive(HEARTBEAT_REPLY, peer, 1)
         member.tick(member.raft.parameters.election_ticks)
         seen.append((member.raft.membership.voters, member.raft.membership.outgoing))
         all_acknowledge(member)
@@ -119,19 +119,19 @@ def test_4_2_1_a_new_server_that_replaces_one_takes_its_place_in_the_same_step()
 
 
 def test_4_2_1_a_learner_never_campaigns() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.disk.membership = voters("bc", learners="a")
     member.start()
-    member.hear_leader("b", 1)
+    member.receive_heartbeat("b", 1)
     assert member.tick(500) == []
-    assert member.hear(TIMEOUT_NOW, "b", 1) == []
+    assert member.receive(TIMEOUT_NOW, "b", 1) == []
     assert (member.raft.role, member.raft.term) == (LEARNER, 1)
 
 
 # -- 4.2.2: removing the current leader --------------------------------------------------------------------------------
 
 
-def removed_leader(**parameters: int | bool) -> Alone:
+def removed_leader(**parameters: int | bool) -> SingleNode:
     """Leader a of three, whose removal is appended (entry 3, behind the joint entry 2) and not committed."""
     member = leader(**parameters)
     member.raft.change(Remove("a"))
@@ -145,14 +145,14 @@ def removed_leader(**parameters: int | bool) -> Alone:
 def test_4_2_2_a_leader_that_is_removed_leads_until_the_change_is_committed_and_then_steps_down() -> None:
     member = removed_leader()
     assert (member.raft.role, member.raft.commit_index) == (LEADER, 2)
-    said = member.propose("x")
-    assert [(m.kind, m.to) for m in said] == [(APPEND, "b"), (APPEND, "c")], "it manages a cluster that it is not in"
-    said = member.acknowledge("b", 4) + member.acknowledge("c", 4)
+    sent = member.propose("x")
+    assert [(m.kind, m.to) for m in sent] == [(APPEND, "b"), (APPEND, "c")], "it manages a cluster that it is not in"
+    sent = member.acknowledge("b", 4) + member.acknowledge("c", 4)
     assert (member.raft.role, member.raft.commit_index) == (LEADER, 4)
-    assert {m.to for m in of_kind(said, TIMEOUT_NOW)} == {"c"}
+    assert {m.to for m in of_kind(sent, TIMEOUT_NOW)} == {"c"}
     with pytest.raises(Transferring):
         member.raft.propose(batch("y"))
-    member.hear(VOTE, "c", 2, index=4, log_term=1, context=1)
+    member.receive(VOTE, "c", 2, index=4, log_term=1, context=1)
     assert (member.raft.role, member.raft.term) == (LEARNER, 2)
     assert member.tick(200) == [], "and never campaigns again"
 
@@ -161,7 +161,7 @@ def test_4_2_2_it_has_no_lease_from_when_it_asks_another_one_to_campaign() -> No
     member = removed_leader(leader_lease_ns=500)
     [*_, beat] = member.tick(5)
     for peer in "bc":
-        member.hear(HEARTBEAT_REPLY, peer, 1, context=beat.context)
+        member.receive(HEARTBEAT_REPLY, peer, 1, context=beat.context)
     assert member.raft.has_leader_lease(1)
     member.acknowledge("b", 3)
     assert member.raft.has_leader_lease(1)
@@ -193,32 +193,32 @@ def test_4_2_2_it_hands_over_to_whoever_it_was_handing_over_to_already() -> None
     member.raft.change(Remove("a"))
     member.act()
     assert member.raft.transfer("b") == "b"
-    said = all_acknowledge(member)
+    sent = all_acknowledge(member)
     assert member.raft.membership == members("b", "c")
-    assert {m.to for m in of_kind(said, TIMEOUT_NOW)} == {"b"}, "not c, which is as good"
+    assert {m.to for m in of_kind(sent, TIMEOUT_NOW)} == {"b"}, "not c, which is as good"
 
 
 def test_4_2_2_a_server_that_alone_has_its_own_removal_campaigns_without_a_vote_of_its_own() -> None:
     member = removed_leader()
     member.start()
     assert member.raft.role == FOLLOWER
-    said = member.tick(40)
-    assert [(m.kind, m.to) for m in said] == [(VOTE, "b"), (VOTE, "c")]
-    member.hear(VOTE_REPLY, "b", 2)
+    sent = member.tick(40)
+    assert [(m.kind, m.to) for m in sent] == [(VOTE, "b"), (VOTE, "c")]
+    member.receive(VOTE_REPLY, "b", 2)
     assert member.raft.role == CANDIDATE, "one of two, and its own is none"
-    member.hear(VOTE_REPLY, "c", 2)
+    member.receive(VOTE_REPLY, "c", 2)
     assert member.raft.role == LEADER
-    said = all_acknowledge(member)
+    sent = all_acknowledge(member)
     assert (member.raft.commit_index, member.terms) == (4, [1, 1, 1, 2])
-    assert of_kind(said, TIMEOUT_NOW)
+    assert of_kind(sent, TIMEOUT_NOW)
 
 
 def test_4_2_2_a_follower_that_is_removed_campaigns_until_it_knows_that_this_is_committed() -> None:
-    member = Alone(1, pre_vote=False)
-    removal = says(2, 1, voters("bc", "abc")), says(3, 1, voters("bc"))
-    member.hear(APPEND, "b", 1, index=1, log_term=1, commit=2, segments=list(removal))
+    member = SingleNode(1, pre_vote=False)
+    removal = config_entry(2, 1, voters("bc", "abc")), config_entry(3, 1, voters("bc"))
+    member.receive(APPEND, "b", 1, index=1, log_term=1, commit=2, segments=list(removal))
     assert (member.raft.role, member.raft.commit_index) == (FOLLOWER, 2)
     assert [m.kind for m in member.tick(40)] == [VOTE, VOTE]
-    member.hear(APPEND, "b", 2, index=3, log_term=1, commit=3)
+    member.receive(APPEND, "b", 2, index=3, log_term=1, commit=3)
     assert member.raft.role == LEARNER
     assert member.tick(200) == []

@@ -13,7 +13,7 @@ from fastkv.raft.messages import APPEND, APPEND_REPLY, HEARTBEAT, HEARTBEAT_REPL
 from fastkv.raft.progress import PROBE, REPLICATE
 from fastkv.raft_log_types import HardState
 from tests.raft.harness import batch, run_of
-from tests.raft.single_node import Alone, entry, of_kind
+from tests.raft.single_node import SingleNode, entry, of_kind
 from tests.raft.thesis import leader, state_of
 
 
@@ -31,7 +31,7 @@ def test_10_2_1_entries_go_to_the_followers_before_they_are_on_the_leader_s_disk
     assert [(m.kind, m.to, m.segments[0].last_index) for m in now] == [(APPEND, "b", 2), (APPEND, "c", 2)]
     assert later == []
     assert (member.raft.log.last_index, member.raft.log.durable_index) == (2, 1)
-    assert [s.last_index for ready in member.disk.under_way for s in ready.segments] == [2]
+    assert [s.last_index for ready in member.disk.in_flight for s in ready.segments] == [2]
 
 
 @pytest.mark.parametrize("names", ["a", "ab", "abc", "abcd", "abcde"])
@@ -86,7 +86,7 @@ def test_10_2_1_what_is_applied_was_committed_and_once() -> None:
 
 
 def test_3_8_what_another_leader_replaces_before_it_was_handed_out_is_never_written() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.raft.step(Message(APPEND, "b", "a", 2, index=1, log_term=1, segments=[run_of(2, 2, 4), run_of(6, 2)]))
     member.raft.step(Message(APPEND, "c", "a", 3, index=3, log_term=2, segments=[run_of(4, 3)]))
     ready = member.raft.take_ready()
@@ -98,7 +98,7 @@ def test_3_8_what_another_leader_replaces_before_it_was_handed_out_is_never_writ
 
 def test_3_8_a_member_whose_disk_lacks_what_it_has_acknowledged_stops() -> None:
     """The leader says up to where it matches, and that all of that is committed."""
-    member = Alone(1, 1, 1)
+    member = SingleNode(1, 1, 1)
     member.raft.step(Message(HEARTBEAT, "b", "a", 1, index=3, commit=3))
     assert member.raft.commit_index == 3
     with pytest.raises(InvariantViolation, match="commit index 4 is after the last log index 3"):
@@ -111,8 +111,8 @@ def test_3_8_a_member_whose_disk_lacks_what_it_has_acknowledged_stops() -> None:
 def test_10_2_1_the_next_index_moves_on_with_what_is_sent() -> None:
     member = leader()
     for number in range(2, 12):
-        said = member.propose("x")
-        assert [(m.to, m.index, m.segments[-1].last_index) for m in said] == [
+        output = member.propose("x")
+        assert [(m.to, m.index, m.segments[-1].last_index) for m in output] == [
             ("b", number - 1, number), ("c", number - 1, number)
         ]
     progress = member.raft.progress["b"]
@@ -132,9 +132,9 @@ def test_10_2_1_what_is_under_way_is_bounded_in_bytes_and_each_answer_makes_room
     acknowledged = 1
     for step in (1, 2, 1, 3, 3):
         acknowledged = min(acknowledged + step, sent[-1])
-        said = [m for m in member.acknowledge("b", acknowledged) if m.kind == APPEND and m.to == "b"]
-        assert [m.index for m in said] == [m.segments[0].first_index - 1 for m in said]
-        sent += [m.segments[0].last_index for m in said]
+        output = [m for m in member.acknowledge("b", acknowledged) if m.kind == APPEND and m.to == "b"]
+        assert [m.index for m in output] == [m.segments[0].first_index - 1 for m in output]
+        sent += [m.segments[0].last_index for m in output]
         assert sent == list(range(2, min(acknowledged + limit, 11) + 1))
         assert member.raft.progress["b"].inflight_bytes == (sent[-1] - acknowledged) * ENTRY_BYTES
 
@@ -149,11 +149,11 @@ ON_DISK_BYTES = entry(1, 1).nbytes
 def test_10_2_1_a_message_takes_as_many_entries_as_its_budgets_allow(
     max_bytes: int, max_entries: int, each: int
 ) -> None:
-    member = Alone(*[1] * 7, pre_vote=False, max_append_bytes=max_bytes, max_append_entries=max_entries)
+    member = SingleNode(*[1] * 7, pre_vote=False, max_append_bytes=max_bytes, max_append_entries=max_entries)
     member.lead()
-    said = of_kind(member.acknowledge("b", 0), APPEND)
-    sizes = [sum(segment.batch.count for segment in message.segments) for message in said]
-    assert [message.index for message in said] == [sum(sizes[:at]) for at in range(len(sizes))]
+    output = of_kind(member.acknowledge("b", 0), APPEND)
+    sizes = [sum(segment.batch.count for segment in message.segments) for message in output]
+    assert [message.index for message in output] == [sum(sizes[:at]) for at in range(len(sizes))]
     assert (sum(sizes), sizes[:-1]) == (8, [each] * (len(sizes) - 1))
 
 
@@ -165,8 +165,8 @@ def test_10_2_1_acknowledgements_may_come_in_any_order_and_old_ones_change_nothi
         newest = 1
         for index in order:
             before = state_of(member.raft)
-            said = member.acknowledge("b", index)
-            assert of_kind(said, APPEND) == [], "nothing is sent twice"
+            output = member.acknowledge("b", index)
+            assert of_kind(output, APPEND) == [], "nothing is sent twice"
             if index < newest:
                 assert state_of(member.raft) == before
             newest = max(newest, index)
@@ -174,7 +174,7 @@ def test_10_2_1_acknowledgements_may_come_in_any_order_and_old_ones_change_nothi
             assert (progress.match, progress.next, member.raft.commit_index) == (newest, 7, newest)
 
 
-def probing(state: str) -> Alone:
+def probing(state: str) -> SingleNode:
     """Leader a: b has two of its six entries, and what else is under way is lost."""
     member = leader()
     for number in range(5):
@@ -182,7 +182,7 @@ def probing(state: str) -> Alone:
         member.acknowledge("c", number + 2)
     member.acknowledge("b", 2)
     if state == "refused":
-        [again] = member.hear(APPEND_REPLY, "b", 1, index=4, reject=True, hint_index=2, hint_term=1)
+        [again] = member.receive(APPEND_REPLY, "b", 1, index=4, reject=True, hint_index=2, hint_term=1)
     else:
         member.raft.unreachable("b")
         [again] = member.act()
@@ -210,8 +210,8 @@ def test_10_2_1_answers_to_what_was_sent_before_that_say_nothing_new(state: str)
     member = probing(state)
     before = state_of(member.raft)
     for index in (3, 5, 6):
-        assert member.hear(APPEND_REPLY, "b", 1, index=index, reject=True, hint_index=1, hint_term=1) == []
-    assert member.hear(APPEND_REPLY, "b", 1, index=1) == []
+        assert member.receive(APPEND_REPLY, "b", 1, index=index, reject=True, hint_index=1, hint_term=1) == []
+    assert member.receive(APPEND_REPLY, "b", 1, index=1) == []
     assert state_of(member.raft) == before
 
 
@@ -221,7 +221,7 @@ def test_10_2_1_a_refusal_of_what_is_known_to_match_is_late() -> None:
     member.acknowledge("b", 3)
     before = state_of(member.raft)
     for index in range(4):
-        assert member.hear(APPEND_REPLY, "b", 1, index=index, reject=True) == []
+        assert member.receive(APPEND_REPLY, "b", 1, index=index, reject=True) == []
     assert state_of(member.raft) == before
 
 
@@ -229,12 +229,12 @@ def test_10_2_1_a_probe_whose_answer_is_lost_is_followed_by_a_question_once_an_i
     member = probing("unreachable")
     for _ in range(3):
         member.tick(5)
-        [question] = member.hear(HEARTBEAT_REPLY, "b", 1)
+        [question] = member.receive(HEARTBEAT_REPLY, "b", 1)
         assert (question.kind, question.to, question.index, question.segments) == (APPEND, "b", 2, [])
-        assert member.hear(HEARTBEAT_REPLY, "b", 1) == []
+        assert member.receive(HEARTBEAT_REPLY, "b", 1) == []
     member.acknowledge("b", 6)
     member.tick(5)
-    assert member.hear(HEARTBEAT_REPLY, "b", 1) == [], "all that was sent is acknowledged"
+    assert member.receive(HEARTBEAT_REPLY, "b", 1) == [], "all that was sent is acknowledged"
 
 
 @pytest.mark.parametrize("index", [7, 8, 1 << 40])
@@ -249,12 +249,12 @@ def test_10_2_1_an_acknowledgement_of_what_the_leader_does_not_have_is_none(inde
 @pytest.mark.parametrize("kind", [APPEND_REPLY, HEARTBEAT_REPLY, READ_INDEX_REPLY], ids=KIND_NAMES.get)
 @pytest.mark.parametrize("role", [FOLLOWER, LEADER])
 def test_10_2_1_answers_of_strangers_and_to_somebody_who_leads_no_more_change_nothing(kind: int, role: int) -> None:
-    member = leader() if role == LEADER else Alone(1)
-    member.propose("x") if role == LEADER else member.hear_leader("b", 1)
+    member = leader() if role == LEADER else SingleNode(1)
+    member.propose("x") if role == LEADER else member.receive_heartbeat("b", 1)
     before = state_of(member.raft)
     for reject in (False, True):
         frm = "x" if role == LEADER else "c"
-        assert member.hear(kind, frm, 1, index=1, context=1, commit=9, reject=reject) == []
+        assert member.receive(kind, frm, 1, index=1, context=1, commit=9, reject=reject) == []
     assert state_of(member.raft) == before
 
 
@@ -263,11 +263,11 @@ def test_10_2_1_a_leader_that_would_send_what_follows_an_entry_it_does_not_have_
     member.raft.progress["b"].next = 9
     member.tick(5)
     with pytest.raises(InvariantViolation, match="entry 8 is neither in the log nor its base"):
-        member.hear(HEARTBEAT_REPLY, "b", 1)
+        member.receive(HEARTBEAT_REPLY, "b", 1)
 
 
 def test_10_2_1_a_broken_link_matters_to_a_leader_and_to_members_that_it_knows() -> None:
-    for member in (leader(), Alone(1)):
+    for member in (leader(), SingleNode(1)):
         before = state_of(member.raft)
         member.raft.unreachable("x")
         if member.raft.role != LEADER:

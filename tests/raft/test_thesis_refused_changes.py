@@ -29,11 +29,11 @@ from fastkv.raft import (
 from fastkv.raft.membership import MAX_MEMBERS, MAX_REMOVED_DISKS, Change, plan
 from fastkv.raft.messages import HEARTBEAT_REPLY
 from tests.raft.harness import batch, members
-from tests.raft.single_node import Alone
+from tests.raft.single_node import SingleNode
 from tests.raft.thesis import all_acknowledge, config_batch, leader, state_of, voters
 
 
-def refused(member: Alone, change: Change, why: str, error: type[Exception] = ChangeRefused) -> None:
+def refused(member: SingleNode, change: Change, why: str, error: type[Exception] = ChangeRefused) -> None:
     before = state_of(member.raft)
     with pytest.raises(error, match=why):
         member.raft.change(change)
@@ -44,7 +44,7 @@ def refused(member: Alone, change: Change, why: str, error: type[Exception] = Ch
 # -- by what the change is ---------------------------------------------------------------------------------------------
 
 
-def well_known() -> Alone:
+def well_known() -> SingleNode:
     """Leader a, of voters a, b and c with their addresses and disks, and learner d, all of it committed."""
     member = leader()
     everybody = tuple(Member(name, f"{name}:1", f"{name}:2", disk) for disk, name in enumerate("abcd", 1))
@@ -132,7 +132,7 @@ CHANGES = [
 each_change = pytest.mark.parametrize("change", CHANGES, ids=str)
 
 
-def with_learner() -> Alone:
+def with_learner() -> SingleNode:
     """Leader a of three, and learner d, that has caught up."""
     member = leader()
     member.raft.change(AddMember(Member("d")))
@@ -141,20 +141,20 @@ def with_learner() -> Alone:
     return member
 
 
-def follower() -> Alone:
-    member = Alone(1)
-    member.hear_leader("b", 1)
+def follower() -> SingleNode:
+    member = SingleNode(1)
+    member.receive_heartbeat("b", 1)
     return member
 
 
-def candidate() -> Alone:
-    member = Alone(1, pre_vote=False)
+def candidate() -> SingleNode:
+    member = SingleNode(1, pre_vote=False)
     member.campaign()
     return member
 
 
-def learner() -> Alone:
-    member = Alone(1)
+def learner() -> SingleNode:
+    member = SingleNode(1)
     member.disk.membership = voters("bc", learners="a")
     member.start()
     member.act()
@@ -163,13 +163,13 @@ def learner() -> Alone:
 
 @each_change
 @pytest.mark.parametrize("who", [follower, candidate, learner])
-def test_4_1_only_the_leader_begins_a_change(who: Callable[[], Alone], change: Change) -> None:
+def test_4_1_only_the_leader_begins_a_change(who: Callable[[], SingleNode], change: Change) -> None:
     refused(who(), change, "^b$" if who is follower else "^$", NotLeader)
 
 
 @each_change
 def test_4_1_not_before_the_leader_has_committed_an_entry_of_its_term(change: Change) -> None:
-    member = Alone(1, commit=1, pre_vote=False)
+    member = SingleNode(1, commit=1, pre_vote=False)
     member.disk.membership = voters("abc", learners="d")
     member.start()
     member.lead()
@@ -225,16 +225,16 @@ def test_4_2_1_a_learner_that_lags_is_not_promoted() -> None:
 # -- by who is there ---------------------------------------------------------------------------------------------------
 
 
-def where_only_these_are_there(there: set[str], names: str, *, asked: bool) -> tuple[Alone, int | None]:
+def where_only_these_are_there(there: set[str], names: str, *, asked: bool) -> tuple[SingleNode, int | None]:
     """Leader a, and since when it asks. By default an election timeout counts; `asked`: one tick."""
     member = leader(names[1:], check_quorum=False)
     member.tick(30)
     if asked:
         for peer in names[1:]:
-            member.hear(HEARTBEAT_REPLY, peer, 1)
+            member.receive(HEARTBEAT_REPLY, peer, 1)
         member.tick()
     for peer in sorted(there):
-        member.hear(HEARTBEAT_REPLY, peer, 1)
+        member.receive(HEARTBEAT_REPLY, peer, 1)
     return member, member.raft.ticks if asked else None
 
 
@@ -263,7 +263,7 @@ def test_4_2_no_change_leaves_the_decision_to_members_that_are_not_there(names: 
 def test_4_2_a_refusal_says_who_is_there() -> None:
     member = leader("bcd", check_quorum=False)
     member.tick(30)
-    member.hear(HEARTBEAT_REPLY, "b", 1)
+    member.receive(HEARTBEAT_REPLY, "b", 1)
     refused(member, Remove("a"), "voters: b, c, d; reachable: b$")
     member.tick(30)
     refused(member, Remove("a"), "voters: b, c, d; reachable: none")
@@ -277,7 +277,7 @@ def test_4_2_1_a_promotion_that_is_refused_is_tried_again() -> None:
     all_acknowledge(member)
     member.tick(10)
     for peer in "bd":
-        member.hear(HEARTBEAT_REPLY, peer, 1)
+        member.receive(HEARTBEAT_REPLY, peer, 1)
     raft.change(UpdateAddress("b", raft="b:1"))
     member.tick(10)
     assert raft.membership.voters == ("a", "b", "c"), "one change at a time"

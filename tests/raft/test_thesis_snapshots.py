@@ -31,13 +31,13 @@ from fastkv.raft.messages import (
 )
 from fastkv.raft_log_types import HardState
 from tests.raft.harness import Cluster, Disk, batch, log_of, members, membership_at
-from tests.raft.single_node import Alone, entry, same
-from tests.raft.thesis import leader, says, state_of, voters
+from tests.raft.single_node import SingleNode, entry, same
+from tests.raft.thesis import config_entry, leader, state_of, voters
 
 LOGS = [log for size in range(5) for log in itertools.combinations_with_replacement((1, 2, 3), size)]
 
 
-def install(member: Alone, index: int, term: int, membership: Membership) -> bool:
+def install(member: SingleNode, index: int, term: int, membership: Membership) -> bool:
     """A snapshot takes the place of the log, or of its beginning, on the disk; Raft is not told yet."""
     kept = member.raft.log.matches(index, term)
     member.disk.install(index, term, membership, log_kept=kept)
@@ -45,7 +45,7 @@ def install(member: Alone, index: int, term: int, membership: Membership) -> boo
     return kept
 
 
-def restore(member: Alone, index: int, term: int, membership: Membership | None = None) -> list[Message]:
+def restore(member: SingleNode, index: int, term: int, membership: Membership | None = None) -> list[Message]:
     """It installs a snapshot; what it says to that."""
     membership = membership or members(*"abc")
     kept = install(member, index, term, membership)
@@ -57,7 +57,7 @@ def restore(member: Alone, index: int, term: int, membership: Membership | None 
 
 
 def test_5_3_a_follower_that_is_told_wants_a_snapshot_that_is_as_new() -> None:
-    member = Alone(1, 1, commit=1)
+    member = SingleNode(1, 1, commit=1)
     member.act()
     member.raft.step(Message(SNAPSHOT, "b", "a", 1, index=5, log_term=1))
     ready = member.raft.take_ready()
@@ -67,17 +67,17 @@ def test_5_3_a_follower_that_is_told_wants_a_snapshot_that_is_as_new() -> None:
 
 @pytest.mark.parametrize("index", range(4))
 def test_5_3_a_stale_word_of_a_snapshot_is_answered_with_what_is_committed_and_changes_nothing(index: int) -> None:
-    member = Alone(1, 1, 1, 1, commit=3)
-    member.hear_leader("b", 1)
+    member = SingleNode(1, 1, 1, 1, commit=3)
+    member.receive_heartbeat("b", 1)
     before = state_of(member.raft)
-    [answer] = member.hear(SNAPSHOT, "b", 1, index=index, log_term=1)
+    [answer] = member.receive(SNAPSHOT, "b", 1, index=index, log_term=1)
     assert (answer.kind, answer.to) == (APPEND_REPLY, "b")
     assert same(answer, index=3)
     assert state_of(member.raft) == before
 
 
 def test_5_3_said_twice_it_changes_nothing_more() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     seen = []
     for _ in range(3):
         member.raft.step(Message(SNAPSHOT, "b", "a", 1, index=5, log_term=1))
@@ -95,7 +95,7 @@ def test_5_3_a_log_that_has_the_snapshot_s_last_entry_keeps_what_follows_and_any
     for commit, index, term in itertools.product(range(len(own) + 1), range(1, 6), range(1, 4)):
         if index > commit and commit and term < own[commit - 1]:
             continue                    # no cluster commits such entries
-        member = Alone(*own, term=3, commit=commit)
+        member = SingleNode(*own, term=3, commit=commit)
         kept = index <= len(own) and own[index - 1] == term
         if index <= commit and not kept:
             with pytest.raises(InvariantViolation, match="conflicts with committed entries"):
@@ -115,7 +115,7 @@ def test_5_3_a_log_that_has_the_snapshot_s_last_entry_keeps_what_follows_and_any
 
 @pytest.mark.parametrize("index", range(1, 4))
 def test_5_3_a_snapshot_that_is_older_than_the_state_stops_the_node(index: int) -> None:
-    member = Alone(1, 1, 1, commit=3)
+    member = SingleNode(1, 1, 1, commit=3)
     member.act()
     with pytest.raises(InvariantViolation, match=f"snapshot index {index} is not after applied index 3"):
         member.raft.restored(index, 1, members(*"abc"), log_kept=True)
@@ -127,41 +127,41 @@ def test_5_3_a_leader_restores_none() -> None:
 
 
 def test_5_3_the_leader_hears_how_far_the_snapshot_reaches() -> None:
-    member = Alone(1)
-    member.hear_leader("b", 1)
+    member = SingleNode(1)
+    member.receive_heartbeat("b", 1)
     [answer] = restore(member, 7, 1)
     assert (answer.kind, answer.to, answer.term) == (APPEND_REPLY, "b", 1)
     assert same(answer, index=7)
-    [answer] = member.hear_append("b", 1, 7, 1, 1, commit=8)
+    [answer] = member.receive_append("b", 1, 7, 1, 1, commit=8)
     assert same(answer, index=8)
     assert [s.first_index for s in member.applied] == [8]
-    silent = Alone(1)
+    silent = SingleNode(1)
     assert restore(silent, 7, 1) == [], "no leader is known"
 
 
 def test_5_3_a_snapshot_of_a_later_term_than_the_own_brings_that_term() -> None:
-    member = Alone(1, vote="a")
-    member.hear_leader("b", 1)
+    member = SingleNode(1, vote="a")
+    member.receive_heartbeat("b", 1)
     assert restore(member, 7, 4) == []
     assert (member.raft.term, member.raft.vote, member.raft.leader) == (4, "", "")
     assert member.disk.hard_state[:2] == (4, "")
 
 
 def test_5_3_what_was_on_its_way_to_the_disk_of_a_discarded_log_makes_nothing_durable() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.raft.step(Message(APPEND, "b", "a", 2, index=1, log_term=1, segments=[entry(i, 2) for i in range(2, 9)]))
     member.decide()
     member.raft.restored(5, 3, members(*"abc"), log_kept=False)
     member.raft.persisted(8, 2)
     assert (member.raft.log.durable_index, member.raft.log.last_index) == (5, 5)
-    hasty = Alone(1)
+    hasty = SingleNode(1)
     hasty.raft.step(Message(APPEND, "b", "a", 2, index=1, log_term=1, segments=[entry(2, 2)]))
     with pytest.raises(InvariantViolation, match="has entries to persist"):
         hasty.raft.restored(5, 3, members(*"abc"), log_kept=False)
 
 
 def test_5_3_what_the_snapshot_covers_is_durable_though_the_own_write_of_it_has_not_ended() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     member.raft.step(Message(APPEND, "b", "a", 1, index=1, log_term=1, segments=[entry(i, 1) for i in range(2, 9)]))
     member.decide()
     member.raft.restored(5, 1, members(*"abc"), log_kept=True)
@@ -172,12 +172,12 @@ def test_5_3_what_the_snapshot_covers_is_durable_though_the_own_write_of_it_has_
 
 @pytest.mark.parametrize("index", range(8))
 def test_5_3_late_entries_from_before_the_snapshot_are_acknowledged_and_not_taken(index: int) -> None:
-    member = Alone(1)
-    member.hear_leader("b", 1)
+    member = SingleNode(1)
+    member.receive_heartbeat("b", 1)
     restore(member, 5, 1)
-    member.hear_append("b", 1, 5, 1, 1)
+    member.receive_append("b", 1, 5, 1, 1)
     before = state_of(member.raft)
-    [answer] = member.hear_append("b", 1, index, 1, *[1] * (7 - index))
+    [answer] = member.receive_append("b", 1, index, 1, *[1] * (7 - index))
     if index < 5:
         assert same(answer, index=5)
         assert state_of(member.raft) == before
@@ -190,9 +190,9 @@ def test_5_3_late_entries_from_before_the_snapshot_are_acknowledged_and_not_take
 
 def test_5_3_it_votes_by_the_snapshot_s_last_entry() -> None:
     for index, log_term in itertools.product(range(5, 10), range(1, 6)):
-        member = Alone(1)
+        member = SingleNode(1)
         restore(member, 7, 3)
-        [answer] = member.hear(VOTE, "b", 6, index=index, log_term=log_term)
+        [answer] = member.receive(VOTE, "b", 6, index=index, log_term=log_term)
         assert answer.reject == ((log_term, index) < (3, 7))
 
 
@@ -203,10 +203,10 @@ def test_5_3_it_votes_by_the_snapshot_s_last_entry() -> None:
 def test_5_1_the_configuration_is_the_snapshot_s_or_what_the_log_behind_it_says(which: tuple[int, ...]) -> None:
     """For logs of four entries, those of them `which` say who the members are."""
     found = {index: voters("abc" + "defg"[:index]) for index in which}
-    log = [says(i, 1, found[i]) if i in which else entry(i, 1) for i in range(1, 5)]
+    log = [config_entry(i, 1, found[i]) if i in which else entry(i, 1) for i in range(1, 5)]
     for index, term in itertools.product(range(1, 7), (1, 2)):
-        member = Alone(term=1)
-        member.hear(APPEND, "b", 1, segments=log)
+        member = SingleNode(term=1)
+        member.receive(APPEND, "b", 1, segments=log)
         snapshot = voters("abz")
         restore(member, index, term, snapshot)
         behind = [m for at, m in found.items() if at > index and term == 1]
@@ -214,7 +214,7 @@ def test_5_1_the_configuration_is_the_snapshot_s_or_what_the_log_behind_it_says(
         assert member.raft.membership == expected
         assert member.raft.peers == expected.peers_of("a")
         if term == 1 and index < 4:
-            member.hear_append("c", 3, index, 1, 3)
+            member.receive_append("c", 3, index, 1, 3)
             assert member.raft.membership == snapshot, "and where that is truncated, the snapshot's again"
 
 
@@ -227,7 +227,7 @@ def test_5_1_the_configuration_is_the_snapshot_s_or_what_the_log_behind_it_says(
 def test_5_1_whoever_is_no_voter_of_the_snapshot_s_configuration_campaigns_no_more(
     snapshot: Membership, role: int
 ) -> None:
-    member = Alone(1, pre_vote=False)
+    member = SingleNode(1, pre_vote=False)
     if role == CANDIDATE:
         member.campaign()
     restore(member, 5, member.raft.term, snapshot)
@@ -242,14 +242,14 @@ def test_5_1_whoever_is_no_voter_of_the_snapshot_s_configuration_campaigns_no_mo
 def test_5_1_a_snapshot_from_before_the_first_change_leaves_the_founders_in_place(
     founders: Membership, term: int
 ) -> None:
-    member = Alone(term=1)
+    member = SingleNode(term=1)
     member.disk.membership = founders
     member.start()
-    log = [entry(1, 1), entry(2, 1), says(3, 1, voters("abcd", "abc"))]
-    member.hear(APPEND, "b", 1, segments=log)
+    log = [entry(1, 1), entry(2, 1), config_entry(3, 1, voters("abcd", "abc"))]
+    member.receive(APPEND, "b", 1, segments=log)
     member.raft.restored(2, term, Membership(), log_kept=term == 1)
     assert member.raft.membership == (voters("abcd", "abc") if term == 1 else founders)
-    member.hear_append("c", 3, 2, term, 3)
+    member.receive_append("c", 3, 2, term, 3)
     assert member.raft.membership == founders
 
 
@@ -272,7 +272,7 @@ def test_5_1_of_what_the_log_says_only_what_is_behind_the_snapshot_counts() -> N
 
 @pytest.mark.parametrize("own", [(1,), (1, 1, 1, 1, 1), (1, 1, 1, 1, 3, 3, 3)], ids=str)
 def test_5_3_a_crash_after_the_snapshot_is_on_the_disk_and_before_anybody_was_told(own: tuple[int, ...]) -> None:
-    told, crashed = Alone(*own, vote="c"), Alone(*own, vote="c")
+    told, crashed = SingleNode(*own, vote="c"), SingleNode(*own, vote="c")
     restore(told, 5, 3, voters("abcd"))
     install(crashed, 5, 3, voters("abcd"))
     crashed.start()
@@ -297,11 +297,11 @@ def test_5_1_a_start_hands_out_what_is_committed_and_not_in_the_snapshot_in_piec
     raft = cluster.elect("a")
     for number in range(20):
         raft.propose(batch(f"k{number}"))
-        cluster.calm()
+        cluster.stabilize()
     cluster.disks["a"].cut(4, 1)
     cluster.start("a", in_memory=2)
     cluster.readies["a"].clear()
-    cluster.settle("a")
+    cluster.process_ready("a")
     pieces = [ready.committed for ready in cluster.readies["a"] if ready.committed]
     assert len(pieces) > 1
     flat = [index for piece in pieces for s in piece for index in range(s.first_index, s.last_index + 1)]

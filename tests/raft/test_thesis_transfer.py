@@ -23,11 +23,11 @@ from fastkv.raft import (
 )
 from fastkv.raft.messages import HEARTBEAT_REPLY, TIMEOUT_NOW, TRANSFERRED, VOTE, VOTE_REPLY
 from tests.raft.harness import Cluster, batch
-from tests.raft.single_node import Alone, of_kind
+from tests.raft.single_node import SingleNode, of_kind
 from tests.raft.thesis import all_acknowledge, config_batch, leader, state_of, voters
 
 
-def refuses_proposals(member: Alone, target: str) -> None:
+def refuses_proposals(member: SingleNode, target: str) -> None:
     before = state_of(member.raft)
     with pytest.raises(Transferring, match=f"^{target}$"):
         member.raft.propose(batch("x"))
@@ -52,12 +52,12 @@ def test_3_10_it_waits_until_the_target_has_the_whole_log(outstanding: int) -> N
     for _ in range(outstanding):
         member.propose("x")
     member.raft.transfer("b")
-    said = member.act()
+    sent = member.act()
     for index in range(2, outstanding + 2):
-        assert of_kind(said, TIMEOUT_NOW) == []
+        assert of_kind(sent, TIMEOUT_NOW) == []
         member.acknowledge("c", index)
-        said = member.acknowledge("b", index)
-    assert {(m.to, m.term) for m in of_kind(said, TIMEOUT_NOW)} == {("b", 1)}
+        sent = member.acknowledge("b", index)
+    assert {(m.to, m.term) for m in of_kind(sent, TIMEOUT_NOW)} == {("b", 1)}
 
 
 def test_3_10_it_waits_too_until_all_is_committed_so_that_the_clients_hear_of_it() -> None:
@@ -94,14 +94,14 @@ def test_3_10_and_it_may_still_be_deposed_by_a_target_that_heard_of_it_late() ->
     member = leader()
     member.raft.transfer("b")
     member.tick(20)
-    [answer] = member.hear(VOTE, "b", 2, index=1, log_term=1, context=TRANSFERRED)
+    [answer] = member.receive(VOTE, "b", 2, index=1, log_term=1, context=TRANSFERRED)
     assert (answer.reject, member.raft.role, member.raft.term) == (False, FOLLOWER, 2)
 
 
 def test_3_10_a_leader_that_is_elected_anew_has_forgotten_whom_it_was_handing_over_to() -> None:
     member = leader()
     member.raft.transfer("b")
-    member.hear_leader("b", 2)
+    member.receive_heartbeat("b", 2)
     member.tick(20)
     member.lead()
     assert member.raft.propose(batch("x")) == (3, 3)
@@ -113,7 +113,7 @@ def test_3_10_reads_go_on_meanwhile() -> None:
     member.act()
     member.raft.read(1)
     [*_, heartbeat] = member.act()
-    member.hear(HEARTBEAT_REPLY, "c", 1, context=heartbeat.context)
+    member.receive(HEARTBEAT_REPLY, "c", 1, context=heartbeat.context)
     assert [(r.context, r.index) for r in member.reads] == [(1, 1)]
 
 
@@ -122,25 +122,25 @@ def test_3_10_the_lease_is_given_up_for_the_rest_of_the_term(end: str) -> None:
     """What leases rest on does not hold off the target's request for votes, also when it comes late."""
     member = leader(leader_lease_ns=1000)
     raft = member.raft
-    said = member.tick(5)
-    member.hear(HEARTBEAT_REPLY, "b", 1, context=said[-1].context)
+    sent = member.tick(5)
+    member.receive(HEARTBEAT_REPLY, "b", 1, context=sent[-1].context)
     assert raft.has_leader_lease(999)
     raft.transfer("b")
     assert not raft.has_leader_lease(1)
     member.act()
     for _ in range(8):
-        said = member.tick(5)
+        sent = member.tick(5)
         for peer in "bc":
-            member.hear(HEARTBEAT_REPLY, peer, 1, context=said[-1].context)
+            member.receive(HEARTBEAT_REPLY, peer, 1, context=sent[-1].context)
         assert not raft.has_leader_lease(1)
     assert raft.transferee == ""
     if end == "lost":
-        member.hear_leader("b", 2)
+        member.receive_heartbeat("b", 2)
         member.tick(20)
         member.lead()
         all_acknowledge(member)
-        said = member.tick(5)
-        member.hear(HEARTBEAT_REPLY, "b", 3, context=said[-1].context)
+        sent = member.tick(5)
+        member.receive(HEARTBEAT_REPLY, "b", 3, context=sent[-1].context)
         assert raft.has_leader_lease(999), "another term of office"
 
 
@@ -152,9 +152,9 @@ def test_3_10_a_target_that_is_still_a_voter_stays_the_target_while_members_chan
     member.raft.change(Promote("d"))
     member.act()
     member.raft.transfer("b")
-    said = all_acknowledge(member)
+    sent = all_acknowledge(member)
     assert (member.raft.membership, member.raft.transferee) == (voters("abcd"), "b")
-    assert {m.to for m in of_kind(said, TIMEOUT_NOW)} == {"b"}
+    assert {m.to for m in of_kind(sent, TIMEOUT_NOW)} == {"b"}
 
 
 # -- whom --------------------------------------------------------------------------------------------------------------
@@ -178,19 +178,19 @@ def test_3_10_it_is_none_that_is_silent_or_whose_link_is_broken() -> None:
         member.acknowledge(peer, index)
     member.tick(21)
     for peer in "cd":
-        member.hear(HEARTBEAT_REPLY, peer, 1)
+        member.receive(HEARTBEAT_REPLY, peer, 1)
     member.raft.unreachable("c")
     assert member.raft.transfer() == "d", "b is silent"
 
 
-def under_way() -> Alone:
+def transferring() -> SingleNode:
     member = leader()
     member.raft.transfer("c")
     member.act()
     return member
 
 
-def with_learner() -> Alone:
+def with_learner() -> SingleNode:
     member = leader()
     member.raft.change(AddMember(Member("d")))
     member.act()
@@ -198,20 +198,20 @@ def with_learner() -> Alone:
     return member
 
 
-def silent() -> Alone:
+def silent() -> SingleNode:
     member = leader(check_quorum=False)
     member.tick(21)
-    member.hear(HEARTBEAT_REPLY, "c", 1)
+    member.receive(HEARTBEAT_REPLY, "c", 1)
     return member
 
 
-def alone() -> Alone:
+def alone() -> SingleNode:
     member = leader(check_quorum=False)
     member.tick(21)
     return member
 
 
-def lagging() -> Alone:
+def lagging() -> SingleNode:
     """What b has is as old as two election timeouts, the link to c is broken."""
     member = leader("bcde")
     for _ in range(3):
@@ -228,11 +228,11 @@ def lagging() -> Alone:
 @pytest.mark.parametrize(
     ("state", "to", "error", "why"),
     [
-        (lambda: Alone(1), "b", NotLeader, "^$"),
-        (lambda: Alone(1), "", NotLeader, "^$"),
-        (under_way, "b", ChangeRefused, "leadership is already being transferred to c"),
-        (under_way, "c", ChangeRefused, "leadership is already being transferred to c"),
-        (under_way, "", ChangeRefused, "leadership is already being transferred to c"),
+        (lambda: SingleNode(1), "b", NotLeader, "^$"),
+        (lambda: SingleNode(1), "", NotLeader, "^$"),
+        (transferring, "b", ChangeRefused, "leadership is already being transferred to c"),
+        (transferring, "c", ChangeRefused, "leadership is already being transferred to c"),
+        (transferring, "", ChangeRefused, "leadership is already being transferred to c"),
         (leader, "a", ChangeRefused, "a is already the leader"),
         (leader, "x", ChangeRefused, "member 'x' not found"),
         (with_learner, "d", ChangeRefused, "d is not a voter"),
@@ -244,7 +244,7 @@ def lagging() -> Alone:
     ],
 )
 def test_3_10_a_transfer_that_is_refused_changes_nothing(
-    state: Callable[[], Alone], to: str, error: type[Exception], why: str
+    state: Callable[[], SingleNode], to: str, error: type[Exception], why: str
 ) -> None:
     member = state()
     member.act()
@@ -260,40 +260,40 @@ def test_3_10_a_transfer_that_is_refused_changes_nothing(
 
 @pytest.mark.parametrize("pre_vote", [False, True])
 def test_3_10_the_target_campaigns_at_once_without_asking_first_and_with_leave_to_disturb(pre_vote: bool) -> None:
-    member = Alone(1, 1, pre_vote=pre_vote)
-    member.hear_leader("b", 1)
-    said = of_kind(member.hear(TIMEOUT_NOW, "b", 1), VOTE)
+    member = SingleNode(1, 1, pre_vote=pre_vote)
+    member.receive_heartbeat("b", 1)
+    sent = of_kind(member.receive(TIMEOUT_NOW, "b", 1), VOTE)
     assert (member.raft.role, member.raft.term, member.raft.vote) == (CANDIDATE, 2, "a")
-    assert [(m.to, m.term, m.index, m.log_term, m.context) for m in said] == [
+    assert [(m.to, m.term, m.index, m.log_term, m.context) for m in sent] == [
         ("b", 2, 2, 1, TRANSFERRED), ("c", 2, 2, 1, TRANSFERRED)
     ]
     assert member.disk.hard_state[:2] == (2, "a"), "its vote is on its disk as any other"
 
 
 def test_3_10_if_that_campaign_fails_the_next_one_has_no_leave() -> None:
-    member = Alone(1, pre_vote=False)
-    member.hear_leader("b", 1)
-    member.hear(TIMEOUT_NOW, "b", 1)
-    said = member.tick(40)
-    assert [(m.kind, m.term, m.context) for m in said[:2]] == [(VOTE, 3, 0), (VOTE, 3, 0)]
+    member = SingleNode(1, pre_vote=False)
+    member.receive_heartbeat("b", 1)
+    member.receive(TIMEOUT_NOW, "b", 1)
+    sent = member.tick(40)
+    assert [(m.kind, m.term, m.context) for m in sent[:2]] == [(VOTE, 3, 0), (VOTE, 3, 0)]
 
 
 def test_3_10_only_the_leader_s_word_makes_it_campaign() -> None:
-    member = Alone(1)
+    member = SingleNode(1)
     before = state_of(member.raft)
-    assert member.hear(TIMEOUT_NOW, "b", 1) == []
+    assert member.receive(TIMEOUT_NOW, "b", 1) == []
     assert state_of(member.raft) == before, "no leader is known"
-    member.hear_leader("b", 1)
+    member.receive_heartbeat("b", 1)
     before = state_of(member.raft)
-    assert member.hear(TIMEOUT_NOW, "c", 1) == []
+    assert member.receive(TIMEOUT_NOW, "c", 1) == []
     assert state_of(member.raft) == before
 
 
 def test_3_10_a_target_whose_disk_is_not_fit_for_a_leader_does_not_campaign() -> None:
-    member = Alone(1)
-    member.hear_leader("b", 1)
+    member = SingleNode(1)
+    member.receive_heartbeat("b", 1)
     member.raft.may_lead = False
-    assert member.hear(TIMEOUT_NOW, "b", 1) == []
+    assert member.receive(TIMEOUT_NOW, "b", 1) == []
     assert (member.raft.role, member.raft.term) == (FOLLOWER, 1)
 
 
@@ -302,16 +302,16 @@ def test_3_10_leadership_moves_to_the_target_within_one_election_and_with_the_wh
     cluster = Cluster(*"abcde")
     raft = cluster.elect("a")
     raft.propose(batch("x", "y"))
-    cluster.calm()
+    cluster.stabilize()
     raft.propose(batch("z"))
     raft.transfer(target)
-    cluster.calm()
-    heir = cluster.rafts[target]
-    assert (heir.role, heir.term, raft.role, raft.leader) == (LEADER, 2, FOLLOWER, target)
+    cluster.stabilize()
+    successor = cluster.rafts[target]
+    assert (successor.role, successor.term, raft.role, raft.leader) == (LEADER, 2, FOLLOWER, target)
     assert {member.term for member in cluster.rafts.values()} == {2}
-    assert (heir.log.last_index, heir.commit_index) == (5, 5)
+    assert (successor.log.last_index, successor.commit_index) == (5, 5)
     cluster.ticks(target, 5)
-    cluster.calm()
+    cluster.stabilize()
     assert cluster.applied == dict.fromkeys("abcde", 5)
 
 
@@ -324,8 +324,8 @@ def test_3_10_a_leader_that_shuts_down_hands_over_to_the_best_and_waits_for_noth
     member.acknowledge("c", 2)
     member.raft.read(1)
     member.raft.step_down()
-    said = member.act()
-    assert [(m.kind, m.to, m.term) for m in said] == [(TIMEOUT_NOW, "c", 1)]
+    sent = member.act()
+    assert [(m.kind, m.to, m.term) for m in sent] == [(TIMEOUT_NOW, "c", 1)]
     assert (member.raft.role, member.raft.term, member.raft.leader) == (FOLLOWER, 1, "")
     assert member.reads_failed == [1]
     assert not member.raft.has_leader_lease(1)
@@ -342,7 +342,7 @@ def test_3_10_without_anybody_to_hand_over_to_it_steps_down_all_the_same() -> No
 
 @pytest.mark.parametrize("role", [FOLLOWER, CANDIDATE])
 def test_3_10_who_does_not_lead_has_nothing_to_hand_over(role: int) -> None:
-    member = Alone(1, pre_vote=False)
+    member = SingleNode(1, pre_vote=False)
     if role == CANDIDATE:
         member.campaign()
     before = state_of(member.raft)
@@ -351,12 +351,12 @@ def test_3_10_who_does_not_lead_has_nothing_to_hand_over(role: int) -> None:
 
 
 def test_3_10_the_heir_wins_though_the_others_have_just_heard_the_old_leader() -> None:
-    heir = Alone(1)
-    heir.hear_leader("b", 1)
-    [vote, _] = of_kind(heir.hear(TIMEOUT_NOW, "b", 1), VOTE)
-    other = Alone(1, name="c", others="ab")
-    other.hear_leader("b", 1)
-    [answer] = other.hear(VOTE, "a", vote.term, index=vote.index, log_term=vote.log_term, context=vote.context)
+    successor = SingleNode(1)
+    successor.receive_heartbeat("b", 1)
+    [vote, _] = of_kind(successor.receive(TIMEOUT_NOW, "b", 1), VOTE)
+    other = SingleNode(1, name="c", others="ab")
+    other.receive_heartbeat("b", 1)
+    [answer] = other.receive(VOTE, "a", vote.term, index=vote.index, log_term=vote.log_term, context=vote.context)
     assert not answer.reject
-    heir.hear(VOTE_REPLY, "c", answer.term)
-    assert (heir.raft.role, heir.raft.term) == (LEADER, 2)
+    successor.receive(VOTE_REPLY, "c", answer.term)
+    assert (successor.raft.role, successor.raft.term) == (LEADER, 2)

@@ -6,12 +6,12 @@ import pytest
 
 from fastkv.raft import FOLLOWER, PRE_CANDIDATE, AddMember, Member, ReadState
 from fastkv.raft.messages import APPEND, HEARTBEAT, HEARTBEAT_REPLY, PRE_VOTE, READ_INDEX, READ_INDEX_REPLY
-from tests.raft.single_node import Alone, of_kind
+from tests.raft.single_node import SingleNode, of_kind
 from tests.raft.thesis import leader
 
 
-def appends(said):
-    return [(m.to, m.index + 1, m.segments[-1].last_index) for m in of_kind(said, APPEND)]
+def appends(sent):
+    return [(m.to, m.index + 1, m.segments[-1].last_index) for m in of_kind(sent, APPEND)]
 
 
 @pytest.fixture
@@ -55,7 +55,7 @@ def test_it_does_not_wait_where_it_may_be_needed(busy, event):
 
 
 def test_it_does_not_wait_where_its_own_clients_read(busy):
-    assert appends(busy.hear(READ_INDEX, "c", 1, context=7)) == [("c", 3, 4)]
+    assert appends(busy.receive(READ_INDEX, "c", 1, context=7)) == [("c", 3, 4)]
 
 
 def test_a_follower_that_catches_up_is_no_spare():
@@ -78,21 +78,21 @@ def test_a_round_goes_to_who_answered_first_and_at_the_next_tick_to_the_others()
     member = leader()
     member.raft.read(1)
     assert [m.to for m in member.act()] == ["b", "c"]
-    member.hear(HEARTBEAT_REPLY, "c", 1, context=1)
+    member.receive(HEARTBEAT_REPLY, "c", 1, context=1)
     member.raft.read(2)
     assert [m.to for m in member.act()] == ["c"]
     assert [(m.to, m.context) for m in of_kind(member.tick(), HEARTBEAT)] == [("b", 2)]
-    member.hear(HEARTBEAT_REPLY, "b", 1, context=2)
+    member.receive(HEARTBEAT_REPLY, "b", 1, context=2)
     assert member.reads == [ReadState(1, 1), ReadState(2, 1)]
 
 
 @pytest.mark.parametrize(("silent_ticks", "role"), [(19, FOLLOWER), (20, PRE_CANDIDATE)])
 def test_who_misses_the_leader_too_campaigns_in_the_place_of_a_spare(silent_ticks, role):
-    member = Alone(1, 1)
-    member.hear_leader("b", 1)
+    member = SingleNode(1, 1)
+    member.receive_heartbeat("b", 1)
     member.raft.election_timeout = 39
     member.tick(silent_ticks)
-    member.hear(PRE_VOTE, "c", 2, index=1, log_term=1)
+    member.receive(PRE_VOTE, "c", 2, index=1, log_term=1)
     assert member.raft.role == role
 
 
@@ -106,10 +106,10 @@ def test_who_misses_the_leader_too_campaigns_in_the_place_of_a_spare(silent_tick
     ],
 )
 def test_a_read_needs_no_round_only_where_asker_and_leader_are_a_majority(others, asker, doubtful, kind):
-    assert {m.kind for m in leader(others).hear(READ_INDEX, asker, 1, context=7, reject=doubtful)} == {kind}
+    assert {m.kind for m in leader(others).receive(READ_INDEX, asker, 1, context=7, reject=doubtful)} == {kind}
 
 
 def test_nor_before_the_leader_knows_what_is_committed():
-    member = Alone(pre_vote=False)
+    member = SingleNode(pre_vote=False)
     member.lead()
-    assert member.hear(READ_INDEX, "b", 1, context=7) == []
+    assert member.receive(READ_INDEX, "b", 1, context=7) == []

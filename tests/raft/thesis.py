@@ -10,12 +10,12 @@ from fastkv._core.codes import Kind
 from fastkv._core.log.entry import BatchBuilder, EntryBatch
 from fastkv.raft import LEADER, Member, Membership, Message, Raft
 from fastkv.raft_log_types import Segment
-from tests.raft.single_node import Alone
+from tests.raft.single_node import SingleNode
 
 
-def leader(others: str = "bc", **parameters: int | bool) -> Alone:
+def leader(others: str = "bc", **parameters: int | bool) -> SingleNode:
     """Member a, that leads term 1, with entry 1 committed."""
-    member = Alone(others=others, pre_vote=False, **parameters)
+    member = SingleNode(others=others, pre_vote=False, **parameters)
     member.lead_safely()
     return member
 
@@ -33,19 +33,19 @@ def config_batch(membership: Membership) -> EntryBatch:
     return builder.take()
 
 
-def says(index: int, term: int, membership: Membership) -> Segment:
+def config_entry(index: int, term: int, membership: Membership) -> Segment:
     """That entry in a log."""
     return Segment(index, term, config_batch(membership))
 
 
-def all_acknowledge(member: Alone) -> list[Message]:
+def all_acknowledge(member: SingleNode) -> list[Message]:
     """Whoever the leader knows has everything, until there is nothing new; what the leader says meanwhile."""
-    said: list[Message] = []
+    sent: list[Message] = []
     raft = member.raft
     while raft.role == LEADER and any(p.match < raft.log.last_index for p in raft.progress.values()):
         for peer in raft.peers:
-            said += member.acknowledge(peer, raft.log.last_index)
-    return said
+            sent += member.acknowledge(peer, raft.log.last_index)
+    return sent
 
 
 def state_of(raft: Raft) -> object:

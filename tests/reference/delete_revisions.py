@@ -25,14 +25,14 @@ class DeleteRevisions:
 
     def __init__(self) -> None:
         self.revisions: list[int] = []
-        self.asked = False
+        self.enabled = False
 
     def last(self, key: bytes, revision: int) -> int:
-        self.asked = True
+        self.enabled = True
         return self.revisions[group_of(key)] if self.revisions else revision
 
     def commit(self, deleted: list[bytes], revision: int) -> None:
-        if self.asked:
+        if self.enabled:
             self.revisions = self.revisions or [revision] * GROUPS
             for key in deleted:
                 self.revisions[group_of(key)] = revision

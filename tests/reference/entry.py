@@ -147,7 +147,7 @@ def decode_as_user(body: bytes) -> tuple[User, int, bytes]:
     return User(user_id, writes), body[end], body[end + 1 :]
 
 
-def may_be_asked_for(kind: int, body: bytes, value_limit_bytes: int) -> bool:
+def is_valid_client_entry(kind: int, body: bytes, value_limit_bytes: int) -> bool:
     """Whether a client may have this entry written."""
     if kind == Kind.ENTRY_AS_USER:
         try:

@@ -15,7 +15,7 @@ def encode_frame(frame: Frame) -> bytes:
     return HEADER.pack(len(body), opcode, flags, code, request_id) + body
 
 
-def cut(stream: bytes, limit_bytes: int) -> tuple[list[Frame], bytes, bool]:
+def parse(stream: bytes, limit_bytes: int) -> tuple[list[Frame], bytes, bool]:
     """The complete frames, what follows them, and whether that begins with a frame over the limit."""
     frames: list[Frame] = []
     while len(stream) >= HEADER.size:

@@ -1,6 +1,6 @@
 """A B+tree of an LMDB 0.9 file, read slowly and plainly: the twin of `_core.state.lmdb_walk`.
 
-Takes whole trees only. What a page says is asserted, so that whatever is wrong raises `Broken`.
+Takes whole trees only. What a page says is asserted, so that whatever is wrong raises `CorruptTree`.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ HEADER, NODE = 16, 8
 BRANCH, LEAF, OVERFLOW, BIG = 1, 2, 4, 1
 
 
-class Broken(Exception):
+class CorruptTree(Exception):
     """The tree is not whole."""
 
 
 def expect(condition: bool, what: str) -> None:
     if not condition:
-        raise Broken(what)
+        raise CorruptTree(what)
 
 
 @dataclass

@@ -15,7 +15,7 @@ MOST_ARGUMENTS = 1 << 20
 LONGEST_LINE = 1 << 16
 
 
-class Broken(Exception):
+class ProtocolError(Exception):
     """What Redis says about bytes that are no request."""
 
 
@@ -24,18 +24,18 @@ def encode(arguments: list[bytes]) -> bytes:
     return b"*%d\r\n" % len(arguments) + b"".join(b"$%d\r\n%b\r\n" % (len(one), one) for one in arguments)
 
 
-def cut(stream: bytes, limit_bytes: int, *, unauthenticated: bool = False) -> tuple[list[list[bytes]], str]:
+def parse(stream: bytes, limit_bytes: int, *, unauthenticated: bool = False) -> tuple[list[list[bytes]], str]:
     """The whole requests, and what is wrong behind them; empty if nothing is."""
     requests: list[list[bytes]] = []
     try:
         while stream:
-            taken = array(stream, limit_bytes, unauthenticated) if stream[:1] == b"*" else typed(stream)
+            taken = array(stream, limit_bytes, unauthenticated) if stream[:1] == b"*" else inline(stream)
             if taken is None:
                 break
             request, stream = taken
             if request:
                 requests.append(request)
-    except Broken as error:
+    except ProtocolError as error:
         return requests, str(error)
     return requests, ""
 
@@ -44,7 +44,7 @@ def number(stream: bytes, what: str) -> tuple[int | None, int] | None:
     """The number behind the first byte, None for what is none, and how long its line is."""
     end = stream.find(b"\r", 1)
     if end < 0 and len(stream) > LONGEST_LINE:
-        raise Broken(f"too big {what} count string")
+        raise ProtocolError(f"too big {what} count string")
     if end < 0 or end + 1 == len(stream):
         return None
     said = stream[1:end]
@@ -58,23 +58,23 @@ def array(stream: bytes, limit_bytes: int, unauthenticated: bool) -> tuple[list[
         return None
     count, at = head
     if count is None or count > MOST_ARGUMENTS:
-        raise Broken("invalid multibulk length")
+        raise ProtocolError("invalid multibulk length")
     if unauthenticated and count > 10:
-        raise Broken("unauthenticated multibulk length")
+        raise ProtocolError("unauthenticated multibulk length")
     arguments = []
     for _ in range(count):
         if at >= len(stream):
             return None
         if stream[at : at + 1] != b"$":
-            raise Broken(f"expected '$', got '{chr(stream[at])}'")
+            raise ProtocolError(f"expected '$', got '{chr(stream[at])}'")
         head = number(stream[at:], "bulk")
         if head is None:
             return None
         nbytes, line = head
         if nbytes is None or nbytes < 0 or at + line + nbytes > limit_bytes:
-            raise Broken("invalid bulk length")
+            raise ProtocolError("invalid bulk length")
         if unauthenticated and nbytes > 16384:
-            raise Broken("unauthenticated bulk length")
+            raise ProtocolError("unauthenticated bulk length")
         at += line
         if at + nbytes + 2 > len(stream):
             return None
@@ -83,15 +83,15 @@ def array(stream: bytes, limit_bytes: int, unauthenticated: bool) -> tuple[list[
     return arguments, stream[at:]
 
 
-def typed(stream: bytes) -> tuple[list[bytes], bytes] | None:
+def inline(stream: bytes) -> tuple[list[bytes], bytes] | None:
     """The words of the first line and what follows it; None while it has no end."""
     line, end, rest = stream.partition(b"\n")
     if not end:
         if len(stream) > LONGEST_LINE:
-            raise Broken("too big inline request")
+            raise ProtocolError("too big inline request")
         return None
     if HTTP.search(line):
-        raise Broken("this port does not speak HTTP")
+        raise ProtocolError("this port does not speak HTTP")
     line = line.partition(b"\0")[0]
     words = []
     while line := line.lstrip(b" \t\n\v\f\r"):
@@ -101,13 +101,13 @@ def typed(stream: bytes) -> tuple[list[bytes], bytes] | None:
         if line[:1] in (b'"', b"'"):
             quoted = QUOTED.match(line)
             if quoted is None:
-                raise Broken("unbalanced quotes in request")
-            word += ESCAPE.sub(plain_of, quoted[1]) if quoted[1] is not None else quoted[2].replace(b"\\'", b"'")
+                raise ProtocolError("unbalanced quotes in request")
+            word += ESCAPE.sub(unescape, quoted[1]) if quoted[1] is not None else quoted[2].replace(b"\\'", b"'")
             line = line[quoted.end() :]
         words.append(word)
     return words, rest
 
 
-def plain_of(escape: re.Match[bytes]) -> bytes:
+def unescape(escape: re.Match[bytes]) -> bytes:
     """What stands for an escape sequence."""
     return bytes.fromhex(escape[1].decode()) if escape[1] else LETTERS.get(escape[2], escape[2])

@@ -32,40 +32,40 @@ def arguments() -> argparse.Namespace:
 
 def main() -> int:
     """0 when no seed breaks a promise, and where bugs are asked for: when they are all caught."""
-    asked = arguments()
-    if (asked.bug or asked.bugs) and compiled.IN_USE:       # a bug replaces a function, which needs the interpreter
+    args = arguments()
+    if (args.bug or args.bugs) and compiled.IN_USE:       # a bug replaces a function, which needs the interpreter
         os.execve(sys.executable, sys.orig_argv, {**os.environ, "FASTKV_INTERPRETED": "1"})
-    if asked.bugs:
+    if args.bugs:
         medians = {name: seeds_of_all_starts(name) for name in BUGS}
         print(table(medians))
         return 1 if any(taken.count(None) > STARTS // 2 for taken in medians.values()) else 0
-    if asked.bug:
-        caught = seeds_until_caught(asked.bug, first=asked.seed, operations=asked.operations, nodes=asked.nodes)
-        print(f"caught by seed {asked.seed + caught[0] - 1}: {caught[1]}" if caught else f"not caught by {LIMIT} seeds")
+    if args.bug:
+        caught = seeds_until_caught(args.bug, first=args.seed, operations=args.operations, nodes=args.nodes)
+        print(f"caught by seed {args.seed + caught[0] - 1}: {caught[1]}" if caught else f"not caught by {LIMIT} seeds")
         return 0 if caught else 1
-    return run_seeds(asked)
+    return run_seeds(args)
 
 
-def run_seeds(asked: argparse.Namespace) -> int:
+def run_seeds(args: argparse.Namespace) -> int:
     """Run them one after another; 1 where one fails."""
     gc.set_threshold(100_000)       # a run keeps nearly all that it makes
     broken, began = 0, time.monotonic()
-    skipped = frozenset(int(number) for number in asked.skip.split(",") if number)
-    for number, seed in enumerate(range(asked.seed, asked.seed + asked.count), 1):
-        world, failure = run(seed, asked.nodes, asked.operations, skipped)
+    skipped = frozenset(int(number) for number in args.skip.split(",") if number)
+    for number, seed in enumerate(range(args.seed, args.seed + args.count), 1):
+        world, failure = run(seed, args.nodes, args.operations, skipped)
         if failure is not None:
             broken += 1
-            shorter = shrink(failure) if asked.shrink else failure
+            shorter = shrink(failure) if args.shrink else failure
             print(f"{report(shorter.world, shorter.violation)}\nto see it again: {shorter.command}", file=sys.stderr)
-        elif not asked.quiet:
+        elif not args.quiet:
             print(
-                f"seed {seed}: {world.seen.operations} operations, {len(world.faults.struck)} faults, "
+                f"seed {seed}: {world.seen.operations} operations, {len(world.faults.injected)} faults, "
                 f"{world.events.now // 1000} ms, {world.digest()[:16]}"
             )
-        if asked.journal and failure is None:
+        if args.journal and failure is None:
             print("\n".join(world.journal))
         del world, failure
-        if number % 100 == 0 or number == asked.count > 1:
+        if number % 100 == 0 or number == args.count > 1:
             gc.collect()
             print(f"{number} seeds, {broken} failed, {(time.monotonic() - began) / number:.3f} s each", flush=True)
     return 1 if broken else 0

@@ -49,7 +49,7 @@ class Bug(NamedTuple):
 
 
 BUGS: dict[str, Bug] = {}
-WEATHER = (("weather", 2), ("crash leader", 2), ("scatter", 1), ("split", 1))
+NETWORK_FAULTS = (("weather", 2), ("crash leader", 2), ("scatter", 1), ("split", 1))
 
 
 def bug(name: str, what: str, **hunt: Any) -> Callable[[Switch], Switch]:
@@ -120,7 +120,7 @@ def _() -> AbstractContextManager[Any]:
     return mock.patch.object(Raft, "send_once_durable", Raft.send)
 
 
-@bug("votes-counted-twice", "a vote that arrives twice counts twice", faults=WEATHER, fault_us=(10 * MS, 60 * MS))
+@bug("votes-counted-twice", "a vote that arrives twice counts twice", faults=NETWORK_FAULTS, fault_us=(10 * MS, 60 * MS))
 def _() -> AbstractContextManager[Any]:
     def handle_vote_reply(self: Raft, message: Message) -> None:
         if self.votes.get(message.frm) and not message.reject:
@@ -151,7 +151,7 @@ def _() -> AbstractContextManager[Any]:
 def _() -> AbstractContextManager[Any]:
     def fail_disk(self: Process) -> None:
         """What the kernel does: the pages are marked clean, and the next sync has nothing to write."""
-        self.machine.disk.under_way.clear()
+        self.machine.disk.in_flight.clear()
 
     return mock.patch.object(Process, "fail_disk", fail_disk)
 

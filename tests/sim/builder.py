@@ -15,7 +15,7 @@ from fastkv.version import PROTOCOL_VERSION
 from tests.sim.events import MS
 from tests.sim.memory_log import MemoryDisk, MemoryLogStore
 from tests.sim.memory_store import MemoryStore
-from tests.sim.oracle import Truth
+from tests.sim.oracle import Oracle
 
 if TYPE_CHECKING:
     from tests.sim.process import Process
@@ -25,35 +25,35 @@ if TYPE_CHECKING:
 class ObservedMachine(StateMachine):
     """The production state machine; what it applies is told to the truth."""
 
-    def observe(self, node: str, truth: Truth) -> None:
-        self._node, self._truth = node, truth
+    def observe(self, node: str, oracle: Oracle) -> None:
+        self._node, self._oracle = node, oracle
 
     def apply(self, segment: Segment, first: int, last: int, results: Any) -> int:
         applied = super().apply(segment, first, last, results)
-        self._truth.applies(self._node, segment, first, applied)
+        self._oracle.on_apply(self._node, segment, first, applied)
         return applied
 
 
 class ObservedLog(MemoryLogStore):
     """The log store; what is appended to it is told to the truth."""
 
-    def __init__(self, disk: MemoryDisk, node: str, truth: Truth, *, keep_above: int) -> None:
+    def __init__(self, disk: MemoryDisk, node: str, oracle: Oracle, *, keep_above: int) -> None:
         super().__init__(disk, keep_above=keep_above)
-        self._node, self._truth = node, truth
+        self._node, self._oracle = node, oracle
 
     def append(self, hard_state: HardState | None, segments: Sequence[Segment]) -> int:
         held, index, term = self._held, self._held.last_index, self._held.last_term
         for segment in segments:
             if segment.first_index != index + 1:
                 term = held.term_at(segment.first_index - 1)
-            self._truth.proposes(segment)
-            self._truth.wrote(self._node, segment, term)
+            self._oracle.on_propose(segment)
+            self._oracle.on_append(self._node, segment, term)
             index, term = segment.last_index, segment.term
         return super().append(hard_state, segments)
 
 
 @dataclass(slots=True)
-class Parts:
+class NodeParts:
     """What one life of a node consists of."""
 
     store: MemoryStore | RealStore
@@ -63,14 +63,14 @@ class Parts:
     node: Node
 
 
-def coldness(disk: int) -> Callable[[bytes], bool]:
+def cold_key_predicate(disk: int) -> Callable[[bytes], bool]:
     """Which keys have to be fetched from the disk: with one disk none, with another all, else some by chance."""
     rng = random.Random(disk)       # of its own: what the rest of a run draws stays the same
     share = rng.choice((0.0, 0.0, 0.1, 1.0))
     return lambda key: rng.random() < share
 
 
-def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
+def build_node(process: Process, *, on_removed: Callable[[str], None]) -> NodeParts:
     """A node on what its machine's disk has."""
     machine, world = process.machine, process.world
     plan, rng = world.plan, world.events.rng
@@ -78,7 +78,7 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
     pending = real.pending_install(disk) if real else machine.stored.pending_install()
     if pending is not None:             # as the server does: what a crash interrupted is completed, the log first
         MemoryLogStore(machine.disk, keep_above=pending[0], restart_at=pending)
-    is_cold = coldness(disk)
+    is_cold = cold_key_predicate(disk)
     store = real.open(machine.node_id, disk, is_cold) if real else MemoryStore(machine.stored, is_cold=is_cold)
     state = ObservedMachine(
         store,
@@ -92,8 +92,8 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
         history_bytes=plan.history_bytes,
         cache_bytes=machine.disk_number % 2 << 15,      # nothing, or some slabs that are soon full
     )
-    state.observe(machine.node_id, world.truth)
-    log = ObservedLog(machine.disk, machine.node_id, world.truth, keep_above=state.applied_index)
+    state.observe(machine.node_id, world.oracle)
+    log = ObservedLog(machine.disk, machine.node_id, world.oracle, keep_above=state.applied_index)
     recovered = log.recovered
     raft = Raft(
         RaftParameters(
@@ -153,9 +153,9 @@ def assemble(process: Process, *, on_removed: Callable[[str], None]) -> Parts:
         count_time=process.ticker.count,
         on_members=process.links.reach,
         on_removed=on_removed,
-        on_bootstrap_rejected=machine.disown,
+        on_bootstrap_rejected=machine.reject_bootstrap,
         value_limit_bytes=1 << 20,
         open_limit_bytes=1 << 16,
     )
     node.batcher.enabled = disk % 3 > 0        # as on a machine that is short of processors
-    return Parts(store, state, log, raft, node)
+    return NodeParts(store, state, log, raft, node)

@@ -27,7 +27,7 @@ NOT_DONE = frozenset({Status.NO_LEADER, Status.OVERLOADED, Status.NO_SPACE, Stat
 Deliver = Callable[[int, int, int, bytes], None]
 
 
-class Door(Protocol):
+class Endpoint(Protocol):
     """A node's front door, as a client sees it."""
 
     node_id: str
@@ -64,13 +64,13 @@ class Observations:
 
     def add(self, operation: Operation) -> None:
         self.history.append(operation)
-        self._look()
+        self._stop_if_enough()
 
     def add_stale(self, read: StaleRead) -> None:
         self.stale.append(read)
-        self._look()
+        self._stop_if_enough()
 
-    def _look(self) -> None:
+    def _stop_if_enough(self) -> None:
         if len(self.history) + len(self.stale) >= self._wanted:
             self._enough()
 
@@ -80,7 +80,7 @@ SESSION_BODY = bytes([OPEN_SESSION]).ljust(SESSION_ENTRY_BYTES, b"\0")
 
 
 class _Open(NamedTuple):
-    door: Door
+    endpoint: Endpoint
     f: str
     key: str
     called: int
@@ -97,16 +97,16 @@ class _Open(NamedTuple):
 class Client:
     """Issues operations until the world says stop. A client that loses an answer goes on under a new name."""
 
-    def __init__(self, number: int, events: Events, plan: Plan, doors: Sequence[Door], seen: Observations) -> None:
+    def __init__(self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint], seen: Observations) -> None:
         self._number = number
-        self._life = 0
+        self._incarnation = 0
         self._events = events
         self._plan = plan
-        self._doors = doors
+        self._endpoints = endpoints
         self._seen = seen
         self._names = [name for name, _ in plan.operations]
         self._weights = list(accumulate(weight for _, weight in plan.operations))
-        self._patience_us = plan.election_us * 6
+        self._timeout_us = plan.election_us * 6
         self._revisions: dict[str, int] = {}
         self._attempt = 0
         self._issued = 0
@@ -118,7 +118,7 @@ class Client:
     @property
     def name(self) -> str:
         """Of its present life."""
-        return f"c{self._number}.{self._life}"
+        return f"c{self._number}.{self._incarnation}"
 
     @property
     def idle(self) -> bool:
@@ -128,7 +128,7 @@ class Client:
     def start(self) -> None:
         """Begin, at a moment of its own."""
         self._events.after(self._events.between(0, self._plan.think_us), self._next)
-        self._events.after(self._patience_us, self._lose_patience)
+        self._events.after(self._timeout_us, self._check_timeout)
 
     def _next(self) -> None:
         if self.stopped:
@@ -146,10 +146,10 @@ class Client:
                 f = "session"
         argument = f"{self.name}-{self._attempt + 1}"
         revision = self._revisions.get(key, 0)
-        self._issue(_Open(self._door(), f, key, events.now, argument, revision, sequence, lease=lease))
+        self._issue(_Open(self._pick_endpoint(), f, key, events.now, argument, revision, sequence, lease=lease))
 
-    def _door(self) -> Door:
-        return self._doors[self._events.between(1, len(self._doors)) - 1]
+    def _pick_endpoint(self) -> Endpoint:
+        return self._endpoints[self._events.between(1, len(self._endpoints)) - 1]
 
     def _issue(self, operation: _Open) -> None:
         self._attempt += 1
@@ -171,26 +171,26 @@ class Client:
             opcode = Opcode.PUT
             body = encode_command(Kind.ENTRY_PUT, key, value, compare=compare, session=session)
         self._open = operation
-        if not operation.door.submit(opcode, body, partial(self._heard, self._attempt)):
-            self._heard(self._attempt, Status.NO_LEADER, 0, 0, b"")
+        if not operation.endpoint.submit(opcode, body, partial(self._on_response, self._attempt)):
+            self._on_response(self._attempt, Status.NO_LEADER, 0, 0, b"")
 
-    def _lose_patience(self) -> None:
+    def _check_timeout(self) -> None:
         """One timer for all operations: nothing is scheduled for each of them."""
         operation, now = self._open, self._events.now
         waited = 0 if operation is None else now - self._issued
-        if waited >= self._patience_us:
-            self._heard(self._attempt, Status.OUTCOME_UNKNOWN, 0, 0, b"")
+        if waited >= self._timeout_us:
+            self._on_response(self._attempt, Status.OUTCOME_UNKNOWN, 0, 0, b"")
             waited = 0
         if not (self.stopped and self.idle):
-            self._events.after(self._patience_us - waited, self._lose_patience)
+            self._events.after(self._timeout_us - waited, self._check_timeout)
 
-    def _heard(self, attempt: int, status: int, flags: int, revision: int, payload: bytes) -> None:
+    def _on_response(self, attempt: int, status: int, flags: int, revision: int, payload: bytes) -> None:
         operation = self._open
         if attempt != self._attempt or operation is None:
             return                  # it came after the client had given up
         pause_us = self._plan.think_us
         if operation.sequence and (status == Status.OUTCOME_UNKNOWN or (status in NOT_DONE and operation.again)):
-            again = operation._replace(door=self._door(), again=operation.again or status == Status.OUTCOME_UNKNOWN)
+            again = operation._replace(endpoint=self._pick_endpoint(), again=operation.again or status == Status.OUTCOME_UNKNOWN)
             self._events.after(self._events.between(0, pause_us + self._plan.election_us // 4), self._send_again, again)
             return
         self._open = None
@@ -221,13 +221,13 @@ class Client:
         if status == Status.OK:
             revision = RECORD.unpack_from(payload, STALE_PREFIX.size)[0]
             value = payload[STALE_PREFIX.size + RECORD.size :].decode()
-        self._seen.add_stale(StaleRead(operation.door.node_id, applied_index, operation.key, value, revision))
+        self._seen.add_stale(StaleRead(operation.endpoint.node_id, applied_index, operation.key, value, revision))
 
     def _record(self, operation: _Open, status: int, revision: int, payload: bytes) -> None:
         f, key = operation.f, operation.key
         if status == Status.OUTCOME_UNKNOWN:
             self._answered(operation, FOREVER, None, UNSEEN)
-            self._life += 1
+            self._incarnation += 1
         elif f == "get":
             if status == Status.OK:
                 self._revisions[key] = seen = RECORD.unpack_from(payload)[0]
@@ -251,7 +251,7 @@ class Client:
     @staticmethod
     def _expect(operation: _Open, status: int, expected: int) -> None:
         if status != expected:
-            raise Violation(f"a {operation.f} at {operation.door.node_id} was answered with status {status}")
+            raise Violation(f"a {operation.f} at {operation.endpoint.node_id} was answered with status {status}")
 
     def _answered(self, operation: _Open, returned: int, outcome: str | bool | None, revision: int) -> None:
         _, f, key, called, argument, expected, *_ = operation

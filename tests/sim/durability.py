@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from tests.sim.process import Process
 
 FRAME_HEADER_BYTES = 16
-PROMISING = frozenset({VOTE, VOTE_REPLY, APPEND_REPLY})
+NEEDS_DURABILITY = frozenset({VOTE, VOTE_REPLY, APPEND_REPLY})
 
 
 def check_frame(process: Process, to: str, frame: bytes) -> None:
-    """Raise Violation where a RAFT frame of a `PROMISING` kind says what the sender's disk does not have."""
+    """Raise Violation where a RAFT frame of a `NEEDS_DURABILITY` kind says what the sender's disk does not have."""
     kind, flags, _, _, term, index, *_ = RAFT_BODY.unpack_from(frame, FRAME_HEADER_BYTES)
     if flags & REJECT:
         return

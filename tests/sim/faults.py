@@ -12,7 +12,7 @@ from itertools import pairwise
 from typing import TYPE_CHECKING
 
 from tests.sim.events import MS
-from tests.sim.network import FAIR, Link, Weather, between_sides
+from tests.sim.network import RELIABLE, Conditions, Link, between_sides
 
 if TYPE_CHECKING:
     from tests.sim.machine import Machine
@@ -27,7 +27,7 @@ class Faults:
 
     def __init__(self, world: World, skip: frozenset[int]) -> None:
         self.world = world
-        self.struck: list[int] = []
+        self.injected: list[int] = []
         self.stopped = False
         self._skip = skip
         self._number = 0
@@ -41,9 +41,9 @@ class Faults:
         self._next(self._rng)
 
     def _next(self, rng: random.Random) -> None:
-        self.world.events.after(rng.randint(*self.world.plan.fault_us), self._strike)
+        self.world.events.after(rng.randint(*self.world.plan.fault_us), self._inject)
 
-    def _strike(self) -> None:
+    def _inject(self) -> None:
         if self.stopped:
             return
         self._number += 1
@@ -51,7 +51,7 @@ class Faults:
         name = self._rng.choices(self._names, self._weights)[0]
         self._next(self._rng)
         if self._number not in self._skip:
-            self.struck.append(self._number)
+            self.injected.append(self._number)
             getattr(self, "_" + name.replace(" ", "_").replace("-", "_"))()
 
     def stop(self) -> None:
@@ -61,14 +61,14 @@ class Faults:
         world.note("all heals")
         self._partition += 1
         world.network.heal()
-        world.network.weather = FAIR
+        world.network.conditions = RELIABLE
         world.slow_disk_us = world.burst_us = 0
         for machine in list(world.machines.values()):
             machine.stall_until = 0
             machine.disk.full = False
             if machine.process is None:
                 if not machine.lost:
-                    world.starts(machine)
+                    world.start_machine(machine)
             elif machine.process.paused:
                 self._resume(machine)
 
@@ -110,7 +110,7 @@ class Faults:
             self._later(self._start, machine)
 
     def _start(self, machine: Machine) -> None:
-        self.world.starts(machine)
+        self.world.start_machine(machine)
 
     def _pause(self) -> None:
         self._pause_one(self._one())
@@ -164,9 +164,9 @@ class Faults:
         self._note(text)
         self._partition += 1
         self.world.network.break_links(links)
-        self._later(self._mend, self._partition)
+        self._later(self._heal_partition, self._partition)
 
-    def _mend(self, partition: int) -> None:
+    def _heal_partition(self, partition: int) -> None:
         if partition == self._partition:
             self.world.note("the network is whole")
             self.world.network.heal()
@@ -228,10 +228,10 @@ class Faults:
 
     def _weather(self) -> None:
         rng, network = self._rng, self.world.network
-        network.weather = Weather(
+        network.conditions = Conditions(
             loss=rng.choice([0, 0.02, 0.2]), duplicate=rng.choice([0, 0.1, 0.5]), slow=rng.choice([0, 0.1, 0.3])
         )
-        self._note(str(network.weather))
+        self._note(str(network.conditions))
 
     # -- disks ---------------------------------------------------------------------------------------------------------
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 def members(world: World) -> list[Process]:
     """The processes of all members; those that are down are left out."""
-    machines = [world.machines[member.node_id] for member in world.truth.membership.members]
+    machines = [world.machines[member.node_id] for member in world.oracle.membership.members]
     return [machine.process for machine in machines if machine.process is not None]
 
 
@@ -25,7 +25,7 @@ def converged(world: World) -> bool:
     rafts = [process.raft for process in members(world)]
     leaders = [raft for raft in rafts if raft.role == LEADER]
     return (
-        len(rafts) == len(world.truth.membership.members)
+        len(rafts) == len(world.oracle.membership.members)
         and len(leaders) == 1
         and all(raft.applied_index == leaders[0].log.last_index for raft in rafts)
     )
@@ -34,7 +34,7 @@ def converged(world: World) -> bool:
 def replayed(world: World) -> State:
     """What a plain model makes of the log."""
     model = State()
-    for _, entry in world.truth.applied:
+    for _, entry in world.oracle.applied:
         model.apply_one(entry.kind, bytes(entry.body))
     return model
 
@@ -56,7 +56,7 @@ def check_stale_reads(world: World) -> None:
     model, applied = State(), 0
     for read in reads:
         while applied < read.applied_index:
-            entry = world.truth.applied[applied][1]
+            entry = world.oracle.applied[applied][1]
             model.apply_one(entry.kind, bytes(entry.body))
             applied += 1
         record = model.records.get(read.key.encode())

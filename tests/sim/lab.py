@@ -3,7 +3,7 @@
 A `Lab` is a `World` in which nothing goes wrong but what the test does: it cuts nodes off and joins them again, crashes
 and starts them, makes the network lose and delay, and says how long virtual time goes on in between. Durations are
 counted in *elections*, the smallest election timeout of the plan, as the labs count theirs in seconds. The invariants
-of `truth` and `promises` are checked at every step, whatever a test looks at besides; `finish` checks the rest.
+of `oracle` and `promises` are checked at every step, whatever a test looks at besides; `finish` checks the rest.
 
 Commands go in by the front door of some node, as a client's do, and are sent again where they were not done or nobody
 knows. Which node, and all else that a test leaves to chance, is drawn by the seed.
@@ -28,16 +28,16 @@ from tests.sim.durability import FRAME_HEADER_BYTES
 from tests.sim.events import MS
 from tests.sim.final_checks import check_history, check_stale_reads, check_states, converged, replayed
 from tests.sim.machine import Machine
-from tests.sim.network import FAIR, Network, Weather
+from tests.sim.network import RELIABLE, Conditions, Network
 from tests.sim.plan import draw
 from tests.sim.process import Process
 from tests.sim.world import World
 
-PATIENCE = 100
+MAX_WAIT_ELECTIONS = 100
 """Elections within which whatever a test waits for has to come. The labs give some thirty; but then, their snapshots
 come whole, in one message: here a lost question for the first chunk is asked again after ten."""
 
-UNRELIABLE = Weather(loss=0.1, slow=0.3, slow_us=26 * MS)
+UNRELIABLE = Conditions(loss=0.1, slow=0.3, slow_us=26 * MS)
 """The labs' unreliable network: one in ten is lost on its way there, one on its way back, others are late."""
 
 ORDERLY: dict[str, Any] = {
@@ -66,7 +66,7 @@ store, and a checkpoint takes a while."""
 KEYS = 5
 
 
-class Meter(Network):
+class CountingNetwork(Network):
     """The network, and how much it was given to carry."""
 
     frames: Counter[str]
@@ -76,7 +76,7 @@ class Meter(Network):
     refusals: Counter[str]
     """APPENDs that a node has refused because its log does not match, by node."""
 
-    def count_anew(self) -> None:
+    def reset_counts(self) -> None:
         """All counts begin at 0."""
         self.frames, self.nbytes, self.refusals = Counter(), Counter(), Counter()
 
@@ -114,8 +114,8 @@ class Lab(World):
 
     def __init__(self, seed: int, *, nodes: int = 3, **tuning: Any) -> None:
         super().__init__(seed, nodes=nodes, plan=replace(draw(seed), **tuning))
-        self.network: Meter = Meter(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)
-        self.network.count_anew()
+        self.network: CountingNetwork = CountingNetwork(self.events, wire_us=self.plan.wire_us, detours=self.plan.detours)
+        self.network.reset_counts()
         self.rng = random.Random(f"lab {seed}")
         self.all = list(self.machines.values())
         self._side = dict.fromkeys(self.machines, 0)
@@ -133,7 +133,7 @@ class Lab(World):
         """Let so many election timeouts pass."""
         self.events.run(self.events.now + round(elections * self.plan.election_us))
 
-    def wait(self, happened: Callable[[], bool], what: str, *, elections: float = PATIENCE, step_us: int = MS) -> None:
+    def wait(self, happened: Callable[[], bool], what: str, *, elections: float = MAX_WAIT_ELECTIONS, step_us: int = MS) -> None:
         """Let time pass until something has happened, looked at every `step_us`. AssertionError where it does not."""
         deadline = self.events.now + round(elections * self.plan.election_us)
         while not happened():
@@ -174,11 +174,11 @@ class Lab(World):
     def start(self, *machines: Machine) -> None:
         """These run again, on what their disks have."""
         for machine in machines:
-            self.starts(machine)
+            self.start_machine(machine)
 
     def heal(self) -> None:
         """Everybody runs and hears everybody, at once and for certain."""
-        self.network.weather = FAIR
+        self.network.conditions = RELIABLE
         self.join(*self.all)
         self.start(*self.all)
 
@@ -211,7 +211,7 @@ class Lab(World):
         """The leader, once the cluster is up: all have the same log, and nothing about the members is left to note."""
 
         def up() -> bool:
-            membership = self.truth.membership
+            membership = self.oracle.membership
             known = membership.version == PROTOCOL_VERSION and all(member.disk for member in membership.members)
             return known and converged(self)
 
@@ -231,7 +231,7 @@ class Lab(World):
 
     def commands(self) -> list[DecodedCommand]:
         """The puts and deletes that were decided, in order."""
-        entries = [entry for _, entry in self.truth.applied]
+        entries = [entry for _, entry in self.oracle.applied]
         wanted = (Kind.ENTRY_PUT, Kind.ENTRY_DELETE)
         return [decode_command(entry.kind, entry.body) for entry in entries if entry.kind in wanted]
 
@@ -253,17 +253,17 @@ class Lab(World):
             return
         machine = at or self.rng.choice(self.reachable)
         put.tries, put.process, put.status = put.tries + 1, machine.process, None
-        life = put.tries
+        attempt = put.tries
 
         def answered(status: int, *_: object) -> None:
-            if put.tries == life:
+            if put.tries == attempt:
                 put.status = status
 
         machine.submit(Opcode.PUT, put.body, answered)
 
     def index(self, put: Put) -> int:
         """Where a command was decided first; 0 where it was not."""
-        applied = self.truth.applied
+        applied = self.oracle.applied
         while self._indexed < len(applied):
             self._indexed += 1
             self._indexes.setdefault(applied[self._indexed - 1][1].body, self._indexed)
@@ -291,10 +291,10 @@ class Lab(World):
 
     # -- clients -------------------------------------------------------------------------------------------------------
 
-    def serve(self, clients: int, doors: Sequence[Machine] | None = None) -> list[Client]:
-        """So many clients begin to do what the plan says, at any node or at `doors`."""
+    def serve(self, clients: int, endpoints: Sequence[Machine] | None = None) -> list[Client]:
+        """So many clients begin to do what the plan says, at any node or at `endpoints`."""
         numbers = range(len(self.clients), len(self.clients) + clients)
-        new = [Client(number, self.events, self.plan, doors or self.doors, self.seen) for number in numbers]
+        new = [Client(number, self.events, self.plan, endpoints or self.endpoints, self.seen) for number in numbers]
         for client in new:
             client.start()
         self.clients += new

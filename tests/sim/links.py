@@ -10,14 +10,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from fastkv._core.codes import Opcode, Status
-from tests.sim.durability import FRAME_HEADER_BYTES, PROMISING, check_frame
+from tests.sim.durability import FRAME_HEADER_BYTES, NEEDS_DURABILITY, check_frame
 
 if TYPE_CHECKING:
     from fastkv.node.interfaces import Addresses
     from tests.sim.process import Process
 
 
-class Line:
+class LinkEnd:
     """The far end of a link. Whoever was removed is hung up on there: of what is under way nothing arrives any more."""
 
     def __init__(self, process: Process, disk: int) -> None:
@@ -30,10 +30,10 @@ class Line:
         """Whether anybody hears."""
         return self.process.alive
 
-    def hear(self, sender: str, frame: bytes) -> None:
+    def receive(self, sender: str, frame: bytes) -> None:
         """A frame arrives."""
         if self._disk not in self.process.node.removed_disks():
-            self.process.hear(sender, frame)
+            self.process.receive(sender, frame)
 
     def lost(self, peer: str) -> None:
         """Somebody notices that the link to a peer broke."""
@@ -48,7 +48,7 @@ class Links:
         self._world = process.world
         self._addresses: Addresses = {}
         self._tries = 0
-        self._up: dict[str, Line] = {}
+        self._up: dict[str, LinkEnd] = {}
         self._dialling: set[str] = set()
 
     def reach(self, addresses: Addresses) -> None:
@@ -96,10 +96,10 @@ class Links:
         address = addresses[self._tries % len(addresses)]
         listener, own = self._world.listener(address), self._process
         again_us = self._world.plan.election_us // 2
-        if listener is not None and self._world.network.is_whole(own.node_id, node_id):
+        if listener is not None and self._world.network.is_connected(own.node_id, node_id):
             status, text = listener.node.handle_hello(own.node_id, own.machine.disk_number, own.machine.address)
             if status == Status.OK:
-                self._up[node_id] = Line(listener, own.machine.disk_number)
+                self._up[node_id] = LinkEnd(listener, own.machine.disk_number)
                 if own.node.peer_linked(node_id, listener.machine.disk_number):
                     return
                 del self._up[node_id]
@@ -118,7 +118,7 @@ class Links:
             return False
         world, process = self._world, self._process
         world.trace.append((world.events.now, process.node_id, node_id, frame))
-        if frame[4] == Opcode.RAFT and frame[FRAME_HEADER_BYTES] in PROMISING:
+        if frame[4] == Opcode.RAFT and frame[FRAME_HEADER_BYTES] in NEEDS_DURABILITY:
             check_frame(process, node_id, frame)
         world.network.send(process.node_id, node_id, line, frame)
         return True

@@ -25,11 +25,11 @@ WALL_ERROR_MS = 5
 class Machine:
     """Where one node lives. `process` is None while it is down."""
 
-    def __init__(self, world: World, node_id: str, *, founder: bool = False) -> None:
+    def __init__(self, world: World, node_id: str, *, bootstrap: bool = False) -> None:
         self.world = world
         self.node_id = node_id
         self.address = world.new_address(node_id)
-        self.founder = founder
+        self.bootstrap = bootstrap
         self.retired = False
         """It is not to be started again."""
         self.expelled = False
@@ -127,14 +127,14 @@ class Machine:
         self.stored = StoredState()
         self.lag_record = MemoryLagRecord()
 
-    def disown(self) -> None:
+    def reject_bootstrap(self) -> None:
         """Its node has heard that it is none of the founders; that is put down on the disk."""
-        self.founder = False
+        self.bootstrap = False
 
     @property
     def first_membership(self) -> Membership:
         """What its configuration says while its disk says nothing."""
-        return self.world.founders if self.founder else Membership()
+        return self.world.initial_members if self.bootstrap else Membership()
 
     def fsync_us(self) -> int:
         """How long a sync takes that begins now."""

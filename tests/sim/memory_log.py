@@ -108,19 +108,19 @@ class MemoryDisk:
 
     def __init__(self) -> None:
         self.durable = LogContent()
-        self.under_way: deque[tuple[int, Record]] = deque()
+        self.in_flight: deque[tuple[int, Record]] = deque()
         """Ticket and record of what has been written and not synced."""
         self.full = False
         """No room for new entries: what `MemoryLogStore.has_space` says."""
-        self.lives = 0
+        self.incarnation = 0
         """How many times it has been opened or has crashed: an older store is dead."""
 
     def crash(self, rng: random.Random) -> None:
         """The power goes: of what was under way, the first few records happen to be on the disk."""
-        for _ in range(rng.randint(0, len(self.under_way))):
-            self.durable.write(self.under_way.popleft()[1])
-        self.under_way.clear()
-        self.lives += 1
+        for _ in range(rng.randint(0, len(self.in_flight))):
+            self.durable.write(self.in_flight.popleft()[1])
+        self.in_flight.clear()
+        self.incarnation += 1
 
 
 class MemoryLogStore:
@@ -133,10 +133,10 @@ class MemoryLogStore:
 
         With `restart_at`, the log restarts there first, durably: see `restart`.
         """
-        disk.under_way.clear()      # a process that ended without a crash has left nothing either
-        disk.lives += 1
+        disk.in_flight.clear()      # a process that ended without a crash has left nothing either
+        disk.incarnation += 1
         self._disk = disk
-        self._life = disk.lives
+        self._incarnation = disk.incarnation
         self._held = disk.durable.copy()
         self._nbytes_at_most = sum(segment.nbytes for segment in self._held.segments)
         """Of all entries there are; what was replaced or has gone since counts as well."""
@@ -172,9 +172,9 @@ class MemoryLogStore:
     def complete(self, ticket: int) -> None:
         """The disk has synced everything up to `ticket`. Raises what `fail` was given."""
         self._check()
-        under_way = self._disk.under_way
-        while under_way and under_way[0][0] <= ticket:
-            self._disk.durable.write(under_way.popleft()[1])
+        in_flight = self._disk.in_flight
+        while in_flight and in_flight[0][0] <= ticket:
+            self._disk.durable.write(in_flight.popleft()[1])
         self._durable_ticket = max(self._durable_ticket, min(ticket, self.submitted_ticket))
 
     def take_signal(self) -> bool:
@@ -189,7 +189,7 @@ class MemoryLogStore:
         self._error = error
 
     def _check(self) -> None:
-        assert self._life == self._disk.lives, "this process is dead: its disk has crashed, or another has opened it"
+        assert self._incarnation == self._disk.incarnation, "this process is dead: its disk has crashed, or another has opened it"
         if self._error is not None:
             raise self._error
 
@@ -246,7 +246,7 @@ class MemoryLogStore:
         if isinstance(record, Segment):
             self._nbytes_at_most += record.nbytes
         self.submitted_ticket += 1
-        self._disk.under_way.append((self.submitted_ticket, record))
+        self._disk.in_flight.append((self.submitted_ticket, record))
 
     def has_space(self, nbytes: int) -> bool:
         """Whether entries may be appended: False while the simulator says that the disk is full."""
@@ -281,7 +281,7 @@ class MemoryLogStore:
     def compact(self, index: int) -> None:
         """Entries up to `index`, which are durable, may go."""
         self._held.compact(index)
-        if not self._disk.under_way:
+        if not self._disk.in_flight:
             # As on a real disk, nothing goes before what follows it is durable. The next call comes with the next tick.
             self._disk.durable.compact(index)
 
@@ -295,4 +295,4 @@ class MemoryLogStore:
     def close(self) -> None:
         """Make everything durable. Raises what `fail` was given."""
         self.complete(self.submitted_ticket)
-        self._disk.lives += 1
+        self._disk.incarnation += 1

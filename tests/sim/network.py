@@ -20,7 +20,7 @@ Link = tuple[str, str]
 
 
 @dataclass(frozen=True, slots=True)
-class Weather:
+class Conditions:
     """How bad it is; drawn by the seed."""
 
     loss: float = 0.0
@@ -30,13 +30,13 @@ class Weather:
     slow_us: int = 60 * MS
 
     def __str__(self) -> str:
-        if self == FAIR:
+        if self == RELIABLE:
             return "fair weather"
         shares = f"{self.loss:.0%} lost, {self.duplicate:.0%} twice, {self.slow:.0%}"
         return f"bad weather: {shares} up to {self.slow_us // MS} ms late"
 
 
-FAIR = Weather()
+RELIABLE = Conditions()
 
 
 class Host(Protocol):
@@ -44,7 +44,7 @@ class Host(Protocol):
 
     alive: bool
 
-    def hear(self, sender: str, frame: bytes) -> None:
+    def receive(self, sender: str, frame: bytes) -> None:
         """A frame arrives."""
 
     def lost(self, peer: str) -> None:
@@ -55,7 +55,7 @@ class Network:
     """Delivers frames between nodes; `cut` holds the one-way links that lose everything."""
 
     def __init__(self, events: Events, *, wire_us: int = 450, detours: float = 0.0) -> None:
-        self.weather = FAIR
+        self.conditions = RELIABLE
         self.cut: set[Link] = set()
         self.delivered = 0
         self.lost = 0
@@ -75,28 +75,28 @@ class Network:
         for other in self._hosts:
             self._notice_later(other, node)
 
-    def is_whole(self, a: str, b: str) -> bool:
+    def is_connected(self, a: str, b: str) -> bool:
         """Whether nothing is cut between two nodes, either way: else no connection comes about."""
         return (a, b) not in self.cut and (b, a) not in self.cut
 
     def send(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:
         """Carry a frame to a process, perhaps."""
-        random, weather = self._events.rng.random, self.weather
-        if (sender, receiver) in self.cut or (weather.loss and random() < weather.loss):
+        random, conditions = self._events.rng.random, self.conditions
+        if (sender, receiver) in self.cut or (conditions.loss and random() < conditions.loss):
             self.lost += 1
             return
         self._arrives_later(sender, receiver, host, frame)
-        if weather.duplicate and frame[4] in DUPLICABLE and random() < weather.duplicate:
+        if conditions.duplicate and frame[4] in DUPLICABLE and random() < conditions.duplicate:
             self._arrives_later(sender, receiver, host, frame)
 
     def _arrives_later(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:
-        events, weather = self._events, self.weather
+        events, conditions = self._events, self.conditions
         random = events.rng.random
         delay = 50 + int(random() * self._wire_us)
         if self._detours and random() < self._detours:
             delay *= 4
-        elif weather.slow and random() < weather.slow:
-            delay += int(random() * weather.slow_us)
+        elif conditions.slow and random() < conditions.slow:
+            delay += int(random() * conditions.slow_us)
         else:
             link, at = (sender, receiver), events.now + delay
             if at < self._busy_until.get(link, 0):
@@ -108,7 +108,7 @@ class Network:
     def _arrive(self, sender: str, receiver: str, host: Host, frame: bytes) -> None:
         if host.alive and (sender, receiver) not in self.cut:
             self.delivered += 1
-            host.hear(sender, frame)
+            host.receive(sender, frame)
         else:
             self.lost += 1
 

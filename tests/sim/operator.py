@@ -95,7 +95,7 @@ class Operator:
 
     def _may_lose(self, members: Membership) -> list[Machine]:
         """Voters whose disk may go: one at a time, and everybody would know another disk for what it is."""
-        if not self.content or len(members.voters) < MIN_VOTERS:
+        if not self.healthy or len(members.voters) < MIN_VOTERS:
             return []
         known = {member.node_id for member in members.members if member.disk}
         return [machine for machine in self._machines(members.voters) if machine.node_id in known]
@@ -116,7 +116,7 @@ class Operator:
         return False
 
     @property
-    def content(self) -> bool:
+    def healthy(self) -> bool:
         """Whether the members are as they should be."""
         members = self._members()
         return members is not None and all(
@@ -138,7 +138,7 @@ class Operator:
         else:
             gone = [node_id for node_id in self.world.machines if members.get(node_id) is None]
             node_id = self._rng.choice(gone) if gone and self._rng.random() < 0.5 else self.world.new_id()
-            machine = self.world.adds(node_id)
+            machine = self.world.add_machine(node_id)
         request = {"do": "add", "id": machine.node_id, "raft": machine.address, "http": machine.address}
         self._ask({**request, "vote": self._rng.random() < 0.8, "replaces": replaces})
 
@@ -163,7 +163,7 @@ class Operator:
         able = self._may_lose(members) if members is not None else []
         if able:
             machine = self._rng.choice(able)
-            self.world.loses(machine, "is given up")
+            self.world.lose_disk(machine, "is given up")
             self._add(replaces=machine.node_id)
 
     def _wipe(self) -> None:
@@ -172,9 +172,9 @@ class Operator:
         able = self._may_lose(members) if members is not None else []
         if able:
             machine = self._rng.choice(able)
-            self.world.loses(machine, "loses its disk")
+            self.world.lose_disk(machine, "loses its disk")
             machine.wipe()
-            self.world.events.after(self._rng.randint(0, self.world.plan.lasting_us), self.world.starts, machine)
+            self.world.events.after(self._rng.randint(0, self.world.plan.lasting_us), self.world.start_machine, machine)
 
     def _return(self) -> None:
         """One that was removed comes back, and does not know it."""
@@ -182,14 +182,14 @@ class Operator:
         if able:
             machine = self._rng.choice(able)
             machine.retired = False
-            self.world.starts(machine)
+            self.world.start_machine(machine)
 
     def _move(self) -> None:
         """A machine gets another address, and the others have to be told: one at a time."""
-        members = self._members() if self.content else None
+        members = self._members() if self.healthy else None
         if members is not None:
             machine = self._rng.choice(self._machines(tuple(member.node_id for member in members.members)))
-            self.world.moves(machine)
+            self.world.move_machine(machine)
             address = machine.address
             self._ask({"do": "update", "id": machine.node_id, "raft": address, "http": address})
 
@@ -204,7 +204,7 @@ class Operator:
         leader = self.world.leader()
         if leader is not None and leader.process is not None:
             self._ask({"do": "transfer", "to": ""}, leader.process)
-            step_us = self.world.plan.turn_us + self.world.plan.wire_us
+            step_us = self.world.plan.iteration_us + self.world.plan.wire_us
             self.world.events.after(self._rng.randint(0, 4 * step_us), self.world.faults.cut_off, leader)
 
     def _clean_stop(self) -> None:

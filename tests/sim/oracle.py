@@ -33,12 +33,12 @@ class Violation(AssertionError):
         self.key = key
 
 
-class Truth:
+class Oracle:
     """The one history that all nodes share."""
 
-    def __init__(self, founders: Membership, now: Callable[[], int]) -> None:
+    def __init__(self, initial_members: Membership, now: Callable[[], int]) -> None:
         self._now = now
-        self.membership = founders
+        self.membership = initial_members
         """As of the last entry that anybody has applied."""
         self.leaders: dict[int, str] = {}
         self.applied: list[tuple[int, Entry]] = []
@@ -47,7 +47,7 @@ class Truth:
         """When somebody first applied each of them."""
         self.proposed_at: dict[tuple[int, int], int] = {}
         """When a leader proposed each run of entries, by its first index and term."""
-        self.asked_walls: list[int] = []
+        self.wall_clock_inits: list[int] = []
         """When a leader found the time out from wall clocks, because nobody knew it."""
         self.without_deadlines: set[int] = set()
         """The indexes of the time entries before which no deadline was pending; the replay of the log finds them."""
@@ -61,7 +61,7 @@ class Truth:
         self._written: dict[tuple[int, int], tuple[Entry, int]] = {}
         """Entries seen: (index, term) to the entry and the term before."""
 
-    def leads(self, node: str, term: int, log: RaftLog) -> bool:
+    def on_leader(self, node: str, term: int, log: RaftLog) -> bool:
         """A node leads with this log. Whether that is news."""
         known = self.leaders.get(term)
         if known is not None:
@@ -80,7 +80,7 @@ class Truth:
                 )
         return True
 
-    def wrote(self, node: str, segment: Segment, term_before: int) -> None:
+    def on_append(self, node: str, segment: Segment, term_before: int) -> None:
         """A node appends a run to its log, behind an entry of `term_before`."""
         key, run = (segment.first_index, segment.term), (segment.batch.data, term_before)
         if self._runs.get(key) == run:
@@ -96,18 +96,18 @@ class Truth:
                 )
             before = term
 
-    def proposes(self, segment: Segment) -> None:
+    def on_propose(self, segment: Segment) -> None:
         """A node has appended these entries. The first to say so is their leader."""
         self.proposed_at.setdefault((segment.first_index, segment.term), self._now())
 
-    def commits(self, index: int, term: int) -> None:
+    def on_commit(self, index: int, term: int) -> None:
         """A node that is in `term` knows the entries up to `index` to be committed."""
         if index > self.committed:
             self.committed = index
         if index > self._committed_in.get(term, 0):
             self._committed_in[term] = index
 
-    def applies(self, node: str, segment: Segment, first: int, last: int) -> None:
+    def on_apply(self, node: str, segment: Segment, first: int, last: int) -> None:
         """A node applies entries `first` to `last` of a run."""
         term, applied = segment.term, self.applied
         for index, entry in enumerate(segment.batch.entries()[first - segment.first_index :], first):
@@ -123,11 +123,11 @@ class Truth:
                 applied.append((term, entry))
                 self.applied_at.append(self._now())
                 if entry.kind == Kind.ENTRY_CONFIG:
-                    self._changes_members(index, Membership.decode(entry.body))
+                    self._check_membership_change(index, Membership.decode(entry.body))
             else:
                 raise Violation(f"{node} applies entry {index}, and nobody has applied entry {index - 1} yet")
 
-    def _changes_members(self, index: int, members: Membership) -> None:
+    def _check_membership_change(self, index: int, members: Membership) -> None:
         """One change at a time: no two memberships in a row have majorities that do not meet (thesis 4.3)."""
         before, self.membership = self.membership, members
         if before.outgoing:
@@ -137,7 +137,7 @@ class Truth:
         if not legal:
             raise Violation(f"one change at a time: entry {index} makes {members} of {before}")
 
-    def has_state(self, node: str, applied_index: int, state: int) -> None:
+    def check_state_hash(self, node: str, applied_index: int, state: int) -> None:
         """A node's state after `applied_index`, as a number."""
         if self.states.setdefault(applied_index, state) != state:
             raise Violation(f"{node} has another state than a node before it at applied index {applied_index}")

@@ -81,7 +81,7 @@ class Plan:
     election_ticks: int
     heartbeat_ticks: int
     clock_rates: tuple[float, float]
-    turn_us: int
+    iteration_us: int
     """A node runs so long after it is woken, at most."""
     wire_us: int
     detours: float
@@ -147,7 +147,7 @@ class Plan:
     @property
     def late_us(self) -> int:
         """So long may what a leader says of the time be on its way to the next one, where messages are prompt."""
-        return 4 * (self.turn_us + self.wire_us) + self.tick_us
+        return 4 * (self.iteration_us + self.wire_us) + self.tick_us
 
     @property
     def election_us(self) -> int:
@@ -172,7 +172,7 @@ def draw(seed: int) -> Plan:
         election_ticks=election_ticks,
         heartbeat_ticks=heartbeat_ticks,
         clock_rates=(1 - spread, 1 + spread),
-        turn_us=rng.choice([2000, 4000, 6000, 8000]),
+        iteration_us=rng.choice([2000, 4000, 6000, 8000]),
         wire_us=rng.choice([200, 400, 800]),
         detours=rng.choice([0, 0, 0.02, 0.1]),
         fsync_us=rng.choice([300, 1000, 3000]),

@@ -14,7 +14,7 @@ from fastkv._core.frontend.replies import CallbackSink
 from fastkv.node.watches import Watch, WatchCallback, WatchFilter
 from fastkv.raft import LEADER
 from fastkv.server.ticker import Ticker
-from tests.sim.builder import assemble
+from tests.sim.builder import build_node
 from tests.sim.clients import Deliver
 from tests.sim.durability import check_commit
 from tests.sim.events import MS
@@ -71,7 +71,7 @@ class Process:
         self.draining = False
         self._missed: list[tuple[Callable[..., None], tuple[Any, ...]]] = []
         self._reader = FrameReader(1 << 26)
-        self._turn_due = False
+        self._iteration_pending = False
         self._syncing = False
         self._finishing = self._working = False
         self.links = Links(self)
@@ -79,7 +79,7 @@ class Process:
             Clock(self), self.world.plan.tick_us / 1e6, self._tick, max_catch_up=self.world.plan.heartbeat_ticks,
             idle_ticks=lambda: self.node.idle.sleep_ticks(),
         )  # fmt: skip
-        parts = assemble(self, on_removed=self._removed)
+        parts = build_node(self, on_removed=self._removed)
         self.store, self.state, self.log, self.raft, self.node = (
             parts.store, parts.state, parts.log, parts.raft, parts.node
         )  # fmt: skip
@@ -98,10 +98,10 @@ class Process:
 
     # -- what happens to it --------------------------------------------------------------------------------------------
 
-    def hear(self, sender: str, frame: bytes) -> None:
+    def receive(self, sender: str, frame: bytes) -> None:
         """A frame arrives."""
         if self.paused:
-            self._missed.append((self.hear, (sender, frame)))
+            self._missed.append((self.receive, (sender, frame)))
             return
         for opcode, _, code, request_id, body in self._reader.feed(frame):
             self.node.peer_frame(sender, opcode, code, request_id, body)
@@ -109,11 +109,11 @@ class Process:
 
     def lost(self, peer: str) -> None:
         """Somebody notices that the link to a peer broke."""
-        self._happens(self.links.broke, peer)
+        self._dispatch(self.links.broke, peer)
 
     def ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object = None) -> None:
         """A client's request arrives."""
-        self._happens(self._ask, opcode, body, deliver, caller)
+        self._dispatch(self._ask, opcode, body, deliver, caller)
 
     def _ask(self, opcode: int, body: bytes, deliver: Deliver, caller: object) -> None:
         ingress = self.node.ingress
@@ -122,7 +122,7 @@ class Process:
         ingress.request_wake()
 
     def watch(
-        self, wanted: WatchFilter, after: int | None, tell: WatchCallback, unread: Callable[[], int]
+        self, wanted: WatchFilter, after: int | None, notify: WatchCallback, unread: Callable[[], int]
     ) -> Callable[[], None]:
         """A watcher arrives. Its watch begins once the state is confirmed, as in a server. The answer ends it."""
         watches: list[Watch | None] = []
@@ -130,11 +130,11 @@ class Process:
 
         def begin() -> None:
             if not ended:
-                watches.append(self.node.watches.open(wanted, after, tell, unread))
+                watches.append(self.node.watches.open(wanted, after, notify, unread))
 
         def refuse(status: int) -> None:
             if not ended:
-                tell(status, 0, b"")
+                notify(status, 0, b"")
 
         def end() -> None:
             nonlocal ended
@@ -143,18 +143,18 @@ class Process:
                 if watch is not None:
                     self.node.watches.cancel(watch)
 
-        self._happens(self.node.ingress.add_read_task, begin, refuse)
+        self._dispatch(self.node.ingress.add_read_task, begin, refuse)
         return end
 
     def admin(self, request: dict[str, Any], deliver: Callable[[int, dict[str, Any]], None]) -> None:
         """An operator's request arrives."""
-        self._happens(self.node.admin, request, deliver)
+        self._dispatch(self.node.admin, request, deliver)
 
     def drain(self) -> None:
         """A clean stop begins: leadership is handed over, then requests are answered, then the process ends."""
         if not self.draining:
             self.draining = True
-            self._happens(self.node.drain, self._drained)
+            self._dispatch(self.node.drain, self._drained)
 
     def _drained(self) -> None:
         self._finish(20)
@@ -163,10 +163,10 @@ class Process:
         if self.node.idle.busy and polls:
             self.later(self.world.plan.tick_us, self._finish, polls - 1)
         else:
-            self.later(1, self.world.stops, self.machine)
+            self.later(1, self.world.stop_process, self.machine)
 
     def _removed(self, text: str) -> None:
-        self.later(1, self.world.retires, self.machine, text)
+        self.later(1, self.world.retire_machine, self.machine, text)
 
     def pause(self) -> None:
         """It stops in its tracks; it does not notice."""
@@ -179,7 +179,7 @@ class Process:
         if self.world.events.chance(0.5):       # timers that are due come before what has arrived
             missed.sort(key=lambda item: item[0] != self._tick)
         for action, arguments in missed:
-            self._happens(action, *arguments)
+            self._dispatch(action, *arguments)
 
     def fail_disk(self) -> None:
         """The write or sync under way fails: whatever the process touches of its log next ends it."""
@@ -189,9 +189,9 @@ class Process:
 
     def later(self, delay: int, action: Callable[..., None], *arguments: Any) -> None:
         """Have something happen to this process, if it lives then; when it goes on, if it is paused."""
-        self.world.events.after(delay, self._happens, action, *arguments)
+        self.world.events.after(delay, self._dispatch, action, *arguments)
 
-    def _happens(self, action: Callable[..., None], *arguments: Any) -> None:
+    def _dispatch(self, action: Callable[..., None], *arguments: Any) -> None:
         if not self.alive:
             return
         if self.paused:
@@ -200,21 +200,21 @@ class Process:
         try:
             action(*arguments)
         except DiskFailed:
-            self.world.ends(self.machine, "its disk failed")
+            self.world.exit_process(self.machine, "its disk failed")
         self._note_proposals()
 
     def wake(self) -> None:
         """The node has something to do."""
-        if not self._turn_due:
-            self._turn_due = True
-            self.later(1 + int(self.world.events.rng.random() * self.world.plan.turn_us), self._due_turn)
+        if not self._iteration_pending:
+            self._iteration_pending = True
+            self.later(1 + int(self.world.events.rng.random() * self.world.plan.iteration_us), self._run_pending_iteration)
 
-    def _due_turn(self) -> None:
-        if self._turn_due:      # else a tick has taken it already
-            self._turn()
+    def _run_pending_iteration(self) -> None:
+        if self._iteration_pending:      # else a tick has taken it already
+            self._run_iteration()
 
-    def _turn(self) -> None:
-        self._turn_due = False
+    def _run_iteration(self) -> None:
+        self._iteration_pending = False
         self.ticker.count()
         self.node.pump()
         self.ticker.reschedule()
@@ -251,42 +251,42 @@ class Process:
         self.store.complete()
 
     def _tick(self, passed: int) -> None:
-        self._turn_due = True       # at the end of this function
+        self._iteration_pending = True       # at the end of this function
         self.node.tick(passed)
-        self._note_walls()
-        self._turn()
+        self._note_wall_clock_init()
+        self._run_iteration()
 
     # -- invariants ----------------------------------------------------------------------------------------------------
 
     def _check(self) -> None:
-        raft, truth = self.raft, self.world.truth
-        if raft.role == LEADER and truth.leads(self.node_id, raft.term, raft.log):
+        raft, oracle = self.raft, self.world.oracle
+        if raft.role == LEADER and oracle.on_leader(self.node_id, raft.term, raft.log):
             self.world.note(f"{self.node_id} leads term {raft.term}")
         index = raft.commit_index
         if index != self._committed:
             if index < self._committed:
                 raise Violation(f"{self.node_id}'s commit index goes back from {self._committed} to {index}")
             self._committed = index
-            truth.commits(index, raft.term)
+            oracle.on_commit(index, raft.term)
             if raft.role == LEADER:
                 check_commit(self, index)
         if raft.applied_index != self._applied:
             self._applied = raft.applied_index
-            truth.has_state(self.node_id, self._applied, self.state.state_hash)
-        self._note_walls()
+            oracle.check_state_hash(self.node_id, self._applied, self.state.state_hash)
+        self._note_wall_clock_init()
         if self.node.alarm:
             raise Violation(f"{self.node_id} raises an alarm: {self.node.alarm}")
 
     def _note_proposals(self) -> None:
         """Those that wait for the next turn; the log store notes the others."""
         for segment in self.raft.next_ready.segments:
-            self.world.truth.proposes(segment)
+            self.world.oracle.on_propose(segment)
 
-    def _note_walls(self) -> None:
+    def _note_wall_clock_init(self) -> None:
         if not self._knows_time and self.node.time.known:
             self._knows_time = True
             if self.node.time.can_propose:
-                self.world.truth.asked_walls.append(self.world.events.now)
+                self.world.oracle.wall_clock_inits.append(self.world.events.now)
 
 
 def _raise(error: BaseException) -> None:

@@ -35,8 +35,8 @@ def crash(disk: MemoryDisk, rng: random.Random, parent: Path) -> None:
     for held in _possible(disk):
         if _content(held) == found:
             disk.durable = held
-            disk.under_way.clear()
-            disk.lives += 1
+            disk.in_flight.clear()
+            disk.incarnation += 1
             return
     raise Violation(f"a torn log is recovered as {found[:2]} and {len(found[2])} entries, which it never was")
 
@@ -54,7 +54,7 @@ def _write(disk: MemoryDisk, whole: Path, torn: Path) -> tuple[Path, int, int]:
     begin, durable = wal._offset, wal._known_durable()
     wal._known_durable = lambda: durable                        # type: ignore[method-assign]
     ticket, first = 0, wal._current
-    for _, record in disk.under_way:
+    for _, record in disk.in_flight:
         ticket = _append(wal, record)
     wal.wait(ticket)
     last, end = wal._current, wal._offset
@@ -87,7 +87,7 @@ def _tear(path: Path, begin: int, end: int, rng: random.Random) -> None:
 
 
 def _recovered(directory: Path, disk: MemoryDisk) -> Content:
-    bases = [disk.durable.base_index, *(record.index for _, record in disk.under_way if isinstance(record, Restart))]
+    bases = [disk.durable.base_index, *(record.index for _, record in disk.in_flight if isinstance(record, Restart))]
     try:
         wal = _open(directory, keep_above=bases[0])
     except DamagedLog:
@@ -105,7 +105,7 @@ def _possible(disk: MemoryDisk) -> Iterator[LogContent]:
     """What the disk may have: what was durable, and then one record more each."""
     held = disk.durable
     yield held
-    for _, record in disk.under_way:
+    for _, record in disk.in_flight:
         held = held.copy()
         held.write(record)
         yield held

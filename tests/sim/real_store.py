@@ -21,7 +21,7 @@ from fastkv.storage.lmdb.verify import NO_LIMIT
 from tests.e2e.cluster import eventually
 from tests.postgres.engines import Engine
 from tests.sim.oracle import Violation
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
 
 @dataclass
@@ -60,7 +60,7 @@ class RealStore:
     def __init__(self, stores: RealStores, node_id: str, disk: int, is_cold: Callable[[bytes], bool]) -> None:
         self._stores, self._is_cold = stores, is_cold
         self._copy = stores.engine_of(disk).copy(node_id=node_id, disk=disk)
-        self._opened = Opened(stores.path_of(disk), node_id=node_id, copy=self._copy)
+        self._opened = OpenStore(stores.path_of(disk), node_id=node_id, copy=self._copy)
         self._store = self._opened.store
         self._fetched: set[bytes | Span] = set()
         self._incoming: LmdbIncomingSnapshot | None = None

@@ -20,35 +20,35 @@ from tests.sim.events import MS
 from tests.sim.faults import HOUR_MS
 from tests.sim.oracle import Violation
 from tests.sim.watchers import Watcher
-from tests.sim.workers import CLIENT, Asked
+from tests.sim.workers import CLIENT, Request
 
 if TYPE_CHECKING:
     from tests.sim.world import World
 
-TOLD = FrameFlag.CREATED | FrameFlag.RESULT_DROPPED
+RESULT_FLAGS = FrameFlag.CREATED | FrameFlag.RESULT_DROPPED
 HAVE_REVISIONS = (Status.OK, Status.KEY_NOT_FOUND, Status.PRECONDITION_FAILED)
 ROUNDED_MS = 2
 """The cluster's time is in whole milliseconds, and a leader's first one is later than all before."""
 
 
-def check_account(world: World) -> State:
+def check_replay(world: World) -> State:
     """Replay the log beside everything that was answered; the state that it comes to."""
-    asked = [one for worker in world.workers for one in worker.done]
-    reads = Reads(world, [one for one in asked if one.number is None])
+    requests = [one for worker in world.workers for one in worker.done]
+    reads = Reads(world, [one for one in requests if one.number is None])
     results: dict[tuple[int, int], list[tuple[int, Result]]] = defaultdict(list)
     model = State()
-    reads.look(model, 0)
-    for index, (_, entry) in enumerate(world.truth.applied, 1):
+    reads.advance(model, 0)
+    for index, (_, entry) in enumerate(world.oracle.applied, 1):
         if entry.kind == Kind.ENTRY_TIME and not has_deadlines(model):
-            world.truth.without_deadlines.add(index)
+            world.oracle.without_deadlines.add(index)
         result = Result(*_split(model.apply_one(entry.kind, bytes(entry.body))))
         if Kind.ENTRY_PUT <= entry.kind < Kind.ENTRY_CONFIG or entry.kind in (Kind.ENTRY_TXN, Kind.ENTRY_LEASE):
             session = decode_command(entry.kind, entry.body).session
             if session is not None and session[0] >= CLIENT:
                 results[session].append((index, result))
-        reads.look(model, index)
+        reads.advance(model, index)
     reads.finish()
-    for one in asked:
+    for one in requests:
         if one.number is not None:
             check_command(world, one, results[one.number])
     for watcher in world.watchers:
@@ -66,19 +66,19 @@ def _split(encoded: bytes) -> tuple[int, int, int, bytes]:
     return status, flags, int.from_bytes(encoded[8:16], "little"), encoded[16:]
 
 
-def check_command(world: World, asked: Asked, results: list[tuple[int, Result]]) -> None:
+def check_command(world: World, request: Request, results: list[tuple[int, Result]]) -> None:
     """Some entry of this command was applied in time, and does what was answered."""
-    applied_at = world.truth.applied_at
-    first, last = bisect_left(applied_at, asked.called) + 1, bisect_right(applied_at, asked.returned)
-    said = (asked.status, asked.flags & TOLD, asked.revision, asked.payload)
-    if asked.status not in HAVE_REVISIONS:
-        said = (asked.status, 0, 0, b"")        # the payload is a text
+    applied_at = world.oracle.applied_at
+    first, last = bisect_left(applied_at, request.called) + 1, bisect_right(applied_at, request.returned)
+    said = (request.status, request.flags & RESULT_FLAGS, request.revision, request.payload)
+    if request.status not in HAVE_REVISIONS:
+        said = (request.status, 0, 0, b"")        # the payload is a text
     made = []
     for index, (status, flags, revision, answer) in results:
         if first <= index <= last:
             made.append((status, flags, revision, answer) if status in HAVE_REVISIONS else (status, 0, 0, b""))
     if said not in made:
-        raise Violation(f"{asked} was answered {said}, and its entries make {made} (all: {results})")
+        raise Violation(f"{request} was answered {said}, and its entries make {made} (all: {results})")
 
 
 def check_watcher(watcher: Watcher, model: State) -> None:
@@ -93,13 +93,13 @@ def check_watcher(watcher: Watcher, model: State) -> None:
             missing = [change for change in wanted if change not in span.changes]
             wrong = [change for change in span.changes if change not in wanted]
             raise Violation(
-                f"a watch of {watcher.wanted} from {span.begin} to {span.end} was told {len(span.changes)} changes and "
+                f"a watch of {watcher.watch_filter} from {span.begin} to {span.end} was told {len(span.changes)} changes and "
                 f"not {len(wanted)}: {len(missing)} are missing {missing[:3]}, {len(wrong)} are wrong {wrong[:3]}"
             )
 
 
 def _concerns(watcher: Watcher, event: Event) -> bool:
-    start, end, _, causes = watcher.wanted
+    start, end, _, causes = watcher.watch_filter
     there = event.key == start if end is None else event.key >= start and (not end or event.key < end)
     return there and bool(causes >> event.cause & 1)
 
@@ -107,13 +107,13 @@ def _concerns(watcher: Watcher, event: Event) -> bool:
 class Reads:
     """The reads that the replay has not come to, or not explained."""
 
-    def __init__(self, world: World, reads: list[Asked]) -> None:
-        applied_at = world.truth.applied_at
+    def __init__(self, world: World, reads: list[Request]) -> None:
+        applied_at = world.oracle.applied_at
         spans = [(bisect_left(applied_at, one.called), bisect_right(applied_at, one.returned), one) for one in reads]
         self._later = sorted(spans, key=lambda span: span[0], reverse=True)
-        self._open: list[tuple[int, Asked]] = []
+        self._open: list[tuple[int, Request]] = []
 
-    def look(self, model: State, index: int) -> None:
+    def advance(self, model: State, index: int) -> None:
         """The replay has applied entry `index`."""
         while self._later and self._later[-1][0] <= index:
             self._open.append(self._later.pop()[1:])
@@ -129,22 +129,22 @@ class Reads:
             raise Violation(f"{self._open or self._later} are of states that there never were")
 
 
-def explains(model: State, asked: Asked) -> bool:
+def explains(model: State, request: Request) -> bool:
     """Whether the present state answers this GET so."""
-    flags, key_len = asked.body[1], int.from_bytes(asked.body[2:4], "little")
-    key = asked.body[4 : 4 + key_len]
+    flags, key_len = request.body[1], int.from_bytes(request.body[2:4], "little")
+    key = request.body[4 : 4 + key_len]
     record = model.get(key)
     if flags & ScanFlag.AS_OF:
-        revision = int.from_bytes(asked.body[4 + key_len :], "little")
-        if asked.status == Status.COMPACTED:
-            return revision < asked.revision <= model.revision
-        if asked.status == Status.FUTURE_REVISION:
-            return revision > asked.revision == model.revision
+        revision = int.from_bytes(request.body[4 + key_len :], "little")
+        if request.status == Status.COMPACTED:
+            return revision < request.revision <= model.revision
+        if request.status == Status.FUTURE_REVISION:
+            return revision > request.revision == model.revision
         if revision > model.revision:
             return False
         changes = [event for event in model.events if event.key == key and event.revision <= revision]
         record = changes[-1].record.encode() if changes and changes[-1].record is not None else None
-    return (asked.status, asked.payload) == ((Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record))
+    return (request.status, request.payload) == ((Status.KEY_NOT_FOUND, b"") if record is None else (Status.OK, record))
 
 
 # -- the cluster's time ------------------------------------------------------------------------------------------------
@@ -156,25 +156,25 @@ def check_time(world: World) -> None:
     A deadline is the time of one entry plus a TTL, and it expires with another entry. So while deadlines are pending,
     the cluster's time may not pass faster than the fastest clock between any two entries, even if all nodes were down
     in between. If no message is lost, it may not pass slower than the slowest clock either, except for what each change
-    of leaders and each restart of all nodes costs. Run this after `check_account`.
+    of leaders and each restart of all nodes costs. Run this after `check_replay`.
     """
-    plan, truth = world.plan, world.truth
+    plan, oracle = world.plan, world.oracle
     slowest, fastest = plan.clock_rates
     slowest *= slowest / fastest        # as followers count
     late_ms = plan.late_us / MS
     # A wrong wall clock plus a node that was down while the lag grew are two wrong guesses: only the hour is excluded.
     wall_error_ms = HOUR_MS / 2 if "wrong wall clock" in dict(plan.faults) else 0
     least_ahead, most_behind, walls, term, changes = None, None, 0, 0, 0
-    for index, (entry_term, entry) in enumerate(truth.applied, 1):
+    for index, (entry_term, entry) in enumerate(oracle.applied, 1):
         changes, term = changes + (entry_term != term), entry_term
         if entry.kind != Kind.ENTRY_TIME:
             continue
-        time_ms, true_us = int.from_bytes(entry.body[:8], "little"), truth.proposed_at[index, entry_term]
+        time_ms, true_us = int.from_bytes(entry.body[:8], "little"), oracle.proposed_at[index, entry_term]
         true_ms = true_us / MS
-        while walls < len(truth.asked_walls) and truth.asked_walls[walls] <= true_us:
+        while walls < len(oracle.wall_clock_inits) and oracle.wall_clock_inits[walls] <= true_us:
             walls, most_behind = walls + 1, None
             least_ahead = None if least_ahead is None else least_ahead + wall_error_ms
-        if index in truth.without_deadlines:
+        if index in oracle.without_deadlines:
             least_ahead = most_behind = None        # the leader may have caught up with the wall clocks
         ahead, behind = time_ms - fastest * true_ms, slowest * true_ms - time_ms - changes * late_ms
         if least_ahead is not None and ahead > least_ahead + ROUNDED_MS + changes:

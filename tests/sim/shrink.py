@@ -29,7 +29,7 @@ class Failure(NamedTuple):
     def command(self) -> str:
         """What to type."""
         skip = f" --skip {','.join(map(str, sorted(self.skipped)))}" if self.skipped else ""
-        nodes = len(self.world.founders.members)
+        nodes = len(self.world.initial_members.members)
         return f"python -m tests.sim --seed {self.world.seed} --nodes {nodes} --operations {self.operations}{skip}"
 
 
@@ -48,7 +48,7 @@ def run(
 def shrink(failure: Failure, *, tries: int = TRIES) -> Failure:
     """A failure of the same seed with as few operations and faults as that many more runs find."""
     budget = [tries]
-    seed, nodes = failure.world.seed, len(failure.world.founders.members)
+    seed, nodes = failure.world.seed, len(failure.world.initial_members.members)
 
     def attempt(operations: int, skipped: frozenset[int]) -> Failure | None:
         budget[0] -= 1
@@ -84,10 +84,10 @@ def _done_by_then(failure: Failure) -> int:
 
 def _fewer_faults(failure: Failure, attempt: Attempt) -> Failure:
     """Leave out half of the faults, then quarters, … and at last single ones (Zeller's delta debugging)."""
-    size = len(failure.world.faults.struck)
+    size = len(failure.world.faults.injected)
     while size > 1:
         size = (size + 1) // 2
-        faults = failure.world.faults.struck
+        faults = failure.world.faults.injected
         for at in range(0, len(faults), size):
             found = attempt(failure.operations, failure.skipped | frozenset(faults[at : at + size]))
             failure = found or failure

@@ -43,7 +43,7 @@ def test_half_a_second_of_pause_now_and_then_moves_no_leader(seed: int) -> None:
         machine.stall_until = lab.events.now + SECOND // 2
         pass_seconds(lab, 2)
     assert lab.one_leader() is leader
-    assert len(lab.truth.leaders) == 1
+    assert len(lab.oracle.leaders) == 1
     lab.finish()
 
 
@@ -53,7 +53,7 @@ def test_disks_that_are_busy_a_third_of_the_time_move_no_leader(seed: int) -> No
     lab.burst_us = SECOND // 2
     pass_seconds(lab, 12)
     assert lab.one_leader() is leader
-    assert len(lab.truth.leaders) == 1
+    assert len(lab.oracle.leaders) == 1
     lab.finish()
 
 
@@ -65,7 +65,7 @@ def test_bursts_on_all_disks_at_once_move_no_leader(seed: int) -> None:
             machine.stall_until = lab.events.now + lab.rng.randint(SECOND // 5, SECOND)
         pass_seconds(lab, 2)
     assert lab.one_leader() is leader
-    assert len(lab.truth.leaders) == 1
+    assert len(lab.oracle.leaders) == 1
     lab.finish()
 
 

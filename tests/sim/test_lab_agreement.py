@@ -104,7 +104,7 @@ def test_commands_that_are_submitted_at_once_are_all_decided_in_one_term(seed: i
     assert [put.status for put in puts] == [Status.OK] * len(puts)
     indexes = sorted(lab.index(put) for put in puts)
     assert indexes == list(range(indexes[0], indexes[0] + len(puts)))
-    assert {lab.truth.applied[index - 1][0] for index in indexes} == {leader.term}
+    assert {lab.oracle.applied[index - 1][0] for index in indexes} == {leader.term}
     lab.wait(lambda: len(lab.appliers(indexes[-1])) == 3, "all to apply them")
 
 
@@ -117,7 +117,7 @@ def test_a_leader_that_was_away_gives_up_what_it_alone_has(seed: int) -> None:
     lost = [lab.put(first) for _ in range(3)]
     second = lab.one_leader()
     assert first.process is not None
-    assert first.process.raft.log.last_index > len(lab.truth.applied), "the first one has appended them"
+    assert first.process.raft.log.last_index > len(lab.oracle.applied), "the first one has appended them"
     lab.agree(on=2)
     lab.cut(second)
     lab.join(first)
@@ -170,8 +170,8 @@ def test_a_leader_backs_up_quickly_over_wrong_entries_of_many_terms(seed: int) -
         for pair in pairs:
             append_in_vain(lab, pair, voter)
     assert all(machine.disk.durable.last_index >= common + ROUNDS * IN_VAIN for machine in four)
-    assert len(lab.truth.applied) <= common, "nobody has decided anything of it"
-    lab.network.count_anew()
+    assert len(lab.oracle.applied) <= common, "nobody has decided anything of it"
+    lab.network.reset_counts()
     lab.join(*lab.all)
     lab.agree(50, on=5)
     assert lab.network.refusals
@@ -192,7 +192,7 @@ FRAME_BYTES = 200
 def test_each_command_is_sent_to_each_follower_once(seed: int) -> None:
     lab = Lab(seed, nodes=3, **ORDERLY)
     leader = lab.ready()
-    lab.network.count_anew()
+    lab.network.reset_counts()
     for _ in range(COMMANDS):
         put = lab.put(leader, nbytes=COMMAND_BYTES)
         lab.wait(lambda put=put: len(lab.appliers(lab.index(put))) == 3, "agreement")
@@ -215,7 +215,7 @@ def test_an_election_takes_few_frames(seed: int) -> None:
 def test_commands_that_are_submitted_at_once_take_few_frames(seed: int) -> None:
     lab = Lab(seed, **ORDERLY)
     leader = lab.ready()
-    lab.network.count_anew()
+    lab.network.reset_counts()
     puts = [lab.put(leader) for _ in range(COMMANDS)]
     lab.wait(lambda: all(len(lab.appliers(lab.index(put))) == 3 for put in puts), "agreement")
     frames = lab.network.frames
@@ -228,7 +228,7 @@ def test_commands_that_are_submitted_at_once_take_few_frames(seed: int) -> None:
 def test_an_idle_cluster_sends_heartbeats_and_little_else(seed: int) -> None:
     lab = Lab(seed)
     lab.ready()
-    lab.network.count_anew()
+    lab.network.reset_counts()
     lab.events.run(lab.events.now + 1000 * MS)
     plan, frames = lab.plan, lab.network.frames
     ticks = math.ceil(1000 * MS / plan.tick_us * plan.clock_rates[1]) + 1

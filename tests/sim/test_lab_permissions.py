@@ -23,8 +23,8 @@ def user(name: str) -> Caller:
     return Caller(name, grants)
 
 
-def lease_request(deed: int, lease: int = 0) -> tuple[int, bytes]:
-    argument = encode_lease_argument(deed, lease, 0 if lease else HOUR_MS)
+def lease_request(op: int, lease: int = 0) -> tuple[int, bytes]:
+    argument = encode_lease_argument(op, lease, 0 if lease else HOUR_MS)
     return Opcode.LEASE, encode_command(Kind.ENTRY_LEASE, b"", argument)
 
 
@@ -58,7 +58,7 @@ def test_a_lease_is_protected_on_every_node(seed: int) -> None:
             assert ask(lab, owner, attach(b"b/%d" % number, leases[-1]))[0] == Status.OK
         lab.heal()
         for lease in (leases[-1], lab.rng.choice(leases)):
-            uses = [lease_request(deed, lease) for deed in (LeaseOp.REVOKE, LeaseOp.KEEP_ALIVE)]
+            uses = [lease_request(op, lease) for op in (LeaseOp.REVOKE, LeaseOp.KEEP_ALIVE)]
             for use in (*uses, attach(b"a/k", lease)):
                 assert ask(lab, other, use)[0] == Status.PERMISSION_DENIED
     for lease in leases:

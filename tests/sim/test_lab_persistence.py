@@ -18,7 +18,7 @@ import pytest
 from fastkv._core.codes import Status
 from tests.seeds import seeds
 from tests.sim.lab import UNRELIABLE, Lab, Put
-from tests.sim.network import FAIR, Weather
+from tests.sim.network import RELIABLE, Conditions
 
 SEEDS = seeds(10)
 
@@ -112,19 +112,19 @@ def test_figure_8_leaders_crash_soon_after_they_append(seed: int) -> None:
     lab.start(*lab.all)
     lab.agree(on=5)
     lab.finish()
-    assert len(lab.truth.leaders) > 5
+    assert len(lab.oracle.leaders) > 5
     assert all(lab.index(put) for put in puts if put.status == Status.OK)
-    assert len(lab.truth.applied) > 20
+    assert len(lab.oracle.applied) > 20
 
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_many_commands_at_once_are_agreed_on_over_an_unreliable_network(seed: int) -> None:
     lab = Lab(seed, nodes=5)
-    lab.network.weather = UNRELIABLE
+    lab.network.conditions = UNRELIABLE
     for _ in range(20):
         lab.agree(5, on=1)
     assert lab.network.lost > 50
-    lab.network.weather = FAIR
+    lab.network.conditions = RELIABLE
     lab.agree(on=5)
     lab.finish()
 
@@ -134,10 +134,10 @@ def test_figure_8_leaders_are_cut_off_on_a_network_that_delays_for_long(seed: in
     lab = Lab(seed, nodes=5)
     lab.ready()
     puts: list[Put] = []
-    lab.network.weather = UNRELIABLE
+    lab.network.conditions = UNRELIABLE
     for turn in range(100):
         if turn == 20:      # two frames of three come up to two elections late, in any order
-            lab.network.weather = Weather(loss=0.1, slow=0.67, slow_us=2 * lab.plan.election_us)
+            lab.network.conditions = Conditions(loss=0.1, slow=0.67, slow_us=2 * lab.plan.election_us)
         leaders = [machine for machine in lab.all if machine.leads]
         puts += [lab.put(machine) for machine in leaders]
         lab.pass_time(lab.rng.random() * (0.5 if lab.rng.random() < 0.1 else 0.1))
@@ -149,16 +149,16 @@ def test_figure_8_leaders_are_cut_off_on_a_network_that_delays_for_long(seed: in
     lab.join(*lab.all)
     lab.agree(on=5)         # in that weather
     lab.finish()
-    assert len(lab.truth.leaders) > 1
+    assert len(lab.oracle.leaders) > 1
     assert all(lab.index(put) for put in puts if put.status == Status.OK)
 
 
-@pytest.mark.parametrize("weather", [FAIR, UNRELIABLE], ids=["reliable", "unreliable"])
+@pytest.mark.parametrize("weather", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_what_clients_were_told_is_there_after_crashes_and_partitions(seed: int, weather: Weather) -> None:
+def test_what_clients_were_told_is_there_after_crashes_and_partitions(seed: int, conditions: Conditions) -> None:
     lab = Lab(seed, nodes=5, operations=(("put", 1),))
     lab.ready()
-    lab.network.weather = weather
+    lab.network.conditions = conditions
     lab.serve(10)
     for _ in range(40):
         if lab.rng.random() < 0.2:

@@ -27,7 +27,7 @@ from fastkv.chaos.operations import FOREVER
 from tests.reference.state_machine import State
 from tests.seeds import seeds
 from tests.sim.lab import LOG_LIMIT_BYTES, ORDERLY, SNAPSHOT_BYTES, SNAPSHOTS, UNRELIABLE, Lab
-from tests.sim.network import FAIR
+from tests.sim.network import RELIABLE
 
 SEEDS = seeds(3, quick=1)
 SMALL: dict[str, Any] = SNAPSHOTS | {"snapshot_log_bytes": SNAPSHOT_BYTES // 5}
@@ -70,7 +70,7 @@ NAMES = [pytest.param(name, marks=pytest.mark.long) if at.clients > 15 else name
 def run(lab: Lab, service: Service) -> None:
     """Three times: clients work while what is to go wrong does; then all is whole for a while."""
     lab.ready()
-    lab.network.weather = UNRELIABLE if service.unreliable else FAIR
+    lab.network.conditions = UNRELIABLE if service.unreliable else RELIABLE
     lab.serve(service.clients)
     for _ in range(3):
         for _ in range(5):
@@ -182,7 +182,7 @@ def test_log_and_snapshot_stay_small_while_few_keys_are_overwritten(seed: int) -
 def changes(lab: Lab) -> Counter[tuple[int, int]]:
     """How often each write of a session changed the state, by what a plain model makes of the log."""
     model, changed = State(), Counter[tuple[int, int]]()
-    for _, entry in lab.truth.applied:
+    for _, entry in lab.oracle.applied:
         before = model.revision
         model.apply_one(entry.kind, bytes(entry.body))
         if entry.kind == Kind.ENTRY_PUT:

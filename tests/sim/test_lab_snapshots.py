@@ -20,7 +20,7 @@ import pytest
 from tests.seeds import seeds
 from tests.sim.final_checks import check_states, replayed
 from tests.sim.lab import LOG_LIMIT_BYTES, ORDERLY, SNAPSHOTS, UNRELIABLE, Lab
-from tests.sim.network import FAIR, Weather
+from tests.sim.network import RELIABLE, Conditions
 
 SEEDS = seeds(6)
 
@@ -46,13 +46,13 @@ def test_the_log_stays_short_while_commands_are_agreed_on(seed: int) -> None:
     lab.finish()
 
 
-@pytest.mark.parametrize("weather", [FAIR, UNRELIABLE], ids=["reliable", "unreliable"])
+@pytest.mark.parametrize("weather", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("crashes", [False, True], ids=["disconnect", "crash"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_a_follower_that_was_away_gets_a_snapshot(seed: int, crashes: bool, weather: Weather) -> None:
+def test_a_follower_that_was_away_gets_a_snapshot(seed: int, crashes: bool, conditions: Conditions) -> None:
     lab = Lab(seed, **SNAPSHOTS)
     lab.ready()
-    lab.network.weather = weather
+    lab.network.conditions = conditions
     leave, come = (lab.crash, lab.start) if crashes else (lab.cut, lab.join)
     for turn in range(6):
         leader = lab.one_leader()
@@ -89,11 +89,11 @@ def test_a_node_that_comes_back_from_a_snapshot_alone_has_its_state(seed: int) -
             lab.agree(on=3)             # a single entry behind the snapshot
         else:
             agree_much(lab, on=3)
-        lab.wait(lambda: all(m.stored.meta.applied_index == len(lab.truth.applied) for m in lab.all), "checkpoints")
+        lab.wait(lambda: all(m.stored.meta.applied_index == len(lab.oracle.applied) for m in lab.all), "checkpoints")
         lab.pass_time(2)
         lab.crash(*lab.all)
         lab.start(*lab.all)
-        assert [m.process and m.process.raft.applied_index for m in lab.all] == [len(lab.truth.applied)] * 3
+        assert [m.process and m.process.raft.applied_index for m in lab.all] == [len(lab.oracle.applied)] * 3
         check_states(lab, replayed(lab))    # before anybody has said anything
         lab.one_leader()
     lab.finish()
@@ -114,7 +114,7 @@ def test_a_member_catches_up_though_more_is_written_meanwhile_than_the_log_keeps
 
     def has_caught_up() -> bool:
         lab.put(nbytes=50)
-        return lab.snapshots_installed > 0 and bool(lab.appliers(len(lab.truth.applied) - 20).count(behind))
+        return lab.snapshots_installed > 0 and bool(lab.appliers(len(lab.oracle.applied) - 20).count(behind))
 
     lab.wait(has_caught_up, "a member that has caught up")
     assert lab.snapshots_installed == 1
@@ -131,7 +131,7 @@ def test_who_got_a_snapshot_from_before_the_first_note_of_members_still_votes(se
     lab = Lab(seed, nodes=5, checkpoint_age_ticks=5, **quick, **SNAPSHOTS | {"snapshot_log_bytes": 1})
     behind = lab.all[0]
     lab.cut(behind)
-    lab.wait(lambda: len(lab.truth.applied) == 1, "a leader's first entry", step_us=40)
+    lab.wait(lambda: len(lab.oracle.applied) == 1, "a leader's first entry", step_us=40)
     leader = lab.leader()
     assert leader is not None
     follower, another, _ = lab.others(leader, behind)

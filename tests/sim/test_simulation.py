@@ -89,13 +89,13 @@ def test_faults_really_happen() -> None:
     told = "\n".join(line for world in worlds for line in world.journal)
     seen = {name for name, sign in SIGNS.items() if sign in told}
     assert seen == set(SIGNS)
-    assert sum(len(world.faults.struck) for world in worlds) > 100
-    assert sum(len(world.truth.leaders) for world in worlds) > 20
+    assert sum(len(world.faults.injected) for world in worlds) > 100
+    assert sum(len(world.oracle.leaders) for world in worlds) > 20
     assert sum(op.returned > world.events.now for world in worlds for op in world.history) > 100
     assert sum(len(world.seen.stale) for world in worlds) > 100
     done = Counter((one.opcode, one.status) for world in worlds for worker in world.workers for one in worker.done)
     assert {(opcode, status) for opcode, status in ANSWERED if not done[opcode, status]} == set()
-    assert sum(len(world.truth.asked_walls) > 1 for world in worlds) > 0, "all were down, and nobody knew the time"
+    assert sum(len(world.oracle.wall_clock_inits) > 1 for world in worlds) > 0, "all were down, and nobody knew the time"
     assert sum(watcher.resumed for world in worlds for watcher in world.watchers) > 100
     assert sum(watcher.compacted for world in worlds for watcher in world.watchers) > 0
     spans = [span for world in worlds for watcher in world.watchers for span in watcher.spans]
@@ -140,7 +140,7 @@ def test_a_fault_that_is_left_out_leaves_the_others_as_they_are() -> None:
     told = [line.split(" ms  ")[1] for line in run(7, operations=300).journal if "#" in line]
     world = World(7, nodes=5, skip_faults=frozenset({1}))
     world.run(operations=300)
-    assert world.faults.struck[0] == 2
+    assert world.faults.injected[0] == 2
     numbers = {line.split(" ms  ")[1].split()[0] for line in world.journal if "#" in line}
     assert "#1" not in numbers
     assert numbers & {line.split()[0] for line in told}

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 Change = tuple[int, int, bytes, bytes]
 """Cause, revision, key, and the value behind the change."""
-INTERESTS = (
+FILTERS = (
     WatchFilter(b"", b""),
     WatchFilter(b"w", b"x", True),
     WatchFilter(b"w2"),
@@ -44,15 +44,15 @@ class Span:
 class Watcher:
     """One of them. It looks now and then whether its node still lives, as a client notices a broken connection."""
 
-    def __init__(self, world: World, doors: Sequence[Machine]) -> None:
+    def __init__(self, world: World, endpoints: Sequence[Machine]) -> None:
         self._world = world
-        self._doors = doors
+        self._endpoints = endpoints
         self._rng = random.Random(f"watcher {world.events.rng.random()}")
-        self.wanted = self._rng.choice(INTERESTS)
+        self.watch_filter = self._rng.choice(FILTERS)
         self.spans: list[Span] = []
         self._process: Process | None = None
         self._end: Callable[[], None] = lambda: None
-        self._life = 0
+        self._incarnation = 0
         """Counts its watches, so that what an earlier one is still told is recognised."""
         self._unread = 0
         self.resumed = self.compacted = 0
@@ -62,9 +62,9 @@ class Watcher:
         self._later()
 
     def _later(self) -> None:
-        self._world.events.after(self._world.events.between(1, self._world.plan.election_us), self._look)
+        self._world.events.after(self._world.events.between(1, self._world.plan.election_us), self._poll)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._unread = 0 if self._rng.random() < 0.7 else self._unread      # it reads, or is busy with something else
         process = self._process
         if process is not None and process.alive and self._rng.random() < 0.03 and not self._world.faults.stopped:
@@ -76,24 +76,24 @@ class Watcher:
 
     def _lose(self) -> None:
         self._process = None
-        self._life += 1
+        self._incarnation += 1
 
     def _begin(self) -> None:
         self._lose()
-        process = self._rng.choice(self._doors).process
+        process = self._rng.choice(self._endpoints).process
         if process is None:
             return
         self._process = process
         self.resumed += bool(self.spans)
         after = self.spans[-1].end if self.spans else None
-        life = self._life
+        incarnation = self._incarnation
         self._end = process.watch(
-            self.wanted, after, lambda *said: self._told(life, *said), lambda: self._unread if life == self._life else 0
+            self.watch_filter, after, lambda *said: self._on_events(incarnation, *said), lambda: self._unread if incarnation == self._incarnation else 0
         )
 
-    def _told(self, life: int, status: int, revision: int, events: bytes) -> None:
-        if life != self._life:
-            raise Violation(f"a watch of {self.wanted} was told something behind its end")
+    def _on_events(self, incarnation: int, status: int, revision: int, events: bytes) -> None:
+        if incarnation != self._incarnation:
+            raise Violation(f"a watch of {self.watch_filter} was told something behind its end")
         if status == Status.COMPACTED:
             self.compacted += 1
             self.spans.append(Span(revision, revision))
@@ -104,7 +104,7 @@ class Watcher:
             self.spans.append(Span(revision, revision))
         span = self.spans[-1]
         if revision < span.end:
-            raise Violation(f"a watch of {self.wanted} was told of revision {revision} behind {span.end}")
+            raise Violation(f"a watch of {self.watch_filter} was told of revision {revision} behind {span.end}")
         for event in decode_events(events):
             if not span.end < event.revision <= revision:
                 raise Violation(f"{event} came between revisions {span.end} and {revision}")

@@ -38,16 +38,16 @@ REFUSED = NOT_DONE | {Status.UNSUPPORTED}
 RECORD_REVISION = slice(0, 8)
 
 
-class Door(Protocol):
+class Endpoint(Protocol):
     """A node's front door."""
 
     node_id: str
 
     def submit(self, opcode: int, body: bytes, deliver: Deliver) -> bool:
-        """See `clients.Door`."""
+        """See `clients.Endpoint`."""
 
 
-class Asked(NamedTuple):
+class Request(NamedTuple):
     """A request, and what came of it."""
 
     node: str
@@ -66,18 +66,18 @@ class Asked(NamedTuple):
 class Worker:
     """Does one thing after the other until it is stopped; `done` has what came of each."""
 
-    def __init__(self, number: int, events: Events, plan: Plan, doors: Sequence[Door]) -> None:
+    def __init__(self, number: int, events: Events, plan: Plan, endpoints: Sequence[Endpoint]) -> None:
         self._number = number
         self._events = events
         self._plan = plan
-        self._doors = doors
+        self._endpoints = endpoints
         self._rng = random.Random(f"worker {events.rng.random()}")
         self._attempt = self._commands = 0
         self._leases: list[int] = []
         self._revision = 0
-        self._open: Asked | None = None
+        self._open: Request | None = None
         self._may_be_done = False
-        self.done: list[Asked] = []
+        self.done: list[Request] = []
         self.stopped = False
 
     @property
@@ -109,7 +109,7 @@ class Worker:
         elif what < 0.8:
             self._write(Opcode.DELETE, key, b"")
         else:
-            self._write(Opcode.LEASE, b"", self._deed())
+            self._write(Opcode.LEASE, b"", self._lease_request())
 
     def _value(self) -> bytes:
         return b"%d-%d" % (self._number, self._commands)
@@ -120,11 +120,11 @@ class Worker:
     def _lease(self) -> int | None:
         return self._rng.choice([None, TTL_FLAG | self._ttl_ms(), *self._leases[-2:]])
 
-    def _deed(self) -> bytes:
+    def _lease_request(self) -> bytes:
         if not self._leases or self._rng.random() < 0.3:
             return encode_lease_argument(LeaseOp.GRANT, ttl_ms=self._ttl_ms())
-        deed = self._rng.choice([LeaseOp.KEEP_ALIVE, LeaseOp.KEEP_ALIVE, LeaseOp.REVOKE])
-        return encode_lease_argument(deed, self._rng.choice(self._leases[-2:]))
+        op = self._rng.choice([LeaseOp.KEEP_ALIVE, LeaseOp.KEEP_ALIVE, LeaseOp.REVOKE])
+        return encode_lease_argument(op, self._rng.choice(self._leases[-2:]))
 
     def _transaction(self, depth: int) -> bytes:
         """Of any keys, perhaps with one within. Some cannot be done: a text is no number, a lease may have ended."""
@@ -156,63 +156,63 @@ class Worker:
 
     # -- asking, and asking again ------------------------------------------------------------------------------------
 
-    def _door(self) -> Door:
-        return self._doors[self._events.between(1, len(self._doors)) - 1]
+    def _pick_endpoint(self) -> Endpoint:
+        return self._endpoints[self._events.between(1, len(self._endpoints)) - 1]
 
     def _read(self, body: bytes) -> None:
-        door = self._door()
-        self._issue(door, Asked(door.node_id, Opcode.GET, body, None, self._events.now))
+        endpoint = self._pick_endpoint()
+        self._issue(endpoint, Request(endpoint.node_id, Opcode.GET, body, None, self._events.now))
 
     def _write(self, opcode: int, key: bytes, argument: bytes, lease: int | None = None) -> None:
         self._commands += 1
         number = CLIENT | self._number, self._commands
         body = encode_command(kind_of(opcode), key, argument, lease=lease, session=number)
-        door = self._door()
+        endpoint = self._pick_endpoint()
         self._may_be_done = False
-        self._issue(door, Asked(door.node_id, opcode, body, number, self._events.now))
+        self._issue(endpoint, Request(endpoint.node_id, opcode, body, number, self._events.now))
 
-    def _issue(self, door: Door, asked: Asked) -> None:
+    def _issue(self, endpoint: Endpoint, request: Request) -> None:
         self._attempt += 1
-        self._open = asked
-        self._events.after(self._plan.election_us * 6, self._lose_patience, self._attempt)
-        if not door.submit(asked.opcode, asked.body, partial(self._heard, self._attempt)):
-            self._heard(self._attempt, Status.NO_LEADER, 0, 0, b"")
+        self._open = request
+        self._events.after(self._plan.election_us * 6, self._check_timeout, self._attempt)
+        if not endpoint.submit(request.opcode, request.body, partial(self._on_response, self._attempt)):
+            self._on_response(self._attempt, Status.NO_LEADER, 0, 0, b"")
 
-    def _lose_patience(self, attempt: int) -> None:
-        self._heard(attempt, Status.OUTCOME_UNKNOWN, 0, 0, b"")
+    def _check_timeout(self, attempt: int) -> None:
+        self._on_response(attempt, Status.OUTCOME_UNKNOWN, 0, 0, b"")
 
-    def _heard(self, attempt: int, status: int, flags: int, revision: int, payload: bytes) -> None:
-        asked = self._open
-        if attempt != self._attempt or asked is None:
+    def _on_response(self, attempt: int, status: int, flags: int, revision: int, payload: bytes) -> None:
+        request = self._open
+        if attempt != self._attempt or request is None:
             return
         self._attempt += 1
         events, pause_us = self._events, self._plan.think_us
         if status == Status.OUTCOME_UNKNOWN or (status in REFUSED and self._may_be_done):
             pause_us += self._plan.election_us // 4
-            if asked.number is not None:
+            if request.number is not None:
                 self._may_be_done = True
-                events.after(events.between(0, pause_us), self._send_again, asked)
+                events.after(events.between(0, pause_us), self._send_again, request)
                 return
         elif status in REFUSED:
             pause_us += self._plan.election_us // 4
         self._open = None
         if status not in REFUSED and status != Status.OUTCOME_UNKNOWN:
             self.done.append(
-                asked._replace(returned=events.now, status=status, flags=flags, revision=revision, payload=payload)
+                request._replace(returned=events.now, status=status, flags=flags, revision=revision, payload=payload)
             )
-            self._learn(asked, status, revision, payload)
+            self._learn(request, status, revision, payload)
         events.after(events.between(0, pause_us), self._next)
 
-    def _send_again(self, asked: Asked) -> None:
-        door = self._door()
-        self._issue(door, asked._replace(node=door.node_id))
+    def _send_again(self, request: Request) -> None:
+        endpoint = self._pick_endpoint()
+        self._issue(endpoint, request._replace(node=endpoint.node_id))
 
-    def _learn(self, asked: Asked, status: int, revision: int, payload: bytes) -> None:
+    def _learn(self, request: Request, status: int, revision: int, payload: bytes) -> None:
         if status != Status.OK:
             return
-        if asked.opcode == Opcode.GET:
+        if request.opcode == Opcode.GET:
             revision = int.from_bytes(payload[RECORD_REVISION], "little")
-        elif asked.opcode == Opcode.LEASE and asked.body[-24] == LeaseOp.GRANT:
+        elif request.opcode == Opcode.LEASE and request.body[-24] == LeaseOp.GRANT:
             self._leases.append(int.from_bytes(payload, "little"))
         self._revision = max(self._revision, revision)
 

@@ -2,7 +2,7 @@
 
 A run lets clients work while faults strike, then heals everything and looks at the end:
 
-* during the run the invariants of `truth` and `promises` are checked after each step;
+* during the run the invariants of `oracle` and `promises` are checked after each step;
 * once faults stop, the cluster has to converge within a bound, to the state that a plain model makes of its log;
 * the clients' history has to be linearizable, and what they read as stale has to be the state it says it is.
 """
@@ -26,10 +26,10 @@ from tests.sim.final_checks import check_history, check_stale_reads, check_state
 from tests.sim.machine import Machine
 from tests.sim.network import Network
 from tests.sim.operator import Operator
-from tests.sim.oracle import Truth, Violation
+from tests.sim.oracle import Oracle, Violation
 from tests.sim.plan import Plan, draw
 from tests.sim.process import Process
-from tests.sim.replay_checks import check_account, check_time
+from tests.sim.replay_checks import check_replay, check_time
 from tests.sim.watchers import Watcher
 from tests.sim.workers import Worker
 
@@ -75,18 +75,18 @@ class World:
         """The machine that has each id now."""
         for _ in range(nodes):
             node_id = self.new_id()
-            self.machines[node_id] = Machine(self, node_id, founder=True)
-        self.founders = Membership.of(
+            self.machines[node_id] = Machine(self, node_id, bootstrap=True)
+        self.initial_members = Membership.of(
             Member(node_id, machine.address, machine.address) for node_id, machine in self.machines.items()
         )
-        self.truth = Truth(self.founders, lambda: self.events.now)
+        self.oracle = Oracle(self.initial_members, lambda: self.events.now)
         self.faults = Faults(self, skip_faults)
         self.operator = Operator(self)
         self.seen = Observations(1 << 60, self.events.stop)
         self.clients: list[Client] = []
         self.workers: list[Worker] = []
         self.watchers: list[Watcher] = []
-        self.doors = list(self.machines.values())
+        self.endpoints = list(self.machines.values())
         """Whom clients know."""
 
     @property
@@ -111,13 +111,13 @@ class World:
 
     def _run(self, operations: int, faults: bool) -> None:
         self.seen = Observations(operations, self.events.stop)
-        self.clients = [Client(n, self.events, self.plan, self.doors, self.seen) for n in range(self.plan.clients)]
+        self.clients = [Client(n, self.events, self.plan, self.endpoints, self.seen) for n in range(self.plan.clients)]
         for machine in self.machines.values():
             machine.start()
         if self.plan.workers:
-            self._meet()
-        self.workers = [Worker(n, self.events, self.plan, self.doors) for n in range(self.plan.workers)]
-        self.watchers = [Watcher(self, self.doors) for _ in range(self.plan.watchers)]
+            self._wait_for_protocol_upgrade()
+        self.workers = [Worker(n, self.events, self.plan, self.endpoints) for n in range(self.plan.workers)]
+        self.watchers = [Watcher(self, self.endpoints) for _ in range(self.plan.watchers)]
         for client in (*self.clients, *self.workers, *self.watchers):
             client.start()
         if faults:
@@ -130,12 +130,12 @@ class World:
         for client in (*self.clients, *self.workers):
             client.stopped = True
         self._settle()
-        check_states(self, check_account(self))
+        check_states(self, check_replay(self))
         check_stale_reads(self)
         check_history(self)
         check_time(self)
 
-    def _meet(self) -> None:
+    def _wait_for_protocol_upgrade(self) -> None:
         """All nodes hear of each other, and go on to the newest protocol: workers need it from the beginning."""
         while all(machine.version < PROTOCOL_VERSION for machine in self.machines.values()):
             self.events.run(self.events.now + self.plan.election_us)
@@ -145,13 +145,13 @@ class World:
         step, deadline = self.plan.election_us // 2, self.events.now + 200 * self.plan.election_us
         while True:
             self.events.run(self.events.now + step)
-            quiet = all(client.idle for client in (*self.clients, *self.workers)) and self.operator.content
-            if quiet and converged(self) and self._all_is_told():
+            quiet = all(client.idle for client in (*self.clients, *self.workers)) and self.operator.healthy
+            if quiet and converged(self) and self._watchers_caught_up():
                 return
             if self.events.now > deadline:
                 raise Violation(f"no convergence within {200 * self.plan.election_us // MS} ms without faults")
 
-    def _all_is_told(self) -> bool:
+    def _watchers_caught_up(self) -> bool:
         """Whether nothing is left that ends by itself, and every watcher knows all that has happened."""
         states = [process.state for process in members(self)]
         revision = max(state.revision for state in states)
@@ -160,7 +160,7 @@ class World:
 
     def digest(self) -> str:
         """A fingerprint of everything that happened: the same for the same seed, in every process."""
-        said = repr((self.events.now, self.events.count, self.network.delivered, self.history, self.truth.applied))
+        said = repr((self.events.now, self.events.count, self.network.delivered, self.history, self.oracle.applied))
         return hashlib.sha256(said.encode()).hexdigest()
 
     # -- what happens to machines --------------------------------------------------------------------------------------
@@ -185,55 +185,55 @@ class World:
         leaders = [machine for machine in self.machines.values() if machine.leads]
         return max(leaders, key=lambda machine: machine.term, default=None)
 
-    def starts(self, machine: Machine) -> None:
+    def start_machine(self, machine: Machine) -> None:
         """A machine comes up, unless it runs or its node has left the cluster."""
         if machine.process is None and not machine.retired and self.machines.get(machine.node_id) is machine:
             self.note(f"{machine.node_id} starts")
             machine.start()
 
-    def ends(self, machine: Machine, why: str) -> None:
+    def exit_process(self, machine: Machine, why: str) -> None:
         """A process ends itself; its machine starts it again."""
         self.note(f"{machine.node_id} ends: {why}")
         machine.crash()
-        self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.starts, machine)
+        self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.start_machine, machine)
 
-    def stops(self, machine: Machine) -> None:
+    def stop_process(self, machine: Machine) -> None:
         """A process has done all that there is to do before a clean stop; its machine starts it again."""
         self.note(f"{machine.node_id} stops")
         machine.stop()
-        self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.starts, machine)
+        self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.start_machine, machine)
 
-    def adds(self, node_id: str) -> Machine:
+    def add_machine(self, node_id: str) -> Machine:
         """A new machine, perhaps under the id of one that has left; it knows nobody yet."""
         former = self.machines.get(node_id)
         if former is not None:
             if former.process is not None:
                 former.crash()
             former.retired = True
-            self.doors.remove(former)
+            self.endpoints.remove(former)
         machine = self.machines[node_id] = Machine(self, node_id)
-        self.doors.append(machine)
-        self.starts(machine)
+        self.endpoints.append(machine)
+        self.start_machine(machine)
         return machine
 
-    def loses(self, machine: Machine, how: str) -> None:
+    def lose_disk(self, machine: Machine, how: str) -> None:
         """A machine's disk is gone for good."""
         self.note(f"{machine.node_id} {how}")
         if machine.process is not None:
             machine.crash()
         machine.lost = True
 
-    def moves(self, machine: Machine) -> None:
+    def move_machine(self, machine: Machine) -> None:
         """A machine gets another address; its process begins anew there."""
         machine.address = self.new_address(machine.node_id)
         self.note(f"{machine.node_id} moves to {machine.address}")
         if machine.process is not None:
             machine.crash()
-        self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.starts, machine)
+        self.events.after(self.events.between(1 * MS, self.plan.lasting_us), self.start_machine, machine)
 
-    def retires(self, machine: Machine, text: str) -> None:
+    def retire_machine(self, machine: Machine, text: str) -> None:
         """A node learns that it is a member no more, and stops for good."""
-        if machine.disk_number not in self.truth.membership.removed:
+        if machine.disk_number not in self.oracle.membership.removed:
             raise Violation(f"{machine.node_id} stops, and nobody has removed it: {text}")
         self.note(f"{machine.node_id} stops for good: {text}")
         machine.stop()

@@ -18,7 +18,7 @@ MAP_BYTES = 1 << 26
 Items = dict[bytes, bytes | None]
 
 
-class Opened:
+class OpenStore:
     """A store, and the loop's side of it: what is posted runs when the test says so."""
 
     def __init__(
@@ -44,7 +44,7 @@ class Opened:
             mirror=copy,
         )
 
-    def __enter__(self) -> Opened:
+    def __enter__(self) -> OpenStore:
         return self
 
     def __exit__(

@@ -5,10 +5,10 @@ from __future__ import annotations
 import socket
 
 from fastkv.storage.lmdb.backup_stream import LmdbStream
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
 
-def begin(opened: Opened) -> LmdbStream:
+def begin(opened: OpenStore) -> LmdbStream:
     """A stream that is ready."""
     answers: list[tuple[LmdbStream | None, BaseException | None]] = []
     opened.store.stream(lambda stream, error: answers.append((stream, error)))
@@ -19,7 +19,7 @@ def begin(opened: Opened) -> LmdbStream:
     return stream
 
 
-class Taker:
+class StreamClient:
     """Who takes one: what it was told at the end is in `ends`."""
 
     def __init__(self, stream: LmdbStream) -> None:
@@ -38,13 +38,13 @@ class Taker:
         return b"".join(parts)
 
 
-def take_all(opened: Opened, stream: LmdbStream) -> bytes:
+def take_all(opened: OpenStore, stream: LmdbStream) -> bytes:
     """Everything, up to the end of the connection."""
-    taker = Taker(stream)
-    with taker.socket:
-        content = taker.take(stream.info.nbytes)
-        while not taker.ends:
+    client = StreamClient(stream)
+    with client.socket:
+        content = client.take(stream.info.nbytes)
+        while not client.ends:
             opened.run_one()
-        assert taker.ends == [None]
-        assert taker.take(1) == b""
+        assert client.ends == [None]
+        assert client.take(1) == b""
     return content

@@ -25,7 +25,7 @@ from fastkv.storage.backup_file import (
 )
 from fastkv.storage.lmdb.backup_stream import StreamInfo
 from tests.storage.logs import patch
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
 from tests.storage.test_lmdb_snapshot import numbered
 
@@ -37,7 +37,7 @@ META = StoreMeta(700, 3, 90, len(KEYS), hash_of(KEYS.items()), b"")
 @pytest.fixture(scope="module")
 def sent(tmp_path_factory: pytest.TempPathFactory) -> tuple[StreamInfo, bytes]:
     """What a node sends."""
-    with Opened(tmp_path_factory.mktemp("node") / "store", cluster="shop", node_id="node-2") as node:
+    with OpenStore(tmp_path_factory.mktemp("node") / "store", cluster="shop", node_id="node-2") as node:
         assert node.checkpoint(KEYS, META) is None
         stream = begin(node)
         content = take_all(node, stream)

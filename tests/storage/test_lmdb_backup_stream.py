@@ -15,23 +15,23 @@ from fastkv.storage.lmdb import backup_stream
 from fastkv.storage.lmdb import store as lmdb_store
 from fastkv.storage.lmdb.backup_stream import StreamAborted
 from tests.storage.logs import patch
-from tests.storage.stores import Items, Opened
-from tests.storage.streams import Taker, begin, take_all
+from tests.storage.stores import Items, OpenStore
+from tests.storage.streams import StreamClient, begin, take_all
 from tests.storage.test_lmdb_snapshot import numbered, snapshot_of, whole
 
 LARGE: Items = {b"%06d" % number: random.Random(number).randbytes(1000) for number in range(4000)}
 """More than a socket holds."""
 
 
-def wait_for_end(opened: Opened, taker: Taker) -> BaseException | None:
-    while not taker.ends:
+def wait_for_end(opened: OpenStore, client: StreamClient) -> BaseException | None:
+    while not client.ends:
         opened.run_one()
-    (error,) = taker.ends
+    (error,) = client.ends
     return error
 
 
 def test_a_stream_is_the_snapshot(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 7)
         snapshot = snapshot_of(opened)
         stream = begin(opened)
@@ -46,7 +46,7 @@ def test_a_stream_is_the_snapshot(tmp_path: Path) -> None:
 def test_what_is_announced_comes(tmp_path: Path, seed: int) -> None:
     """Whatever the store has been through: free pages, large values, empty trees."""
     rng = random.Random(seed)
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         for index in range(1, rng.randrange(2, 8)):
             changes: Items = {}
             for _ in range(rng.randrange(1, 300)):
@@ -58,41 +58,41 @@ def test_what_is_announced_comes(tmp_path: Path, seed: int) -> None:
 
 
 def test_a_stream_is_of_one_checkpoint_and_does_not_stop_the_next(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         snapshot = snapshot_of(opened)
-        taker = Taker(begin(opened))
-        first = taker.take(5000)
+        client = StreamClient(begin(opened))
+        first = client.take(5000)
         for index in (2, 3):
             opened.write(dict.fromkeys(LARGE, b"%d" % index), index)
-        assert first + taker.take(snapshot.info.nbytes - 5000) == whole(snapshot)
-        assert wait_for_end(opened, taker) is None
+        assert first + client.take(snapshot.info.nbytes - 5000) == whole(snapshot)
+        assert wait_for_end(opened, client) is None
         snapshot.close()
-        taker.socket.close()
+        client.socket.close()
 
 
 def test_the_store_ends_it_where_its_map_has_to_grow(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store", map_bytes=6 << 20) as opened:
+    with OpenStore(tmp_path / "store", map_bytes=6 << 20) as opened:
         opened.write(LARGE, 1)
-        taker = Taker(begin(opened))
-        taker.take(100)                         # and then no more
+        client = StreamClient(begin(opened))
+        client.take(100)                         # and then no more
         more: Items = {b"more %06d" % number: bytes(1000) for number in range(4000)}
         outcomes = []
         while (error := opened.checkpoint(more, StoreMeta(2))) is not None:
             assert isinstance(error, StoreFull)
             outcomes.append(str(error))
         assert "map is full" in outcomes[0]
-        assert isinstance(wait_for_end(opened, taker), StreamAborted)
-        assert len(taker.take(1 << 30)) < len(LARGE) * 1000         # what the socket held, and the end
-        taker.socket.close()
+        assert isinstance(wait_for_end(opened, client), StreamAborted)
+        assert len(client.take(1 << 30)) < len(LARGE) * 1000         # what the socket held, and the end
+        client.socket.close()
         assert opened.contents() == {**LARGE, **more}
 
 
 def test_the_store_ends_it_where_the_disk_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """It keeps old pages from being written again, and the failed transaction from its end."""
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
-        taker = Taker(begin(opened))
+        client = StreamClient(begin(opened))
 
         def no_room(*_: object) -> None:
             raise OSError(28, os.strerror(28))
@@ -100,13 +100,13 @@ def test_the_store_ends_it_where_the_disk_is_full(tmp_path: Path, monkeypatch: p
         with monkeypatch.context() as patched:
             patched.setattr(lmdb_store, "write_in_batches", no_room)
             assert isinstance(opened.checkpoint({b"k": b"v"}, StoreMeta(2)), StoreFull)
-        assert isinstance(wait_for_end(opened, taker), StreamAborted)
-        taker.socket.close()
+        assert isinstance(wait_for_end(opened, client), StreamAborted)
+        client.socket.close()
         opened.write({b"k": b"v"}, 2)
 
 
 def test_one_that_is_begun_where_the_map_has_to_grow_is_ended_too(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store", map_bytes=6 << 20) as opened:
+    with OpenStore(tmp_path / "store", map_bytes=6 << 20) as opened:
         opened.write(LARGE, 1)
         more: Items = {b"more %06d" % number: bytes(1000) for number in range(4000)}
         assert "map is full" in str(opened.checkpoint(more, StoreMeta(2)))
@@ -124,16 +124,16 @@ def test_one_that_is_begun_where_the_map_has_to_grow_is_ended_too(tmp_path: Path
 @pytest.mark.parametrize("taken", [None, 0, 1000, 2_000_000])
 def test_closing_it_ends_its_thread_and_keeps_nothing_open(tmp_path: Path, taken: int | None) -> None:
     """Whether it was sent to nobody, or not all of it was taken."""
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         before = len(os.listdir("/proc/self/fd"))
         stream = begin(opened)
         ends: list[BaseException | None] = []
         stream.on_end = ends.append
-        taker = None if taken is None else Taker(stream)
-        if taker is not None:
-            ends = taker.ends
-            assert len(taker.take(taken or 0)) == taken
+        client = None if taken is None else StreamClient(stream)
+        if client is not None:
+            ends = client.ends
+            assert len(client.take(taken or 0)) == taken
         stream.close("enough")
         stream.close("really")
         stream.join()
@@ -141,27 +141,27 @@ def test_closing_it_ends_its_thread_and_keeps_nothing_open(tmp_path: Path, taken
         opened.run_one()
         assert isinstance(ends[0], StreamAborted)
         assert str(ends[0]) == "enough"
-        if taker is not None:
-            taker.socket.close()
+        if client is not None:
+            client.socket.close()
         assert len(os.listdir("/proc/self/fd")) == before
         assert len(take_all(opened, begin(opened))) > 2_000_000        # another one begins anew
 
 
 def test_a_taker_that_goes_ends_it(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         stream = begin(opened)
-        taker = Taker(stream)
-        taker.take(1000)
-        taker.socket.close()
-        error = wait_for_end(opened, taker)
+        client = StreamClient(stream)
+        client.take(1000)
+        client.socket.close()
+        error = wait_for_end(opened, client)
         assert isinstance(error, lmdb.Error)
         stream.join()
 
 
 def test_one_that_nobody_takes_is_let_go_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_stream, "IDLE_TIMEOUT_S", 0.05)
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         stream = begin(opened)
         ends: list[BaseException | None] = []
@@ -169,27 +169,27 @@ def test_one_that_nobody_takes_is_let_go_of(tmp_path: Path, monkeypatch: pytest.
         stream.join()
         opened.run_one()
         assert "waiting for the download to start" in str(ends[0])
-        late = Taker(stream)                    # whoever comes now finds the end, and no bytes
+        late = StreamClient(stream)                    # whoever comes now finds the end, and no bytes
         stream.close("too late")
         assert late.take(1) == b""
         late.socket.close()
 
 
 def test_closing_the_store_ends_it(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(LARGE, 1)
         stream = begin(opened)
-        taker = Taker(stream)
+        client = StreamClient(stream)
         opened.store.stream(lambda stream, error: None)         # and one of which nobody heard yet
     assert not stream.is_reading
-    while not taker.ends:
+    while not client.ends:
         opened.run_one()
-    assert str(taker.ends[0]) == "the store is closed"
-    taker.socket.close()
+    assert str(client.ends[0]) == "the store is closed"
+    client.socket.close()
 
 
 def test_a_store_that_is_not_whole_is_not_sent(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write(numbered(400), 1)
         data = tmp_path / "store" / "data.mdb"
         value = numbered(400)[b"key 000200"]

@@ -14,13 +14,13 @@ from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import commit as lmdb_commit
 from fastkv.storage.lmdb.format import DATA_FILE, LOCK_FILE
 from fastkv.storage.lmdb.verify import NO_LIMIT, check_store
-from tests.storage.stores import Opened, changes_of, meta_at, state_at
+from tests.storage.stores import OpenStore, changes_of, meta_at, state_at
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 META_BYTES = 2 * PAGE_BYTES
 
 
-def checkpoint(opened: Opened, index: int) -> BaseException | None:
+def checkpoint(opened: OpenStore, index: int) -> BaseException | None:
     return opened.checkpoint(changes_of(index), meta_at(index))
 
 
@@ -35,7 +35,7 @@ def interrupted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[Path, 
         found.append(data.read_bytes())
         write_back(*arguments)  # type: ignore[arg-type]
 
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         for index in (1, 2, 3):
             assert checkpoint(opened, index) is None
         before = data.read_bytes()
@@ -62,7 +62,7 @@ def test_a_commit_that_was_not_settled_is_taken_back(
     assert not found.corruptions
     assert found.meta == meta_at(3)
     for applied in (3, 4, 5):       # and the node goes on from there as ever
-        with Opened(data.parent) as opened:
+        with OpenStore(data.parent) as opened:
             assert opened.store.meta == meta_at(applied)
             assert opened.contents() == state_at(applied)
             assert checkpoint(opened, applied + 1) is None
@@ -94,7 +94,7 @@ opened.checkpoint(changes_of(4), meta_at(4))
 def test_who_still_has_the_store_open_does_not_bring_the_commit_back(tmp_path: Path) -> None:
     """LMDB's lock file says which transaction is the newest, and lives as long as anybody reads."""
     store = tmp_path / "store"
-    with Opened(store) as opened:
+    with OpenStore(store) as opened:
         for index in (1, 2, 3):
             assert checkpoint(opened, index) is None
     reader = "import lmdb, sys; e = lmdb.open(sys.argv[1], readonly=True); print(flush=True); sys.stdin.read()"
@@ -106,7 +106,7 @@ def test_who_still_has_the_store_open_does_not_bring_the_commit_back(tmp_path: P
         killed = subprocess.run([sys.executable, "-c", KILLED, str(store)], cwd=Path(__file__).parents[2], check=False)
         assert killed.returncode < 0
         for applied in (3, 4, 5):
-            with Opened(store) as opened:
+            with OpenStore(store) as opened:
                 assert opened.contents() == state_at(applied)
                 assert checkpoint(opened, applied + 1) is None
         backup.communicate(b"")
@@ -117,11 +117,11 @@ def test_pages_that_cannot_be_written_back_are_no_checkpoint(tmp_path: Path, mon
     def fail(*arguments: object) -> None:
         raise SyncFailed(5, "sync_file_range failed")
 
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         assert checkpoint(opened, 1) is None
         monkeypatch.setattr(lmdb_commit, "write_back", fail)
         assert isinstance(checkpoint(opened, 2), SyncFailed)
         assert opened.store.meta == meta_at(1)
     monkeypatch.undo()
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         assert opened.contents() == state_at(1)

@@ -20,7 +20,7 @@ from fastkv.kv.store import Changes, StoreFull, StoreMeta
 from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb.errors import is_no_space
 from tests.postgres.engines import Engine
-from tests.storage.stores import Items, Opened, state_at
+from tests.storage.stores import Items, OpenStore, state_at
 
 REPOSITORY = Path(__file__).parents[2]
 
@@ -69,7 +69,7 @@ def test_data_and_applied_index_move_together_over_kills(tmp_path: Path, engine:
             writer.kill()
             reported = max([reported, *map(int, writer.stdout.read().split("\n")[:-1])])
         assert writer.returncode == -signal.SIGKILL
-        with Opened(tmp_path) as opened:
+        with OpenStore(tmp_path) as opened:
             applied_index = opened.store.meta.applied_index
             assert applied_index in (reported, reported + 1)
             assert opened.contents() == state_at(applied_index)
@@ -91,7 +91,7 @@ sys.stdin.read()
 
 def test_stale_readers_are_cleared(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """One that was killed, while another (a backup, say) keeps the table of readers alive."""
-    Opened(tmp_path).store.close()
+    OpenStore(tmp_path).store.close()
     caplog.set_level(logging.INFO, "fastkv.storage.lmdb.store")
     arguments = [sys.executable, "-c", READER, str(tmp_path)]
     with subprocess.Popen(arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as backup:
@@ -101,7 +101,7 @@ def test_stale_readers_are_cleared(tmp_path: Path, caplog: pytest.LogCaptureFixt
             assert killed.stdout is not None
             assert killed.stdout.readline() == "ready\n"
             killed.kill()
-        with Opened(tmp_path) as opened:
+        with OpenStore(tmp_path) as opened:
             opened.write({b"a": b"1"}, 1)
         backup.communicate("")
     assert "cleared 1 stale readers" in caplog.text
@@ -118,10 +118,10 @@ def test_an_input_output_error_is_not_taken_for_a_full_disk(tmp_path: Path) -> N
             raise error
 
     raised: list[Exception] = []
-    Opened(tmp_path).store.close()
+    OpenStore(tmp_path).store.close()
     before = (tmp_path / "data.mdb").stat().st_size
     outcome: list[BaseException | None] = []
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         opened.store.checkpoint(Changes(items), StoreMeta(1), outcome.append)
         opened.run_one()
     assert outcome == [error]
@@ -160,7 +160,7 @@ def test_a_file_that_may_not_grow_is_a_full_disk(tmp_path: Path) -> None:
         [sys.executable, "-c", LIMITED, str(tmp_path)], capture_output=True, text=True, cwd=REPOSITORY, timeout=60
     )
     assert done.returncode == 0, done.stderr
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert opened.store.meta.applied_index == 2
 
 
@@ -200,7 +200,7 @@ def test_a_map_that_cannot_grow_is_kept(tmp_path: Path) -> None:
 def test_a_full_disk_is_reported_and_passes(small_disk: Path) -> None:
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(1500)}
     ballast = small_disk / "ballast"
-    with Opened(small_disk / "store") as opened:
+    with OpenStore(small_disk / "store") as opened:
         opened.write({b"kept": b"1"}, 1)
         free = os.statvfs(small_disk).f_bavail * os.statvfs(small_disk).f_frsize
         ballast.write_bytes(bytes(free - 300_000))
@@ -211,7 +211,7 @@ def test_a_full_disk_is_reported_and_passes(small_disk: Path) -> None:
         ballast.unlink()
         opened.write(changes, 2)
         assert opened.contents() == {**changes, b"kept": b"1"}
-    with Opened(small_disk / "store") as opened:
+    with OpenStore(small_disk / "store") as opened:
         assert opened.store.meta.applied_index == 2
 
 

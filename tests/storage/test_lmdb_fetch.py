@@ -16,7 +16,7 @@ from fastkv._core.state.apply import Table
 from fastkv._core.state.store_lookup import Span
 from fastkv.kv.store import StoreMeta
 from fastkv.storage.lmdb.format import DATA_FILE
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
 
 def evict(path: Path) -> None:
@@ -34,7 +34,7 @@ def test_what_is_on_the_disk_is_fetched(tmp_path: Path, count: int, value_bytes:
     for key in wanted:
         builder.append(Kind.ENTRY_DELETE, encode_command(Kind.ENTRY_DELETE, key))
     batch = builder.take()
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert opened.checkpoint(dict.fromkeys(keys, bytes(32 + value_bytes)), StoreMeta(1, 1, 1, 0)) is None
         table = Table(opened.store.get, key_count=count)
         evict(next(tmp_path.rglob(DATA_FILE)))
@@ -56,7 +56,7 @@ def test_a_span_that_was_fetched_is_read_without_the_disk(
 ) -> None:
     keys = [b"%05d" % number for number in range(count)]
     span = Span(keys[count // 10], keys[-count // 10], reverse, count // 2, 1 << 30)
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert opened.store.is_warm(span), "there is nothing"
         opened.write(dict.fromkeys(keys, bytes(32 + value_bytes)), 1)
         evict(tmp_path / DATA_FILE)
@@ -72,7 +72,7 @@ def test_a_span_that_was_fetched_is_read_without_the_disk(
 
 
 def test_a_store_closes_while_records_are_fetched(tmp_path: Path) -> None:
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         opened.write({b"k": bytes(100)}, 1)
         for _ in range(20):
             opened.store.fetch([b"k"] * 10_000, lambda: None)

@@ -20,7 +20,7 @@ from fastkv.storage.fsync import SyncFailed
 from fastkv.storage.lmdb import snapshot as lmdb_snapshot
 from fastkv.storage.lmdb.snapshot import pending_install
 from fastkv.storage.lmdb.verify import StoreReport
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
 
 def numbered(count: int, version: int = 0) -> dict[bytes, bytes | None]:
@@ -31,7 +31,7 @@ def numbered(count: int, version: int = 0) -> dict[bytes, bytes | None]:
 META = StoreMeta(700, 3, 90, 400, hash_of(numbered(400).items()), b"members")
 
 
-def snapshot_of(opened: Opened) -> Snapshot:
+def snapshot_of(opened: OpenStore) -> Snapshot:
     answers: list[tuple[Snapshot | None, BaseException | None]] = []
     opened.store.snapshot(lambda snapshot, error: answers.append((snapshot, error)))
     if not answers:
@@ -46,7 +46,7 @@ def whole(snapshot: Snapshot) -> bytes:
     return snapshot.read(0, snapshot.info.nbytes + 1)
 
 
-def finish(opened: Opened, info: SnapshotInfo, content: bytes) -> BaseException | None:
+def finish(opened: OpenStore, info: SnapshotInfo, content: bytes) -> BaseException | None:
     """Take a snapshot in, in pieces; how it ended."""
     incoming = opened.store.receive(info)
     while incoming.offset < len(content):
@@ -60,7 +60,7 @@ def finish(opened: Opened, info: SnapshotInfo, content: bytes) -> BaseException 
 @pytest.fixture
 def sent(tmp_path: Path) -> tuple[SnapshotInfo, bytes]:
     """A snapshot of another node, of 400 keys."""
-    with Opened(tmp_path / "sender" / "store", node_id="node-2") as sender:
+    with OpenStore(tmp_path / "sender" / "store", node_id="node-2") as sender:
         assert sender.checkpoint(numbered(400), META) is None
         snapshot = snapshot_of(sender)
         content = whole(snapshot)
@@ -68,8 +68,8 @@ def sent(tmp_path: Path) -> tuple[SnapshotInfo, bytes]:
         return snapshot.info, content
 
 
-def receiver(tmp_path: Path) -> Opened:
-    opened = Opened(tmp_path / "receiver" / "store")
+def receiver(tmp_path: Path) -> OpenStore:
+    opened = OpenStore(tmp_path / "receiver" / "store")
     if opened.store.meta.applied_index == 0:
         opened.write({b"old": b"value"}, 5)
     return opened
@@ -91,7 +91,7 @@ def test_a_snapshot_brings_the_whole_state(tmp_path: Path, sent: tuple[SnapshotI
 
 
 def test_a_snapshot_is_of_one_checkpoint_and_does_not_stop_the_next(tmp_path: Path) -> None:
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.checkpoint(numbered(5000), dataclasses.replace(META, applied_index=1))
         answers: list[tuple[Snapshot | None, BaseException | None]] = []
         opened.store.snapshot(lambda snapshot, error: answers.append((snapshot, error)))
@@ -113,7 +113,7 @@ def test_a_snapshot_is_of_one_checkpoint_and_does_not_stop_the_next(tmp_path: Pa
 
 def test_what_is_copied_is_what_was_verified(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A checkpoint that ends between the two is not in the snapshot."""
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.checkpoint(numbered(400), META)
         before = opened.contents()
         verify = lmdb_snapshot.verify
@@ -180,7 +180,7 @@ def test_another_index_than_announced_is_refused(tmp_path: Path, sent: tuple[Sna
 
 def test_another_cluster_s_is_refused(tmp_path: Path, sent: tuple[SnapshotInfo, bytes]) -> None:
     info, content = sent
-    with Opened(tmp_path / "receiver" / "store", cluster="other") as opened:
+    with OpenStore(tmp_path / "receiver" / "store", cluster="other") as opened:
         error = finish(opened, info, content)
         assert isinstance(error, SnapshotRefused)
         assert "is from cluster 'c', but this node is in 'other'" in str(error)
@@ -285,7 +285,7 @@ def test_no_room_for_a_snapshot_is_said(tmp_path: Path, monkeypatch: pytest.Monk
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    with Opened(tmp_path / "store") as opened:
+    with OpenStore(tmp_path / "store") as opened:
         opened.write({b"k": b"v"}, 1)
         monkeypatch.setattr("fastkv.storage.lmdb.store.make_snapshot", full)
         answers: list[tuple[object, BaseException | None]] = []

@@ -10,7 +10,7 @@ from fastkv.errors import DamagedStore
 from fastkv.storage.lmdb import startup_check
 from fastkv.storage.lmdb.format import DATA_FILE
 from fastkv.storage.lmdb.verify import NO_LIMIT
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
 RECORD = bytes(32) + b"as it was written"
 
@@ -20,28 +20,28 @@ def damage(path: Path) -> None:
 
 
 def test_a_whole_file_is_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         opened.write({b"k": RECORD}, 1)
     startup_check.begin(tmp_path / DATA_FILE, NO_LIMIT)
     monkeypatch.delattr(startup_check, "verify")
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert opened.contents() == {b"k": RECORD}
 
 
 def test_damage_is_reported(tmp_path: Path) -> None:
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         opened.write({b"k": RECORD}, 1)
     damage(tmp_path / DATA_FILE)
     startup_check.begin(tmp_path / DATA_FILE, NO_LIMIT)
     with pytest.raises(DamagedStore):
-        Opened(tmp_path)
+        OpenStore(tmp_path)
 
 
 def test_what_the_process_before_wrote_meanwhile_is_checked(tmp_path: Path) -> None:
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         startup_check.begin(tmp_path / DATA_FILE, NO_LIMIT)
         startup_check._started[tmp_path / DATA_FILE].join()
         opened.write({b"k": RECORD}, 1)
     damage(tmp_path / DATA_FILE)
     with pytest.raises(DamagedStore):
-        Opened(tmp_path)
+        OpenStore(tmp_path)

@@ -18,12 +18,12 @@ from fastkv.storage.lmdb import store as lmdb_store
 from fastkv.storage.lmdb import write_batches
 from fastkv.storage.lmdb.snapshot import LmdbSnapshot
 from fastkv.storage.lmdb.store import META_KEY
-from tests.storage.stores import MAP_BYTES, Items, Opened
+from tests.storage.stores import MAP_BYTES, Items, OpenStore
 
 
 @pytest.fixture
-def opened(tmp_path: Path) -> Iterator[Opened]:
-    with Opened(tmp_path) as made:
+def opened(tmp_path: Path) -> Iterator[OpenStore]:
+    with OpenStore(tmp_path) as made:
         yield made
 
 
@@ -39,7 +39,7 @@ def raw(path: Path, work: Callable[[lmdb.Transaction[bytes], object], object]) -
 # -- opening ---------------------------------------------------------------------------------------------------------
 
 
-def test_a_new_store_is_empty(opened: Opened) -> None:
+def test_a_new_store_is_empty(opened: OpenStore) -> None:
     assert opened.store.meta == StoreMeta()
     assert opened.store.get(b"k") is None
     assert opened.contents() == {}
@@ -48,14 +48,14 @@ def test_a_new_store_is_empty(opened: Opened) -> None:
 def test_what_was_written_is_there_after_opening_again(tmp_path: Path) -> None:
     state_hash = hash_of([(b"a", b"1"), (b"b", b"2")])
     meta = StoreMeta(applied_index=9, applied_term=3, revision=7, key_count=2, state_hash=state_hash)
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert opened.checkpoint({b"a": b"1", b"b": b"2"}, meta) is None
         assert (opened.store.meta, opened.store.get(b"a")) == (meta, b"1")
         assert opened.store.bytes_on_disk > 0
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert (opened.store.meta, opened.contents()) == (meta, {b"a": b"1", b"b": b"2"})
         assert opened.checkpoint({b"a": None, b"nothing": None, b"c": b"3"}, StoreMeta(10, 3, 8, 2)) is None
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert opened.contents() == {b"b": b"2", b"c": b"3"}
 
 
@@ -65,7 +65,7 @@ def test_the_keys_with_a_lease_are_found(tmp_path: Path) -> None:
     def record(lease: int, nbytes: int = 100) -> bytes:
         return struct.pack("<4Q", 1, 1, 1, lease) + bytes(nbytes)
 
-    with Opened(tmp_path) as opened:
+    with OpenStore(tmp_path) as opened:
         assert list(opened.store.leased()) == []
         changes: Items = {b"%05d" % number: record(number % 3) for number in range(5000)}
         opened.write(changes | {b"long": record(1 << 63 | 7, 10_000), b"long and none": record(0, 10_000)}, 1)
@@ -75,8 +75,8 @@ def test_the_keys_with_a_lease_are_found(tmp_path: Path) -> None:
 
 
 def test_a_store_may_be_opened_before_its_first_checkpoint(tmp_path: Path) -> None:
-    Opened(tmp_path).store.close()
-    with Opened(tmp_path) as opened:
+    OpenStore(tmp_path).store.close()
+    with OpenStore(tmp_path) as opened:
         assert opened.store.meta == StoreMeta()
 
 
@@ -93,45 +93,45 @@ def test_a_new_stores_name_is_durable_before_anything_counts_on_it(
         fsync(fd)
 
     monkeypatch.setattr(os, "fsync", watched)
-    with Opened(tmp_path / "store"):
+    with OpenStore(tmp_path / "store"):
         assert (tmp_path / "store", True) in synced
 
 
 @pytest.mark.parametrize(("cluster", "node_id"), [("c", "node-2"), ("other", "node-1"), ("c\0node", "1")])
 def test_another_nodes_store_is_refused(tmp_path: Path, cluster: str, node_id: str) -> None:
-    Opened(tmp_path).store.close()
+    OpenStore(tmp_path).store.close()
     with pytest.raises(WrongDirectory, match="belongs to node 'node-1' of cluster 'c'") as refused:
-        Opened(tmp_path, cluster=cluster, node_id=node_id)
-    Opened(tmp_path).store.close()  # the refusal has let go of it
+        OpenStore(tmp_path, cluster=cluster, node_id=node_id)
+    OpenStore(tmp_path).store.close()  # the refusal has let go of it
     assert refused.traceback  # though somebody still looks at the error
 
 
 def test_an_unknown_format_is_refused(tmp_path: Path) -> None:
-    Opened(tmp_path).store.close()
+    OpenStore(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.put(META_KEY, struct.pack("<IIQQQQ", 1, 0, 1, 1, 1, 1)))
     with pytest.raises(StorageError, match=r"has format 1; this release reads format 3"):
-        Opened(tmp_path)
+        OpenStore(tmp_path)
 
 
 @pytest.mark.parametrize("stored", [b"", b"\2\0\0\0"])
 def test_a_meta_record_of_another_length_is_refused(tmp_path: Path, stored: bytes) -> None:
-    Opened(tmp_path).store.close()
+    OpenStore(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.put(META_KEY, stored))
     with pytest.raises(StorageError, match=f"an invalid meta record of {len(stored)} bytes"):
-        Opened(tmp_path)
+        OpenStore(tmp_path)
 
 
 def test_a_store_that_does_not_say_how_far_it_goes_is_refused(tmp_path: Path) -> None:
-    Opened(tmp_path).store.close()
+    OpenStore(tmp_path).store.close()
     raw(tmp_path, lambda transaction, _: transaction.delete(META_KEY))
     with pytest.raises(StorageError, match="has no meta record"):
-        Opened(tmp_path)
+        OpenStore(tmp_path)
 
 
 def test_a_file_that_is_no_store_is_refused(tmp_path: Path) -> None:
     (tmp_path / "data.mdb").write_bytes(bytes(range(256)) * 64)
     with pytest.raises(StorageError, match="at byte 0 there is no meta page"):
-        Opened(tmp_path)
+        OpenStore(tmp_path)
 
 
 # -- ranges and views ------------------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ NAMED = [b"\0", b"a", b"ab", b"b", b"c\0", b"d" * 511]
 
 
 @pytest.mark.parametrize("reverse", [False, True])
-def test_every_range_is_the_models(opened: Opened, reverse: bool) -> None:
+def test_every_range_is_the_models(opened: OpenStore, reverse: bool) -> None:
     opened.write({key: b"v" + key for key in NAMED}, 1)
     bounds = [b"", *NAMED, b"\0\0", b"aa", b"c", b"d", b"d" * 512, b"d" * 600, b"e", b"\xff" * 511]
     view = opened.store.view()
@@ -154,13 +154,13 @@ def test_every_range_is_the_models(opened: Opened, reverse: bool) -> None:
 
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize(("start", "end"), [(b"", b""), (b"a", b""), (b"", b"z"), (b"a", b"z")])
-def test_an_empty_store_has_empty_ranges(opened: Opened, start: bytes, end: bytes, reverse: bool) -> None:
+def test_an_empty_store_has_empty_ranges(opened: OpenStore, start: bytes, end: bytes, reverse: bool) -> None:
     view = opened.store.view()
     assert list(view.range(start, end, reverse)) == []
     view.close()
 
 
-def test_a_view_is_pinned_over_checkpoints(opened: Opened) -> None:
+def test_a_view_is_pinned_over_checkpoints(opened: OpenStore) -> None:
     opened.write({b"a": b"1", b"b": b"1"}, 1)
     view = opened.store.view()
     half = view.range(b"", b"", False)
@@ -174,7 +174,7 @@ def test_a_view_is_pinned_over_checkpoints(opened: Opened) -> None:
     assert len(opened.contents()) == 7
 
 
-def test_reading_shows_the_last_checkpoint_until_the_next_is_announced(opened: Opened) -> None:
+def test_reading_shows_the_last_checkpoint_until_the_next_is_announced(opened: OpenStore) -> None:
     opened.write({b"a": b"1"}, 1)
     outcome = opened.start({b"a": b"2"}, StoreMeta(2))
     callback, arguments = opened.posted.get(timeout=60)  # it is durable; the loop has not been told
@@ -183,7 +183,7 @@ def test_reading_shows_the_last_checkpoint_until_the_next_is_announced(opened: O
     assert (opened.store.get(b"a"), opened.store.meta.applied_index, outcome) == (b"2", 2, [None])
 
 
-def test_closing_a_view_twice_is_harmless(opened: Opened) -> None:
+def test_closing_a_view_twice_is_harmless(opened: OpenStore) -> None:
     view = opened.store.view()
     view.close()
     view.close()
@@ -192,7 +192,7 @@ def test_closing_a_view_twice_is_harmless(opened: Opened) -> None:
 
 
 def test_there_is_room_for_every_view_and_one_more(tmp_path: Path) -> None:
-    with Opened(tmp_path, max_views=100) as opened:
+    with OpenStore(tmp_path, max_views=100) as opened:
         views = [opened.store.view() for _ in range(101)]
         opened.write({b"a": b"1"}, 1)
         for view in views:
@@ -204,7 +204,7 @@ def test_there_is_room_for_every_view_and_one_more(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", [ValueError("a bug"), MemoryError("no memory"), OSError(5, "Input/output error")])
-def test_whatever_goes_wrong_is_reported_and_changes_nothing(opened: Opened, error: Exception) -> None:
+def test_whatever_goes_wrong_is_reported_and_changes_nothing(opened: OpenStore, error: Exception) -> None:
     opened.write({b"a": b"1"}, 1)
 
     def items() -> Iterator[tuple[bytes, bytes | None]]:
@@ -224,18 +224,18 @@ def test_whatever_goes_wrong_is_reported_and_changes_nothing(opened: Opened, err
 
 
 def test_closing_finishes_the_checkpoint_under_way(tmp_path: Path) -> None:
-    opened = Opened(tmp_path)
+    opened = OpenStore(tmp_path)
     outcome = opened.start({b"%d" % number: bytes(1000) for number in range(2000)}, StoreMeta(5))
     opened.store.close()
     opened.run_one()  # what the thread had posted arrives late, and is harmless
     assert outcome == []
-    with Opened(tmp_path) as again:
+    with OpenStore(tmp_path) as again:
         assert (again.store.meta.applied_index, len(again.contents())) == (5, 2000)
 
 
 def test_a_full_map_grows_and_the_next_try_succeeds(tmp_path: Path) -> None:
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(1000)}
-    with Opened(tmp_path, map_bytes=1 << 17) as opened:
+    with OpenStore(tmp_path, map_bytes=1 << 17) as opened:
         opened.write({b"kept": b"1"}, 1)
         tries = 0
         while (error := opened.checkpoint(changes, StoreMeta(2))) is not None:
@@ -245,7 +245,7 @@ def test_a_full_map_grows_and_the_next_try_succeeds(tmp_path: Path) -> None:
             tries += 1
         assert 1 <= tries <= 6
         assert opened.contents() == {**changes, b"kept": b"1"}
-    with Opened(tmp_path, map_bytes=1 << 17) as again:  # smaller than what is there by now
+    with OpenStore(tmp_path, map_bytes=1 << 17) as again:  # smaller than what is there by now
         assert again.contents() == {**changes, b"kept": b"1"}
         while (error := again.checkpoint({b"kept": b"2"}, StoreMeta(3))) is not None:
             assert "map is full" in str(error)
@@ -254,7 +254,7 @@ def test_a_full_map_grows_and_the_next_try_succeeds(tmp_path: Path) -> None:
 
 def test_the_map_does_not_grow_under_an_open_view(tmp_path: Path) -> None:
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(80)}
-    with Opened(tmp_path, map_bytes=1 << 17) as opened:
+    with OpenStore(tmp_path, map_bytes=1 << 17) as opened:
         opened.write({b"kept": b"1"}, 1)
         view = opened.store.view()
         assert "map is full" in str(opened.checkpoint(changes, StoreMeta(2)))
@@ -284,7 +284,7 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
 
     monkeypatch.setattr(lmdb_store, "make_snapshot", slowly)
     changes: Items = {b"%04d" % number: bytes(1000) for number in range(80)}
-    with Opened(tmp_path / "store", map_bytes=1 << 17) as opened:
+    with OpenStore(tmp_path / "store", map_bytes=1 << 17) as opened:
         opened.write({b"kept": b"1"}, 1)
         snapshots: list[LmdbSnapshot | None] = []
         opened.store.snapshot(lambda snapshot, error: snapshots.append(snapshot))
@@ -305,7 +305,7 @@ def test_the_map_does_not_grow_under_a_snapshot_that_is_being_made(
 
 @pytest.mark.parametrize("urgent", [False, True])
 def test_a_checkpoint_rests_between_bursts_unless_it_is_urgent(
-    opened: Opened, monkeypatch: pytest.MonkeyPatch, urgent: bool
+    opened: OpenStore, monkeypatch: pytest.MonkeyPatch, urgent: bool
 ) -> None:
     rests: list[float] = []
     clock = iter(range(1 << 20))        # each look at it is a second later
@@ -323,7 +323,7 @@ def test_a_checkpoint_rests_between_bursts_unless_it_is_urgent(
     assert len(rests) == (0 if urgent else -(-1000 // write_batches.BATCH_ITEMS))
 
 
-def test_of_long_records_a_burst_has_one(opened: Opened, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_of_long_records_a_burst_has_one(opened: OpenStore, monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever copies a record holds the interpreter's lock: 64 of a megabyte each would stop the loop for too long."""
     copied = 0
     copied_before_rests = []

@@ -10,7 +10,7 @@ import pytest
 from fastkv.errors import BackupExists, BadBackup, NoSpace
 from fastkv.storage.backup_format import StreamInfo
 from fastkv.storage.portable_backup import PortableBackupWriter
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 from tests.storage.streams import begin, take_all
 from tests.storage.test_backup_file import KEYS, MADE_AT, META, files_no_longer_than, fill, names, save
 
@@ -19,7 +19,7 @@ Sent = tuple[StreamInfo, bytes]
 
 @pytest.fixture(scope="module", params=[b"", b"m" * 9000], ids=["inline meta record", "meta record on overflow pages"])
 def sent(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Sent:
-    with Opened(tmp_path_factory.mktemp("node") / "store", cluster="shop", node_id="node-2") as node:
+    with OpenStore(tmp_path_factory.mktemp("node") / "store", cluster="shop", node_id="node-2") as node:
         assert node.checkpoint(KEYS, replace(META, membership=request.param)) is None
         stream = begin(node)
         return stream.info, take_all(node, stream)
