@@ -17,7 +17,7 @@ from tests.sim.machine import Machine
 
 SECOND = 1000 * MS
 SERVER: dict[str, Any] = {
-    "tick_us": 5 * MS, "election_ticks": 20, "heartbeat_ticks": 5, "clock_rates": (1.0, 1.0), "turn_us": 1000,
+    "tick_us": 5 * MS, "election_ticks": 20, "heartbeat_ticks": 5, "clock_rates": (1.0, 1.0), "iteration_us": 1000,
     "wire_us": 200, "fsync_us": 20 * MS, "max_disk_lag_ticks": MAX_DISK_LAG_MS // 5, "checkpoint_log_bytes": 1 << 20,
     "log_memory_bytes": 1 << 20, "think_us": 5 * MS,
 }  # fmt: skip

@@ -153,7 +153,7 @@ def test_figure_8_leaders_are_cut_off_on_a_network_that_delays_for_long(seed: in
     assert all(lab.index(put) for put in puts if put.status == Status.OK)
 
 
-@pytest.mark.parametrize("weather", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
+@pytest.mark.parametrize("conditions", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_what_clients_were_told_is_there_after_crashes_and_partitions(seed: int, conditions: Conditions) -> None:
     lab = Lab(seed, nodes=5, operations=(("put", 1),))

@@ -103,7 +103,7 @@ def test_the_service(name: str, seed: int) -> None:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_an_operation_does_not_wait_for_a_heartbeat(seed: int, tuning: dict[str, Any]) -> None:
     """A lone client's operations take less than a third of a heartbeat interval, as in the labs: on fast machines."""
-    quick = {"turn_us": 500, "wire_us": 200, "fsync_us": 500, "election_ticks": 8, "heartbeat_ticks": 2}
+    quick = {"iteration_us": 500, "wire_us": 200, "fsync_us": 500, "election_ticks": 8, "heartbeat_ticks": 2}
     lab = Lab(seed, **ORDERLY | quick | tuning)
     leader = lab.ready()
     begin, operations = lab.events.now, 200

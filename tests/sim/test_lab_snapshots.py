@@ -46,7 +46,7 @@ def test_the_log_stays_short_while_commands_are_agreed_on(seed: int) -> None:
     lab.finish()
 
 
-@pytest.mark.parametrize("weather", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
+@pytest.mark.parametrize("conditions", [RELIABLE, UNRELIABLE], ids=["reliable", "unreliable"])
 @pytest.mark.parametrize("crashes", [False, True], ids=["disconnect", "crash"])
 @pytest.mark.parametrize("seed", SEEDS)
 def test_a_follower_that_was_away_gets_a_snapshot(seed: int, crashes: bool, conditions: Conditions) -> None:
@@ -127,7 +127,7 @@ def test_who_got_a_snapshot_from_before_the_first_note_of_members_still_votes(se
 
     The snapshot names no members then. Who forgot the founders over it would not vote, and here its vote is needed.
     """
-    quick = {"turn_us": 200, "wire_us": 200, "fsync_us": 300, "detours": 0, "election_ticks": 20}
+    quick = {"iteration_us": 200, "wire_us": 200, "fsync_us": 300, "detours": 0, "election_ticks": 20}
     lab = Lab(seed, nodes=5, checkpoint_age_ticks=5, **quick, **SNAPSHOTS | {"snapshot_log_bytes": 1})
     behind = lab.all[0]
     lab.cut(behind)

@@ -83,9 +83,9 @@ def test_without_the_note_a_power_loss_would_damage_the_store(interrupted: tuple
 KILLED = """
 import os, pathlib, signal, sys
 from fastkv.storage.lmdb import commit as lmdb_commit
-from tests.storage.stores import Opened, changes_of, meta_at
+from tests.storage.stores import OpenStore, changes_of, meta_at
 
-opened = Opened(pathlib.Path(sys.argv[1]))
+opened = OpenStore(pathlib.Path(sys.argv[1]))
 lmdb_commit.write_back = lambda *arguments: os.kill(os.getpid(), signal.SIGKILL)
 opened.checkpoint(changes_of(4), meta_at(4))
 """

@@ -132,9 +132,9 @@ LIMITED = """
 import pathlib, resource, sys
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.storage.fsync import SyncFailed
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
-with Opened(pathlib.Path(sys.argv[1])) as opened:
+with OpenStore(pathlib.Path(sys.argv[1])) as opened:
     opened.write({b"kept": b"1"}, 1)
     view = opened.store.view()
     changes = {b"%04d" % number: bytes(1000) for number in range(2000)}
@@ -168,9 +168,9 @@ CRAMPED = """
 import pathlib, resource, sys
 from fastkv.kv.store import StoreFull, StoreMeta
 from fastkv.storage.fsync import SyncFailed
-from tests.storage.stores import Opened
+from tests.storage.stores import OpenStore
 
-with Opened(pathlib.Path(sys.argv[1]), map_bytes=1 << 24) as opened:
+with OpenStore(pathlib.Path(sys.argv[1]), map_bytes=1 << 24) as opened:
     opened.write({b"kept": b"1"}, 1)
     changes = {b"%05d" % number: bytes(1000) for number in range(20_000)}
     assert "growing it to 33554432 bytes" in str(opened.checkpoint(changes, StoreMeta(2)))
